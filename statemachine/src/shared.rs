@@ -3,6 +3,7 @@
 //! Taking a view blocks `apply`, so it must be cheap however large the state is. A later entry copies what it changes,
 //! once per view.
 
+mod listing;
 mod map;
 
 use std::ops::Deref;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub use listing::{ItemMut, Listed, Listing, Place};
 pub(crate) use map::SharedMap;
 
 /// A copy-on-write value. It is serialized as the value itself.

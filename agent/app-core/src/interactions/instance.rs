@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::shared::{Listed, Listing};
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 
 use super::claims::Contests;
@@ -24,8 +25,8 @@ pub(crate) struct Instance {
     /// The instance's actions that need no answer, in order.
     pub(crate) actions: VecDeque<Action>,
     pub(crate) receives: Vec<Receive>,
-    pub(crate) sleeps: Vec<Sleep>,
-    pub(crate) steps: Vec<Step>,
+    pub(crate) sleeps: Listing<Sleep>,
+    pub(crate) steps: Listing<Step>,
     pub(crate) contests: Contests,
     pub(crate) swaps: Swaps,
     /// The cluster may have timers and waits of earlier instances that this one does not request.
@@ -90,7 +91,7 @@ pub(crate) enum Action {
     /// `abandoned` are the timers that the role had stopped waiting for.
     Checkpoint {
         state: Payload,
-        abandoned: Vec<Sleep>,
+        abandoned: Listing<Sleep>,
     },
     LocalCheckpoint(Payload),
     Note(Box<Note>),
@@ -156,6 +157,27 @@ impl Sleep {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SleepTag {
+    Unadmitted,
+    Unregistered,
+    Listening,
+}
+
+impl Listed for Sleep {
+    type Tag = SleepTag;
+
+    fn key(&self) -> &str {
+        &self.key
+    }
+
+    fn tags(&self) -> impl Iterator<Item = SleepTag> {
+        let unregistered = self.cause.as_ref().map(|_| SleepTag::Unregistered);
+        let stage = if self.is_admitted { unregistered } else { Some(SleepTag::Unadmitted) };
+        stage.into_iter().chain(self.listen.as_ref().map(|_| SleepTag::Listening))
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Listen {
     pub(crate) listener: Listener,
@@ -190,6 +212,25 @@ pub(crate) struct Step {
     pub(crate) streamed: u64,
     /// When its `run` frame left the agent.
     pub(crate) started: Option<EntryTime>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StepTag {
+    Request(u64),
+    Waiting,
+    Granted,
+}
+
+impl Listed for Step {
+    type Tag = StepTag;
+
+    fn key(&self) -> &str {
+        &self.attempt.key
+    }
+
+    fn tags(&self) -> impl Iterator<Item = StepTag> {
+        [StepTag::Request(self.request), self.granted.map_or(StepTag::Waiting, |_| StepTag::Granted)].into_iter()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -235,7 +276,7 @@ impl Instance {
     }
 
     pub(crate) fn awaits_permit(&self) -> bool {
-        self.steps.iter().any(|step| step.limited.is_some() && step.granted.is_none())
+        self.steps.tagged(StepTag::Waiting).any(|(_, step)| step.limited.is_some())
     }
 
     /// Whether it makes no further request until the ledger lets a waiting one through.
@@ -247,7 +288,11 @@ impl Instance {
     }
 
     pub(crate) fn runs_a_step(&self) -> bool {
-        self.steps.iter().any(|step| step.granted.is_some())
+        self.steps.find(StepTag::Granted).is_some()
+    }
+
+    pub(crate) fn step(&self, request: u64) -> Option<&Step> {
+        self.steps.find(StepTag::Request(request)).map(|at| &self.steps[at])
     }
 
     /// When the steps that delay its `cancel` are interrupted. `None` if there are none, or if one has to finish.
@@ -273,8 +318,8 @@ impl Instance {
     }
 
     pub(crate) fn note_start(&mut self, request: u64, now: EntryTime) {
-        if let Some(step) = self.steps.iter_mut().find(|step| step.request == request) {
-            step.started = Some(now);
+        if let Some(at) = self.steps.find(StepTag::Request(request)) {
+            self.steps.get_mut(at).started = Some(now);
         }
     }
 

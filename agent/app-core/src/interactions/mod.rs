@@ -17,7 +17,7 @@ mod swaps;
 pub(crate) mod timers;
 
 pub(crate) use self::calls::{CallLog, Choices};
-pub(crate) use self::instance::{Action, Cancel, Expected, FailedStep, Instance, Relocation, Sleep};
+pub(crate) use self::instance::{Action, Cancel, Expected, FailedStep, Instance, Relocation, Sleep, StepTag};
 pub(crate) use self::permits::Permits;
 pub(crate) use self::signals::Inbox;
 pub(crate) use self::steps::StepLog;

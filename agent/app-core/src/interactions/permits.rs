@@ -81,6 +81,14 @@ impl Permits {
         }
     }
 
+    /// Whether a step can neither get nor request its permit, because enough earlier ones wait.
+    pub(super) fn is_out_of_reach(&self, step: &Step, requests: &Requests) -> bool {
+        let is_full = |it: &Limited| {
+            requests.total >= MAX_REQUESTS || requests.by_limit.get(&it.limit) >= Some(&MAX_REQUESTS_PER_KEY)
+        };
+        self.unused.is_empty() && step.limited.as_ref().is_some_and(is_full)
+    }
+
     /// Whether a step has the permit that it needs, if any. If not, the permit is requested.
     pub(super) fn acquire(
         &mut self,
@@ -122,7 +130,7 @@ impl Permits {
         let mut report = |grant: &Grant, change| _ = reporter.push_now(Record::Permit { role: grant.role, change });
         self.used.retain_mut(|UsedGrant { grant, request, start_allowance_ms }| {
             let Some((instance, is_aborting)) = instance_of(grant.role) else { return false };
-            let step = instance.steps.iter().find(|step| step.request == *request && step.granted.is_some());
+            let step = instance.step(*request).filter(|step| step.granted.is_some());
             // The steps of an abandoned instance run until it has confirmed `abort`.
             let is_ending = instance.is_abandoned && is_aborting;
             if step.is_none() && !is_ending {

@@ -2,6 +2,8 @@
 //!
 //! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
 
+use std::collections::VecDeque;
+
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_name};
@@ -9,9 +11,10 @@ use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
+use rekindle_statemachine::shared::Place;
 use rekindle_wire::frames::{FromWorker, ToWorker};
 
-use super::instance::{Cause, Listen};
+use super::instance::{Cause, Listen, SleepTag};
 use super::{Action, CallLog, Instance, Sleep};
 use crate::journal::{Env, Reporter, Ticket, Track};
 
@@ -20,7 +23,7 @@ use crate::journal::{Env, Reporter, Ticket, Track};
 pub(crate) struct Inbox {
     /// The version of the last notices.
     pub(crate) version: u64,
-    pub(crate) fired: Vec<(RoleId, FiredTimer)>,
+    pub(crate) fired: VecDeque<(RoleId, FiredTimer)>,
     pub(crate) signals: Vec<Signal>,
     /// The number of the last signal that the session has seen.
     last_signal: u64,
@@ -32,8 +35,8 @@ impl Inbox {
         let newest = signals.last().map_or(0, |signal| signal.number);
         self.signals.extend(signals.into_iter().filter(|signal| signal.number > self.last_signal));
         self.last_signal = newest.max(self.last_signal);
-        self.fired = fired;
-        self.fired.sort_by_key(|(_, timer)| timer.time);
+        self.fired = fired.into();
+        self.fired.make_contiguous().sort_by_key(|(_, timer)| timer.time);
     }
 
     /// Counts journaled signals as seen. A rollback returns them to the buffer, here and on the leader, whose notices then list them.
@@ -61,11 +64,12 @@ impl Inbox {
         instance: &mut Instance,
         reporter: &mut Reporter,
     ) -> bool {
-        if instance.sleeps.iter().all(|sleep| sleep.listen.is_none()) {
+        if instance.sleeps.find(SleepTag::Listening).is_none() {
             return false;
         }
         let is_withdrawn = |sleep: &Sleep| sleep.listen.as_ref().is_some_and(|listen| listen.is_withdrawn);
-        let event = if let Some(at) = instance.sleeps.iter().position(is_withdrawn) {
+        let withdrawn = instance.sleeps.tagged(SleepTag::Listening).find(|(_, it)| is_withdrawn(it));
+        let event = if let Some((at, _)) = withdrawn {
             let (Sleep { request, key, .. }, time) = (instance.sleeps.remove(at), track.progress.now);
             instance.outbox.write(ToWorker::Fired { request, now: time.0 });
             Event::Fired(Box::new(FiredTimer { key, time, outcome: None }))
@@ -114,8 +118,8 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
             return Ok(());
         }
         FromWorker::Withdraw { key } => {
-            let listens = instance.sleeps.iter_mut().filter(|sleep| sleep.call == key);
-            listens.filter_map(|sleep| sleep.listen.as_mut()).for_each(|listen| listen.is_withdrawn = true);
+            let withdraw = |sleep: &mut Sleep| sleep.listen.iter_mut().for_each(|listen| listen.is_withdrawn = true);
+            instance.sleeps.update_all(|sleep| sleep.call == key, withdraw);
             return Ok(());
         }
         FromWorker::Label { key, value } if key.len().max(value.len()) > limits::LABEL_BYTES => {
@@ -184,8 +188,9 @@ pub(crate) fn open_callback(
     report(role, Box::new(Note::OpenCallback { name, public_url }), is_live || is_new, env, reporter);
 }
 
-fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Option<usize> {
-    instance.sleeps.iter().position(|sleep| sleep.listen.as_ref().is_some_and(|it| matches(&it.listener)))
+fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Option<Place> {
+    let mut waits = instance.sleeps.tagged(SleepTag::Listening);
+    waits.find(|(_, sleep)| sleep.listen.as_ref().is_some_and(|it| matches(&it.listener))).map(|(at, _)| at)
 }
 
 /// Delivers a signal to the oldest wait that matches it. Returns whether there is one.

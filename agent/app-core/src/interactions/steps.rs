@@ -7,10 +7,11 @@ use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::shared::{Listed, Listing, Place};
 use rekindle_wire::frames::ToWorker;
 
 use super::calls::Admission;
-use super::instance::{Grant, Step};
+use super::instance::{Grant, Step, StepTag};
 use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, permits};
 use crate::journal::{Env, Reporter, Ticket, Track};
 
@@ -22,7 +23,7 @@ const INTERRUPTED: &str = "was interrupted because the session is stopping";
 #[derive(Debug, Default)]
 pub(crate) struct StepLog {
     /// Attempts whose beginning is recorded and whose outcome is not.
-    begun: Vec<OpenAttempt>,
+    begun: Listing<OpenAttempt>,
     /// The keys of attempts whose process was killed because they outlasted their timeouts.
     timed_out: Vec<String>,
     /// The ticket that covers the record of the last outcome.
@@ -44,6 +45,22 @@ impl OpenAttempt {
     }
 }
 
+/// An attempt of an earlier instance that may have had its effect.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct InDoubt;
+
+impl Listed for OpenAttempt {
+    type Tag = InDoubt;
+
+    fn key(&self) -> &str {
+        &self.attempt.key
+    }
+
+    fn tags(&self) -> impl Iterator<Item = InDoubt> {
+        (self.is_inherited && self.may_have_run).then_some(InDoubt).into_iter()
+    }
+}
+
 impl StepLog {
     pub(crate) fn new(begun: Vec<Attempt>) -> Self {
         let begun = begun.into_iter().map(OpenAttempt::new).collect();
@@ -53,7 +70,8 @@ impl StepLog {
     /// Drops the open attempts, because the runtime has ended the round in which they began.
     pub(crate) fn forget_open_attempts(&mut self, role: RoleId, env: &Env, reporter: &mut Reporter) {
         self.timed_out.clear();
-        for OpenAttempt { attempt: Attempt { name, .. }, .. } in self.begun.drain(..).filter(|begun| begun.may_have_run)
+        for OpenAttempt { attempt: Attempt { name, .. }, .. } in
+            std::mem::take(&mut self.begun).into_iter().filter(|begun| begun.may_have_run)
         {
             let text =
                 format!("step `{name}` was interrupted, and the role does not return to it; its outcome is unknown");
@@ -63,8 +81,8 @@ impl StepLog {
 
     /// The name of an attempt that may have had its effect, and that the instance has not asked for.
     pub(crate) fn unclaimed(&self, instance: &Instance) -> Option<&str> {
-        let is_claimed = |begun: &OpenAttempt| instance.steps.iter().any(|step| step.attempt.key == begun.attempt.key);
-        let mut inherited = self.begun.iter().filter(|begun| begun.is_inherited && begun.may_have_run);
+        let is_claimed = |begun: &OpenAttempt| instance.steps.with_key(&begun.attempt.key).next().is_some();
+        let mut inherited = self.begun.tagged(InDoubt).map(|(_, begun)| begun);
         inherited.find(|begun| !is_claimed(begun)).map(|begun| begun.attempt.name.as_str())
     }
 
@@ -79,7 +97,7 @@ impl StepLog {
     /// Removes the open attempts, which a rollback has displaced. Returns each with whether it may have run.
     pub(crate) fn take_open_attempts(&mut self) -> Vec<(Attempt, bool)> {
         self.timed_out.clear();
-        self.begun.drain(..).map(|begun| (begun.attempt, begun.may_have_run)).collect()
+        std::mem::take(&mut self.begun).into_iter().map(|begun| (begun.attempt, begun.may_have_run)).collect()
     }
 
     pub(crate) fn has_begun(&self, step: &str) -> bool {
@@ -91,7 +109,11 @@ impl StepLog {
     }
 
     pub(crate) fn is_open(&self, key: &str) -> bool {
-        self.begun.iter().any(|begun| begun.attempt.key == key)
+        self.place_of(key).is_some()
+    }
+
+    fn place_of(&self, key: &str) -> Option<Place> {
+        self.begun.with_key(key).next().map(|(at, _)| at)
     }
 
     /// Grants the requested steps. Of compensations, only the one with this `order` may run.
@@ -104,29 +126,36 @@ impl StepLog {
         permits: &mut Permits,
         turn: Option<u64>,
     ) {
+        let Some(mut cursor) = instance.steps.find(StepTag::Waiting) else { return };
         // An attempt that was interrupted by a crash is resolved even in a stopping session: it may need to be compensated.
         let awaits_cancel = env.stop.is_some() && instance.cancel == Cancel::NotSent;
         // The role may be asking for the interrupted step under another key, which would repeat its effect.
         let awaits_claim = env.stop.is_none() && self.unclaimed(instance).is_some();
-        let (mut at, mut requests) = (0, permits::Requests::default());
-        while let Some(step) = instance.steps.get_mut(at) {
-            at += 1;
-            let begun = self.begun.iter().position(|begun| begun.attempt.key == step.attempt.key);
+        let mut requests = permits::Requests::default();
+        // A claim needs no permit.
+        let may_claim = track.is_exposed || calls.state.leftovers().next().is_some();
+        while let Some(at) = instance.steps.next_tagged(StepTag::Waiting, &mut cursor) {
+            let step = &instance.steps[at];
+            if !may_claim && permits.is_out_of_reach(step, &requests) {
+                continue;
+            }
+            let begun = self.place_of(&step.attempt.key);
             let has_to_wait = begun.is_none() && (awaits_cancel || awaits_claim);
-            if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) || has_to_wait {
+            if (step.compensates.is_some() && step.compensates != turn) || has_to_wait {
                 continue;
             }
             let role = track.role;
             let acquire =
                 |step: &mut Step, reporter: &mut Reporter| permits.acquire(role, step, &mut requests, env, reporter);
             instance.has_acted = true;
+            let mut step = instance.steps.get_mut(at);
             let (execution, key, was_open) =
-                match calls.admit_step((track, &mut instance.contests), step, env, reporter, acquire) {
+                match calls.admit_step((track, &mut instance.contests), &mut step, env, reporter, acquire) {
                     Admission::Run { execution, key, was_open } => (execution, key, was_open),
                     Admission::Later => continue,
                     Admission::Blocked => return,
                     Admission::Answer(outcome, change) => {
-                        at -= 1;
+                        drop(step);
                         let step = instance.steps.remove(at);
                         self.reuse((track, instance), reporter, calls, &step, (*outcome, change.map(|it| *it)));
                         continue;
@@ -134,7 +163,7 @@ impl StepLog {
                 };
             reporter.timeline.step_started(track, &step.attempt, &step.shown, env.real_time());
             let (unknown, ticket) = match begun {
-                Some(begun) => (std::mem::replace(&mut self.begun[begun].may_have_run, true), reporter.flush()),
+                Some(begun) => (std::mem::replace(&mut self.begun.get_mut(begun).may_have_run, true), reporter.flush()),
                 // A rollback has to know of every step that may have run.
                 None if step.begin || track.is_exposed => {
                     self.begun.push(OpenAttempt { is_inherited: false, ..OpenAttempt::new(step.attempt.clone()) });
@@ -163,7 +192,8 @@ impl StepLog {
             && !track.was_ended()
             && !instance.held
             && instance.actions.iter().all(|it| matches!(it, Action::Log { .. }));
-        let Some(step) = instance.steps.pop_if(|step| is_next && !self.is_open(&step.attempt.key)) else { return };
+        let last = instance.steps.last_place().filter(|at| is_next && !self.is_open(&instance.steps[*at].attempt.key));
+        let Some(step) = last.map(|at| instance.steps.remove(at)) else { return };
         let call = describe::step(track, &step, calls.execution(track.role));
         calls.record(track.role, step.attempt.step(), Call { is_readonly: true, ..call }, reporter);
         let (attempt, value, error) = (step.attempt.clone(), Payload::default(), String::new());
@@ -198,7 +228,7 @@ impl StepLog {
         request: u64,
         (verdict, value, error, preview): (Verdict, Payload, String, Option<String>),
     ) -> Result<(), String> {
-        let running = instance.steps.iter().position(|step| step.request == request && step.granted.is_some());
+        let running = instance.steps.find(StepTag::Request(request)).filter(|at| instance.steps[*at].granted.is_some());
         let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
         value.check("the outcome of a step").map_err(|refusal| refusal.to_string())?;
         let was_interrupted = env.has_ledger && verdict == Verdict::Error && error.contains(INTERRUPTED);
@@ -209,7 +239,7 @@ impl StepLog {
         if verdict != Verdict::Ok && step.streamed > 0 {
             reporter.stream(track.role, &step.attempt.key, 0, None, env);
         }
-        self.begun.retain(|begun| begun.attempt.key != step.attempt.key);
+        self.begun.remove_key(&step.attempt.key, |_| true);
         self.timed_out.retain(|key| *key != step.attempt.key);
         let (error, order, time) = (truncated(error), calls.next_order(), env.real_time());
         // The step's own log lines come before the line about its outcome.
@@ -277,7 +307,7 @@ impl StepLog {
                 record_call(track, step, reporter, calls);
                 reporter.push(Record::Begin { role, attempt: attempt.clone() });
             }
-            self.begun.retain(|begun| begun.attempt.key != attempt.key);
+            self.begun.remove_key(&attempt.key, |_| true);
             let name = &attempt.name;
             let text = format!("step `{name}` {INTERRUPTED}; its outcome is unknown");
             reporter.log(role, "warning", text, env);
@@ -291,7 +321,8 @@ impl StepLog {
             if step.streamed > 0 {
                 reporter.stream(role, &step.attempt.key, 0, None, env);
             }
-            if let Some(begun) = self.begun.iter_mut().find(|begun| begun.attempt.key == step.attempt.key) {
+            if let Some(at) = self.place_of(&step.attempt.key) {
+                let mut begun = self.begun.get_mut(at);
                 begun.is_inherited = true;
                 begun.may_have_run = unknown || !instance.outbox.withholds_run(step.request);
             }

@@ -6,15 +6,18 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::Decision;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
+use rekindle_statemachine::shared::{Listing, Place};
 use rekindle_wire::frames::ToWorker;
 
-use super::instance::Cause;
+use super::instance::{Cause, SleepTag};
 use super::{CallLog, Inbox, Instance, Sleep, describe};
 use crate::journal::{Env, Reporter, Track};
 
 /// Gives the requests of a replaying instance the ids that they had before.
 pub(crate) fn recall(track: &Track, instance: &mut Instance, env: &Env, calls: &CallLog) {
-    for sleep in instance.sleeps.iter_mut().filter(|sleep| env.has_ledger && !sleep.is_admitted) {
+    let mut cursor = Place::default();
+    while let Some(at) = instance.sleeps.next_tagged(SleepTag::Unadmitted, &mut cursor).filter(|_| env.has_ledger) {
+        let sleep = &mut *instance.sleeps.get_mut(at);
         match calls.call(track.role, &sleep.call) {
             Some(call) => identify(sleep, call),
             // A role that no failure can roll back records no call for a timer or a wait.
@@ -35,7 +38,9 @@ pub(crate) fn admit(
     inbox: &Inbox,
 ) {
     let (role, Instance { sleeps, contests, has_acted, .. }) = (track.role, instance);
-    for sleep in sleeps.iter_mut().filter(|sleep| !sleep.is_admitted) {
+    let mut cursor = Place::default();
+    while let Some(at) = sleeps.next_tagged(SleepTag::Unadmitted, &mut cursor) {
+        let sleep = &mut *sleeps.get_mut(at);
         if !env.has_ledger || !(sleep.is_child || track.is_exposed || calls.was_cut(role)) {
             if let (true, Some(Cause::Child(request, _))) = (env.has_extensions, &mut sleep.cause) {
                 calls.admit_child_by_key(track, &sleep.call, request, reporter);
@@ -123,7 +128,9 @@ pub(crate) fn sweep(track: &Track, instance: &mut Instance, env: &Env, reporter:
 
 pub(crate) fn register(track: &Track, instance: &mut Instance, env: &Env, reporter: &mut Reporter, calls: &CallLog) {
     let role = track.role;
-    for sleep in instance.sleeps.iter_mut().filter(|sleep| sleep.is_admitted) {
+    let mut cursor = Place::default();
+    while let Some(at) = instance.sleeps.next_tagged(SleepTag::Unregistered, &mut cursor) {
+        let sleep = &mut *instance.sleeps.get_mut(at);
         let Some(cause) = sleep.cause.take() else { continue };
         if sleep.is_child && calls.requested.contains(&(role, sleep.key.clone())) {
             continue;
@@ -147,8 +154,9 @@ pub(crate) fn register(track: &Track, instance: &mut Instance, env: &Env, report
 
 pub(crate) fn fire(track: &mut Track, instance: &mut Instance, timer: &FiredTimer) -> bool {
     // A request that waits for its id may have the key of a claimed timer.
-    let position =
-        |is_admitted| instance.sleeps.iter().position(|it| it.key == timer.key && it.is_admitted == is_admitted);
+    let position = |is_admitted| {
+        instance.sleeps.with_key(&timer.key).find(|(_, it)| it.is_admitted == is_admitted).map(|(at, _)| at)
+    };
     let Some(at) = position(true).or_else(|| position(false)) else { return false };
     let (request, now) = (instance.sleeps.remove(at).request, track.advance_clock(timer.time));
     match timer.outcome.as_deref().cloned() {
@@ -166,7 +174,7 @@ pub(crate) fn fire(track: &mut Track, instance: &mut Instance, timer: &FiredTime
 pub(crate) fn abandon(
     track: &Track,
     instance: &mut Instance,
-    abandoned: Vec<Sleep>,
+    abandoned: Listing<Sleep>,
     reporter: &mut Reporter,
     calls: &CallLog,
 ) {
@@ -186,26 +194,26 @@ pub(crate) fn abandon(
 }
 
 /// Ends one wait of a live instance, or `only` that of this request, if its timer has fired. Returns whether it did.
+///
+/// The search begins after the `skipped` timers, which the instance has not asked for since its last frame.
 pub(crate) fn deliver(
     track: &mut Track,
     instance: &mut Instance,
-    only: Option<u64>,
+    (only, skipped): (Option<u64>, &mut usize),
     reporter: &mut Reporter,
     calls: &CallLog,
     inbox: &mut Inbox,
 ) -> bool {
     let (role, is_race) = (track.role, instance.pending() > 1);
     let is_asked = |timer: &FiredTimer| {
-        instance
-            .sleeps
-            .iter()
-            .any(|it| it.is_admitted && it.key == timer.key && only.is_none_or(|only| only == it.request))
+        instance.sleeps.with_key(&timer.key).any(|(_, it)| it.is_admitted && only.is_none_or(|only| only == it.request))
             && !calls.is_of_dropped_child(timer)
     };
-    let Some(at) = inbox.fired.iter().position(|(its, timer)| *its == role && is_asked(timer)) else {
+    let Some(at) = inbox.fired.iter().skip(*skipped).position(|(its, timer)| *its == role && is_asked(timer)) else {
         return false;
     };
-    let (_, timer) = inbox.fired.remove(at);
+    *skipped += at;
+    let Some((_, timer)) = inbox.fired.remove(*skipped) else { return false };
     // Without its record, a signal that arrives later could take the place of the timeout.
     let is_race = is_race || instance.sleeps.iter().any(|sleep| sleep.listen.is_some());
     fire(track, instance, &timer);

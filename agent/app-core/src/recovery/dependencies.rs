@@ -55,7 +55,7 @@ pub(crate) fn defer_step_failure(
     role.outage_state.has_called_agent |= !matches!(header, FromWorker::Log { .. } | FromWorker::Undone { .. });
     if let FromWorker::Complete { request, outcome: Verdict::Error, .. } = header
         && !role.providers.is_empty()
-        && role.instance.steps.iter().any(|step| step.request == request && !step.begin)
+        && role.instance.step(request).is_some_and(|step| !step.begin)
     {
         role.outage_state.suspects.push((EntryTime(now.0 + OUTAGE_DETECTION_MS), header, body));
         return None;
@@ -91,7 +91,7 @@ pub(crate) fn settle(
 }
 
 fn forget_step(role: RoleId, instance: &mut Instance, request: u64, env: &Env, reporter: &mut Reporter) {
-    for step in instance.steps.extract_if(.., |step| step.request == request).filter(|step| step.streamed > 0) {
+    for step in instance.steps.extract(|step| step.request == request).into_iter().filter(|step| step.streamed > 0) {
         reporter.stream(role, &step.attempt.key, 0, None, env);
     }
 }

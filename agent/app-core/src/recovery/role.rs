@@ -302,7 +302,7 @@ impl Role {
     /// The runtime ends the role's round: the instance is aborted at once, whatever it is doing.
     pub(super) fn abandon_round(&mut self, track: &Track, env: &Env, reporter: &mut Reporter) {
         // The role may still want the result of a child that it started in an earlier round.
-        for Sleep { key, .. } in self.instance.sleeps.drain(..).filter(|sleep| sleep.is_admitted && !sleep.is_child) {
+        for Sleep { key, .. } in self.instance.sleeps.extract(|sleep| sleep.is_admitted && !sleep.is_child) {
             reporter.push(Record::DropTimer { role: track.role, key });
         }
         self.give_up_steps(track, env, reporter);

@@ -61,8 +61,10 @@ impl Slot {
         if is_coming && !instance.awaits_provider {
             return true;
         }
-        let steps = instance.steps.iter_mut().filter(|step| step.attempt.key == attempt);
-        steps.filter_map(|step| step.limited.as_mut()).for_each(|limited| limited.is_requested = false);
+        instance.steps.update_all(
+            |step| step.attempt.key == attempt,
+            |step| step.limited.iter_mut().for_each(|limited| limited.is_requested = false),
+        );
         false
     }
 

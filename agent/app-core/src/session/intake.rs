@@ -5,7 +5,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 
 use super::runner::Violation;
-use crate::interactions::{Action, CallLog, Cancel, requests, signals};
+use crate::interactions::{Action, CallLog, Cancel, StepTag, requests, signals};
 use crate::journal::{Env, Reporter, Track};
 use crate::recovery::{Lifecycle, Role};
 
@@ -41,7 +41,8 @@ pub(super) fn accept(
             return role.steps.complete((track, instance), env, reporter, calls, request, outcome);
         }
         FromWorker::Stream { step: Some(request), content_type } => {
-            if let Some(step) = instance.steps.iter_mut().find(|step| step.request == request) {
+            if let Some(at) = instance.steps.find(StepTag::Request(request)) {
+                let mut step = instance.steps.get_mut(at);
                 let item = streamed(payload(content_type))?;
                 reporter.stream(track.role, &step.attempt.key, step.streamed, Some(item), env);
                 step.streamed += 1;

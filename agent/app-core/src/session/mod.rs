@@ -43,6 +43,9 @@ use crate::recovery::{
     dependencies, discrepancies, failures, rollback, stability,
 };
 
+/// Notices repeat a fired timer until its event is reported. Beyond this many, that report is no longer delayed.
+const MAX_REPEATED_TIMERS: usize = 64;
+
 #[derive(Debug)]
 pub(crate) struct Session {
     identity: Identity,
@@ -140,6 +143,9 @@ impl Session {
     pub(crate) fn notify(&mut self, notices: Notices) {
         if notices.version < self.stores.inbox.version {
             return;
+        }
+        if notices.fired.len() > MAX_REPEATED_TIMERS {
+            self.stores.reporter.flush();
         }
         self.stores.permits.notify(&notices);
         self.stores.inbox.notify(notices.version, notices.signals, notices.fired);

@@ -80,7 +80,7 @@ impl Runner<'_> {
     /// Advances the instance until it is blocked or has ended. `turn` is the `order` of the compensation that may run.
     fn run(&mut self, turn: Option<u64>) -> Result<RunOutcome, Violation> {
         let network = &self.env.network.clone();
-        let mut has_recalled = false;
+        let (mut has_recalled, mut skipped_timers) = (false, 0);
         while !self.instance.held {
             self.drop_late_actions();
             self.retract_stream();
@@ -93,7 +93,7 @@ impl Runner<'_> {
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
                 _ if self.track.recorded().is_some() => self.replay(network)?,
                 Some(_) => self.act(network)?,
-                None => self.cancel() || self.answer(network),
+                None => self.cancel() || self.answer(network, &mut skipped_timers),
             };
             if !moved {
                 break;
@@ -116,19 +116,20 @@ impl Runner<'_> {
         Ok(RunOutcome::Blocked)
     }
 
-    fn answer(&mut self, network: &Network) -> bool {
+    fn answer(&mut self, network: &Network, skipped_timers: &mut usize) -> bool {
         let Stores { reporter, calls, inbox, .. } = &mut *self.stores;
         if !self.track.was_ended() || self.env.stop.is_some() {
             timers::admit((self.track, self.instance), self.env, reporter, calls, inbox);
         }
-        !self.instance.has_stopped() && self.deliver(network)
+        !self.instance.has_stopped() && self.deliver(network, skipped_timers)
     }
 
     /// Detects an idle instance that requests a new step instead of an interrupted one. It will not request the interrupted step any more,
     /// and must not run another in its place.
     fn check_claims(&self) -> Result<(), Violation> {
         let is_settled = self.instance.is_idle() && !self.instance.is_out_of_credit() && self.env.stop.is_none();
-        let new = self.instance.steps.iter().find(|step| is_settled && !self.steps.is_open(&step.attempt.key));
+        let new =
+            self.instance.steps.iter().take_while(|_| is_settled).find(|step| !self.steps.is_open(&step.attempt.key));
         match new.and_then(|new| Some((&new.attempt.name, self.steps.unclaimed(self.instance)?))) {
             Some((new, open)) => Err(format!(
                 "its replay differs: step `{open}` was interrupted and may have had its effect, but the role does not \
@@ -398,7 +399,7 @@ impl Runner<'_> {
                 true
             }
             (Event::Step(outcome), _) => {
-                let at = self.instance.steps.iter().position(|step| step.attempt.key == outcome.attempt.key);
+                let at = self.instance.steps.with_key(&outcome.attempt.key).next().map(|(at, _)| at);
                 let step = at.map(|at| self.instance.steps.remove(at));
                 step.map(|step| self.steps.answer(self.track, self.instance, &step, *outcome)).is_some()
             }
@@ -455,7 +456,7 @@ impl Runner<'_> {
             Some(Event::Signal(signal)) => format!("wait for the signal `{}`", signal.name()),
             Some(Event::Cancelled | Event::Taken(_) | Event::Shown) | None => "stop".to_owned(),
         };
-        let instead = match (self.instance.actions.front(), self.instance.steps.first()) {
+        let instead = match (self.instance.actions.front(), self.instance.steps.iter().next()) {
             (Some(Action::Send { to, label, .. }), _) => format!("sends `{label}` to `{to}`"),
             (Some(Action::Output(_)), _) => "emits an output".to_owned(),
             (Some(_), _) => "returns".to_owned(),
@@ -477,7 +478,7 @@ impl Runner<'_> {
     }
 
     /// Answers one request of a live instance.
-    fn deliver(&mut self, network: &Network) -> bool {
+    fn deliver(&mut self, network: &Network, skipped_timers: &mut usize) -> bool {
         if (self.env.stop.is_some() || self.track.was_ended()) && self.instance.cancel != Cancel::Confirmed {
             return false;
         }
@@ -493,7 +494,7 @@ impl Runner<'_> {
         let is_race = self.instance.pending() > 1;
         let Stores { reporter, calls, inbox, .. } = &mut *self.stores;
         let is_delivered = inbox.deliver_signal(self.track, self.instance, reporter)
-            || timers::deliver(self.track, self.instance, only, reporter, calls, inbox)
+            || timers::deliver(self.track, self.instance, (only, skipped_timers), reporter, calls, inbox)
             || (only.is_none() && self.receiver().deliver(is_race));
         *self.repeats_logs &= !is_delivered;
         is_delivered

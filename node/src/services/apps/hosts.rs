@@ -168,6 +168,8 @@ impl AgentStream {
             // Clone the state, so that the lock does not block apply while large journals are copied.
             let apps = self.service.replica.state().apps().clone();
             let directives = self.directives.for_sessions(&apps, batch);
+            // While the clone exists, an entry has to copy the session that it changes.
+            drop(apps);
             self.send(&directives).await?;
         }
         for batch in changes.trials.chunks(BATCH) {

@@ -97,7 +97,7 @@ impl AppSession {
             Phase::Running(_) | Phase::Waiting => self.timers.next_due(),
             Phase::Queued | Phase::Ready | Phase::Paused => None,
         };
-        let child = (self.children.requested() > 0).then_some(self.lifecycle.started).or(self.children.retry_time());
+        let child = self.children.requested_id(0).map(|_| self.lifecycle.started).or(self.children.retry_time());
         deadline.into_iter().chain(other).chain(child).min()
     }
 
@@ -136,8 +136,8 @@ impl AppSession {
 
     /// Whether the request is a duplicate. A replaying role repeats the requests that are still unanswered.
     pub(crate) fn knows_child(&self, role: RoleId, request: &ChildRequest) -> bool {
-        self.children.unfinished.iter().any(|child| child.role == role && child.request.id == request.id)
-            || self.timers.iter().any(|timer| timer.role == role && request.keys().any(|key| *key == timer.key))
+        self.children.unfinished.with_key(&request.id.0).any(|(_, child)| child.role == role)
+            || request.keys().any(|key| self.timers.get(role, key).is_some())
     }
 
     pub fn open_waits(&self) -> Vec<&Wait> {

@@ -13,6 +13,7 @@ use rekindle_protocol::network::Network;
 
 use super::context::ApplyContext;
 use super::lifecycle::{scheduling, starting};
+use crate::apps::model::interactions::children::ChildStage;
 use crate::apps::model::interactions::ledger::STARTED_KEY;
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{
@@ -22,7 +23,7 @@ use crate::apps::model::{
 use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
-use crate::shared::Shared;
+use crate::shared::{Listing, Place, Shared};
 
 /// The label of a child that names its parent.
 const PARENT_LABEL: &str = "parent";
@@ -33,9 +34,9 @@ pub(crate) fn request_child(session: &mut AppSession, role: RoleId, request: &Ch
         session.children.unfinished.push(Child { role, request: request.clone(), generation: None });
     } else if session.placement.level.has(Feature::Ledger) {
         // The role has claimed a child for which it had stopped waiting.
-        for child in session.children.unfinished.iter_mut().filter(|it| it.role == role && it.request.id == request.id)
-        {
-            child.request.on_finish.clone_from(&request.on_finish);
+        let known = session.children.unfinished.with_key(&request.id.0).find(|(_, it)| it.role == role);
+        if let Some((at, _)) = known {
+            session.children.unfinished.get_mut(at).request.on_finish.clone_from(&request.on_finish);
         }
     }
 }
@@ -44,9 +45,8 @@ pub(crate) fn request_child(session: &mut AppSession, role: RoleId, request: &Ch
 pub(crate) fn drop_child(session: &mut AppSession, role: RoleId, key: &str) {
     let is_its = |own: &str| own.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest == STARTED_KEY);
     session.timers.remove(role, |timer| is_its(&timer.key));
-    let dropped =
-        session.children.unfinished.extract_if(.., |it| it.role == role && it.request.keys().any(|own| is_its(own)));
-    session.children.dropped.extend(dropped.filter_map(|child| child.generation));
+    let dropped = session.children.unfinished.extract(|it| it.role == role && it.request.keys().any(|own| is_its(own)));
+    session.children.dropped.extend(dropped.iter().filter_map(|child| child.generation));
 }
 
 fn tell_parent(session: &mut AppSession, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {
@@ -63,17 +63,13 @@ pub(crate) fn start_next(context: &mut ApplyContext<'_>, generation: Generation)
         context.change(generation, |parent, _, _| parent.children.retry())?;
     }
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
-    let next = parent.children.unfinished.iter().position(|child| parent.children.awaits_wake(child));
+    let next = parent.children.at(ChildStage::AwaitsWake).next().map(|(at, _)| at);
     next.map_or(Ok(()), |at| start_child(context, generation, at, Ok(None)))
 }
 
 pub(crate) fn start_sized(context: &mut ApplyContext<'_>, child: &StartChild) -> Result<AppReply, Refusal> {
     let parent = context.state.session(child.parent).ok_or(Refusal::Stale)?;
-    let at = parent
-        .children
-        .unfinished
-        .iter()
-        .position(|it| parent.children.awaits_protocol(it) && it.request.id == child.id);
+    let at = parent.children.at(ChildStage::AwaitsProtocol).find(|(_, it)| it.request.id == child.id).map(|(at, _)| at);
     // If a deploy has deleted the revision, the leader compiles the new one.
     let is_current = child.network.iter().all(|(revision, _)| context.state.revision(*revision).is_some());
     let network = child.network.clone().map(Some).map_err(Refusal::Invalid);
@@ -85,7 +81,7 @@ pub(crate) fn start_sized(context: &mut ApplyContext<'_>, child: &StartChild) ->
 fn start_child(
     context: &mut ApplyContext<'_>,
     generation: Generation,
-    at: usize,
+    at: Place,
     network: Result<Option<(RevisionId, Shared<Network>)>, Refusal>,
 ) -> Result<(), Refusal> {
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
@@ -144,13 +140,14 @@ fn start_child(
     context.change(generation, |parent, _, effects| {
         parent.children.end_backoff();
         parent.traces.forget_child(&parent.children.unfinished[at].request.id.clone());
-        let child = &mut parent.children.unfinished[at];
+        let mut child = parent.children.unfinished.get_mut(at);
         (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
         let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);
         let ledger = parent.rollbacks.as_mut().filter(|_| start.id != child.request.id);
         if let Some(calls) = ledger.and_then(|it| it.effects.get_mut(&role)) {
             calls.rename_child(&child.request.id.0, &start.id.0);
         }
+        drop(child);
         let (status, reason) = match &started {
             Ok(_) => (Status::Queued, String::new()),
             Err(refusal) => (Status::Failed, truncated(format!("it could not start: {refusal}"))),
@@ -172,8 +169,7 @@ fn start_child(
 pub(crate) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, outcome: ChildOutcome) {
     let now = context.now;
     let tell = |parent: &mut AppSession, effects: &mut Vec<AppEffect>| {
-        let Some(at) = parent.children.unfinished.iter().position(|child| child.generation == Some(session.generation))
-        else {
+        let Some(at) = parent.children.unfinished.find(ChildStage::Started(session.generation)) else {
             return;
         };
         let Child { role, request, .. } = parent.children.unfinished.remove(at);
@@ -236,7 +232,7 @@ pub(crate) fn cancel_orphans(context: &mut ApplyContext<'_>, report: &Report) {
     }
 }
 
-fn cancel(context: &mut ApplyContext<'_>, parent: &SessionId, children: &[Child]) {
+fn cancel(context: &mut ApplyContext<'_>, parent: &SessionId, children: &Listing<Child>) {
     for child in children.iter().filter_map(|child| child.generation) {
         scheduling::cancel(context, child, format!("its parent `{parent}` stopped"));
     }

@@ -145,7 +145,7 @@ fn apply_record(
         }
         Record::SetTimerAt { role, key, at } => session.timers.set(*role, key, now.max(*at)),
         Record::DropTimer { role, key } => {
-            session.timers.remove(*role, |timer| timer.key == *key);
+            session.timers.remove_key(*role, key);
             session.children.ignore(*role, key);
         }
         Record::Child { role, request } => request_child(session, *role, request),

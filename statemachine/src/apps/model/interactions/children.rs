@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apps::model::{Flow, Payload};
 use crate::ids::{EntryTime, Generation, SessionId};
+use crate::shared::{Listed, Listing, Place};
 
 /// A refused child start is retried after the time since the first refusal divided by this, clamped to the two bounds below.
 const RETRY_FRACTION: u64 = 8;
@@ -17,7 +18,7 @@ const MAX_RETRY_MS: u64 = 30_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Children {
     pub(crate) parent: Option<Parent>,
-    pub(crate) unfinished: Vec<Child>,
+    pub(crate) unfinished: Listing<Child>,
     pub(crate) refused: Option<Box<Refused>>,
     /// Children that a rollback has dropped and that must be cancelled. Empty between entries.
     pub(crate) dropped: Vec<Generation>,
@@ -25,7 +26,7 @@ pub struct Children {
 
 impl Children {
     pub(crate) fn has_unstarted(&self, id: &SessionId) -> bool {
-        self.unfinished.iter().any(|child| child.request.id == *id && child.generation.is_none())
+        self.unfinished.with_key(&id.0).any(|(_, child)| child.generation.is_none())
     }
 
     fn is_refused(&self, child: &Child) -> bool {
@@ -33,16 +34,14 @@ impl Children {
         child.generation.is_none() && refused.is_some_and(|it| it.apps.contains(&child.request.app))
     }
 
-    pub(crate) fn awaits_wake(&self, child: &Child) -> bool {
-        child.generation.is_none() && child.request.sizes.is_empty() && !self.is_refused(child)
-    }
-
-    pub(crate) fn awaits_protocol(&self, child: &Child) -> bool {
-        child.generation.is_none() && !child.request.sizes.is_empty() && !self.is_refused(child)
+    /// The children at this stage that no full queue delays, oldest first.
+    pub(crate) fn at(&self, stage: ChildStage) -> impl Iterator<Item = (Place, &Child)> {
+        self.unfinished.tagged(stage).filter(|(_, child)| !self.is_refused(child))
     }
 
     /// The name of an app whose full queue delays one of the session's children.
     pub(crate) fn full_queue(&self) -> Option<&str> {
+        self.refused.as_ref()?;
         self.unfinished.iter().find(|child| self.is_refused(child)).map(|child| child.request.app.as_str())
     }
 
@@ -68,17 +67,17 @@ impl Children {
 
     /// Children without sizes that are requested and not started. Each takes one `Wake`.
     pub fn requested(&self) -> usize {
-        self.unfinished.iter().filter(|child| self.awaits_wake(child)).count()
+        self.at(ChildStage::AwaitsWake).count()
     }
 
     /// The id of the child that the next `Wake` starts, after `earlier` others.
     pub(crate) fn requested_id(&self, earlier: usize) -> Option<&SessionId> {
-        self.unfinished.iter().filter(|child| self.awaits_wake(child)).map(|child| &child.request.id).nth(earlier)
+        self.at(ChildStage::AwaitsWake).map(|(_, child)| &child.request.id).nth(earlier)
     }
 
     /// Children with sizes that are requested and not started. Each takes one `StartChild`.
     pub fn sized(&self) -> impl Iterator<Item = &ChildRequest> {
-        self.unfinished.iter().filter(|child| self.awaits_protocol(child)).map(|child| &child.request)
+        self.at(ChildStage::AwaitsProtocol).map(|(_, child)| &child.request)
     }
 
     pub(crate) fn awaited(&self) -> impl Iterator<Item = (RoleId, String)> {
@@ -87,10 +86,11 @@ impl Children {
 
     /// Records that the role no longer waits for this key.
     pub(crate) fn ignore(&mut self, role: RoleId, key: &str) {
-        for child in self.unfinished.iter_mut().filter(|child| child.role == role) {
+        let is_awaited = |child: &Child| child.role == role && child.request.keys().any(|own| own == key);
+        self.unfinished.update_all(is_awaited, |child| {
             child.request.on_start.take_if(|own| own == key);
             child.request.on_finish.take_if(|own| own == key);
-        }
+        });
     }
 }
 
@@ -110,6 +110,26 @@ pub(crate) struct Child {
     /// The input is removed once the child has started.
     pub(crate) request: ChildRequest,
     pub(crate) generation: Option<Generation>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ChildStage {
+    AwaitsWake,
+    AwaitsProtocol,
+    Started(Generation),
+}
+
+impl Listed for Child {
+    type Tag = ChildStage;
+
+    fn key(&self) -> &str {
+        &self.request.id.0
+    }
+
+    fn tags(&self) -> impl Iterator<Item = ChildStage> {
+        let unstarted = if self.request.sizes.is_empty() { ChildStage::AwaitsWake } else { ChildStage::AwaitsProtocol };
+        std::iter::once(self.generation.map_or(unstarted, ChildStage::Started))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

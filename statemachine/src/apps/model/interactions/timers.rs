@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apps::model::{ChildOutcome, FiredTimer, Payload};
 use crate::ids::EntryTime;
+use crate::shared::{Listed, Listing};
 
 /// The time of a timer that never fires.
 pub(crate) const NEVER: EntryTime = EntryTime(u64::MAX);
@@ -18,8 +19,21 @@ pub(crate) struct Timer {
     pub(crate) outcome: Option<Box<ChildOutcome>>,
 }
 
+impl Listed for Timer {
+    /// When it is due, or `None` once it has fired.
+    type Tag = Option<EntryTime>;
+
+    fn key(&self) -> &str {
+        &self.key
+    }
+
+    fn tags(&self) -> impl Iterator<Item = Self::Tag> {
+        std::iter::once((!self.fired).then_some(self.due))
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Timers(Vec<Timer>);
+pub(crate) struct Timers(Listing<Timer>);
 
 impl Timers {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Timer> {
@@ -27,13 +41,12 @@ impl Timers {
     }
 
     pub(crate) fn get(&self, role: RoleId, key: &str) -> Option<&Timer> {
-        self.0.iter().find(|timer| timer.role == role && timer.key == key)
+        self.0.with_key(key).map(|(_, timer)| timer).find(|timer| timer.role == role)
     }
 
     /// Starts a timer, unless it exists.
     pub(crate) fn set(&mut self, role: RoleId, key: &str, due: EntryTime) {
         if self.get(role, key).is_none() {
-            self.0.reserve_exact(1);
             self.0.push(Timer { role, key: key.to_owned(), due, fired: false, outcome: None });
         }
     }
@@ -43,32 +56,39 @@ impl Timers {
     }
 
     pub(crate) fn remove(&mut self, role: RoleId, matches: impl Fn(&Timer) -> bool) {
-        self.0.retain(|timer| timer.role != role || !matches(timer));
+        self.0.extract(|timer| timer.role == role && matches(timer));
+    }
+
+    pub(crate) fn remove_key(&mut self, role: RoleId, key: &str) {
+        self.0.remove_key(key, |timer| timer.role == role);
     }
 
     pub(crate) fn next_due(&self) -> Option<EntryTime> {
-        self.0.iter().filter(|timer| !timer.fired && timer.due != NEVER).map(|timer| timer.due).min()
+        self.0.lowest(Some(EntryTime(0))..=Some(NEVER)).map(|at| self.0[at].due).filter(|due| *due != NEVER)
     }
 
     /// The times of the timers that have not fired.
     pub(crate) fn pending_mut(&mut self) -> impl Iterator<Item = &mut EntryTime> {
-        self.0.iter_mut().filter(|timer| !timer.fired).map(|timer| &mut timer.due)
+        self.0.values_mut().filter(|timer| !timer.fired).map(|timer| &mut timer.due)
     }
 
     /// Moves the timers that came due in an outage to its end, so that their roles continue at the real time. They keep their order.
     pub(crate) fn skip_outage(&mut self, (start, end): (EntryTime, EntryTime)) {
-        let is_missed = |due: &&mut EntryTime| (start..end).contains(&**due);
-        if self.pending_mut().any(|due| is_missed(&due)) {
-            self.0.sort_by_key(|timer| timer.due);
-            self.pending_mut().filter(is_missed).for_each(|due| *due = end);
+        let is_missed = |timer: &Timer| !timer.fired && (start..end).contains(&timer.due);
+        if start < end && self.0.lowest(Some(start)..=Some(end)).is_some_and(|at| is_missed(&self.0[at])) {
+            let mut timers = Vec::from_iter(std::mem::take(&mut self.0));
+            timers.sort_by_key(|timer| timer.due);
+            self.0 = timers.into_iter().collect();
+            self.0.update_all(is_missed, |timer| timer.due = end);
         }
     }
 
     /// Fires the timers that are due, and returns whether there were any.
     pub(crate) fn fire(&mut self, now: EntryTime) -> bool {
         let mut any = false;
-        for timer in self.0.iter_mut().filter(|timer| !timer.fired && timer.due <= now) {
-            (timer.fired, any) = (true, true);
+        while let Some(at) = self.0.lowest(Some(EntryTime(0))..=Some(now)) {
+            self.0.get_mut(at).fired = true;
+            any = true;
         }
         any
     }
@@ -76,10 +96,10 @@ impl Timers {
     pub(crate) fn fired(&self) -> impl Iterator<Item = (RoleId, FiredTimer)> {
         let notice =
             |timer: &Timer| FiredTimer { key: timer.key.clone(), time: timer.due, outcome: timer.outcome.clone() };
-        self.0.iter().filter(|timer| timer.fired).map(move |timer| (timer.role, notice(timer)))
+        self.0.tagged(None).map(move |(_, timer)| (timer.role, notice(timer)))
     }
 
     pub(crate) fn results_mut(&mut self) -> impl Iterator<Item = &mut Payload> {
-        self.0.iter_mut().filter_map(|timer| Some(&mut timer.outcome.as_mut()?.result))
+        self.0.values_mut().filter_map(|timer| Some(&mut timer.outcome.as_mut()?.result))
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
                 call.intent = String::new();
             }
         }
-        Event::Fired(fired) => session.timers.remove(id, |timer| timer.key == fired.key),
+        Event::Fired(fired) => session.timers.remove_key(id, &fired.key),
         Event::Signal(signal) => {
             role.question = None;
             session.signals.buffered.retain(|buffered| buffered.number != signal.number);

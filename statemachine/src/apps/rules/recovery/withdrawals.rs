@@ -15,7 +15,7 @@ pub(crate) fn withdraw(session: &mut AppSession, withdrawn: Vec<Withdrawn>) {
         match leftover.call.kind() {
             Kind::Step => {}
             Kind::Child => drop_child(session, role, &id),
-            Kind::Timer | Kind::Wait => session.timers.remove(role, |timer| timer.key == id),
+            Kind::Timer | Kind::Wait => session.timers.remove_key(role, &id),
             Kind::Callback => close_callback(session, &leftover.call.name),
         }
     }
