@@ -18,7 +18,7 @@ from typing import Any, get_args, get_origin
 
 from ..durations import seconds
 from ..errors import PayloadError, summary
-from . import digits, plain
+from . import custom, digits, plain
 from .envelope import Body
 from .plain import TEXT_TYPES, lineage
 
@@ -75,6 +75,9 @@ def _cached(annotation: Any, _arguments: object, strict: bool) -> Decoder:
     return _build(annotation, strict)
 
 
+custom.on_register.append(_cached.cache_clear)
+
+
 def _build(annotation: Any, strict: bool) -> Decoder:
     if annotation is Any or annotation is object or isinstance(annotation, typing.TypeVar):
         return lambda value: value
@@ -101,6 +104,8 @@ def _build(annotation: Any, strict: bool) -> Decoder:
         return lambda value: target()(value)
     if not isinstance(origin, type):
         raise PayloadError(f"cannot decode to {annotation!r}, which is not a type")
+    if (codec := custom.find(origin)) and codec.plain:
+        return partial(_custom, origin, codec.plain[1])
     if hasattr(origin, "__get_pydantic_core_schema__") or hasattr(origin, "__pydantic_validator__"):
         return _pydantic(annotation)
     if dataclasses.is_dataclass(origin) or hasattr(origin, "__required_keys__") or hasattr(origin, "_fields"):
@@ -131,6 +136,16 @@ def _at(place: str | int, decode: Decoder, value: Any) -> Any:
     except _Mismatch as mismatch:
         mismatch.path = (f"[{place}]" if isinstance(place, int) else f".{place}") + mismatch.path
         raise
+
+
+def _custom(cls: type, decode: Decoder, value: Any) -> Any:
+    try:
+        decoded = decode(value)
+    except Exception as error:
+        raise _Mismatch(f"{cls.__name__} rejects the value: {summary(error)}") from None
+    if not isinstance(decoded, cls):
+        raise _Mismatch(f"the codec of {cls.__name__} returned a {type(decoded).__name__}")
+    return decoded
 
 
 def _scalar(cls: Any, strict: bool) -> Decoder:

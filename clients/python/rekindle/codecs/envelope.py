@@ -1,7 +1,8 @@
 """A JSON document followed by raw buffers, for values that JSON cannot hold.
 
 Layout: the document's length (4 bytes, big-endian), the document, and the buffers, each aligned to 16 bytes. In the
-document, an object `{"$rk": [kind, ...]}` stands for a value of that kind.
+document, an object `{"$rk": [kind, ...]}` stands for a value of that kind. Its other keys are *notes*, which version 0.3
+and earlier ignore.
 """
 
 from __future__ import annotations
@@ -78,7 +79,8 @@ def dump(document: Any, default: Callable[[Any], Any] | None = None) -> bytes:
 class Writer:
     """Collects the buffers of one envelope."""
 
-    def __init__(self, set_order: bool = False, substitute: Substitute | None = None) -> None:
+    def __init__(self, set_order: bool = False, substitute: Substitute | None = None, has_notes: bool = True) -> None:
+        self.has_notes = has_notes
         self.substitute = substitute
         self.set_order = set_order
         self.tags = 0
@@ -130,11 +132,11 @@ def read(body: Body, kinds: Mapping[str, Callable[..., Any]]) -> Any:
     def build(document: dict[str, Any]) -> Any:
         if TAG not in document:
             return document
-        kind, *fields = document[TAG]
+        kind, *fields = document.pop(TAG)
         if kind in _NUMBERS:
             return _NUMBERS[kind](*fields)
         if kind not in _BUFFERS:
-            return kinds[kind](*fields)
+            return kinds[kind](*fields, **document)
         offset, length, *rest = fields
         data = buffers[offset : offset + length]
         if len(data) != length:

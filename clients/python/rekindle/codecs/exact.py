@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import collections
 import dataclasses
-import io
 import types
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from datetime import date, datetime, time, timedelta, timezone
 from enum import Enum
 from functools import lru_cache, partial
@@ -17,10 +16,12 @@ from math import isfinite
 from typing import Any
 
 from ..errors import PayloadError, summary
-from . import envelope, generics, responses, sets
+from . import custom, envelope, exceptions, generics, sets
+from .custom.codec import Codec
 from .envelope import JSON, TAG, Body, Encoded, Substitute, Writer
+from .fields import absent, complete, complete_model, complete_tuple
 from .plain import TEXT_TYPES, lineage, unsupported
-from .references import name_of, resolve, variable_of
+from .references import Rebuilt, name_of, resolve, variable_of
 
 EXACT = "application/vnd.rekindle.exact"
 
@@ -30,8 +31,10 @@ _TEXT = frozenset({str})
 Encoder = Callable[[Any, Writer], Any]
 
 
-def encode(value: Any, set_order: bool = False, substitute: Substitute | None = None) -> Encoded:
+def encode(value: Any, set_order: bool = False, substitute: Substitute | None = None, notes: bool = True) -> Encoded:
     """Encodes a value with its types. With `set_order`, its sets also keep their order.
+
+    A digest that is stored needs `notes=False`, to equal that of earlier releases.
 
     Raises:
         PayloadError: It would not come back equal and of the same type.
@@ -41,7 +44,7 @@ def encode(value: Any, set_order: bool = False, substitute: Substitute | None = 
     try:
         if is_json((value,)):
             return JSON, (envelope.dump(value),)
-        writer = Writer(set_order, substitute)
+        writer = Writer(set_order, substitute, notes)
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
@@ -97,14 +100,14 @@ def _walk(value: Any, writer: Writer) -> Any:
     except PayloadError:
         if writer.substitute is None or (call := writer.substitute(value)) is None:
             raise
-    return _walk(_Rebuilt(call), writer)
+    return _walk(Rebuilt(call), writer)
 
 
-@dataclasses.dataclass
-class _Rebuilt:
-    """Stands for the value that `call` returns."""
-
-    call: Callable[[], Any]
+def _noted(tag: dict[str, Any], writer: Writer, **notes: Any) -> Any:
+    for name, note in notes.items() if writer.has_notes else ():
+        if note:
+            tag[name] = _walk(note, writer)
+    return tag
 
 
 def _call(arguments: Callable[[Any], Iterable[Any]]) -> Encoder:
@@ -158,22 +161,24 @@ def _subclass(base: type) -> Encoder:
             if base in (list, dict, set):
                 raise
             return _walk(_PLAIN_COPIES[base](value), writer)
-        attributes = _slots(value) | getattr(value, "__dict__", {})
+        attributes = exceptions.slots(value) | getattr(value, "__dict__", {})
         # An attribute dict, such as EasyDict, is its own `__dict__`.
         fields = [_PLAIN_COPIES[base](value), None if getattr(value, "__dict__", None) is value else attributes]
-        return writer.tag("subclass", name, *_walk(fields, writer))
+        tag = writer.tag("subclass", name, *_walk(fields, writer))
+        return _noted(tag, writer, unset=absent(type(value), attributes))
 
     return encode
 
 
-def _build_subclass(name: str, content: Any, attributes: dict[str, Any] | None) -> Any:
+def _build_subclass(name: str, content: Any, attributes: dict[str, Any] | None, unset: Collection[str] = ()) -> Any:
     cls, base = resolve(name), type(content)
     if base in (list, dict, set):
         value = base.__new__(cls)
         base.__init__(value, content)
     else:
         value = base.__new__(cls, content)
-    for attribute, item in ({"__dict__": value} if attributes is None else attributes).items():
+    attributes = {"__dict__": value} if attributes is None else complete(cls, attributes, unset, [content])
+    for attribute, item in attributes.items():
         object.__setattr__(value, attribute, item)
     return value
 
@@ -202,28 +207,34 @@ def _attributes(value: Any) -> dict[str, Any]:
     return {name: getattr(value, name) for name in names if hasattr(value, name)} | getattr(value, "__dict__", {})
 
 
+def _dataclass(value: Any, writer: Writer) -> Any:
+    attributes = _attributes(value)
+    tag = writer.tag("object", name_of(type(value)), _walk(attributes, writer))
+    return _noted(tag, writer, unset=absent(type(value), attributes))
+
+
+def _model(value: Any, writer: Writer) -> Any:
+    state = value.__getstate__()
+    tag = writer.tag("state", *_walk([generics.describe(type(value)), state], writer))
+    return _noted(tag, writer, unset=absent(type(value), state.get("__dict__", ()) if isinstance(state, dict) else ()))
+
+
+def _named_tuple(value: Any, writer: Writer) -> Any:
+    tag = writer.tag("namedtuple", name_of(type(value)), _walk(list(value), writer))
+    return _noted(tag, writer, names=list(value._fields))
+
+
 def _exception(error: BaseException, writer: Writer) -> Any:
-    """Keeps the type, the arguments, and the attributes that can be encoded."""
-    # OSError keeps its file names outside `args`.
-    arguments = OSError.__reduce__(error)[1] if isinstance(error, OSError) else error.args
-    if hasattr(error, "exceptions") and "builtins.BaseExceptionGroup" in lineage(type(error)):
-        arguments = (arguments[0], list(error.exceptions))
-    attributes = {}
-    for name, value in (_slots(error) | vars(error)).items():
-        if call := responses.describe(value):
-            value = _Rebuilt(call)
-        try:
-            encode(value)
-        except PayloadError:
-            continue
-        attributes[name] = value
-    return writer.tag("exception", name_of(type(error)), _walk(list(arguments), writer), _walk(attributes, writer))
+    with exceptions.entered(error):
+        fields, notes = exceptions.describe(error, lambda value: decode(*envelope.join(encode(value))))
+        return _noted(writer.tag("exception", *_walk(fields, writer)), writer, **notes)
 
 
-def _slots(error: object) -> dict[str, Any]:
-    members = (item for base in type(error).__mro__ if "__slots__" in vars(base) for item in vars(base).items())
-    names = [name for name, member in members if isinstance(member, types.MemberDescriptorType)]
-    return {name: getattr(error, name) for name in names if hasattr(error, name)}
+def _custom(codec: Codec, value: Any, writer: Writer) -> Any:
+    # A saved call uses the process's own table or generator, and not a copy.
+    if codec.assign is not None and writer.substitute is not None and (call := writer.substitute(value)):
+        return _walk(Rebuilt(call), writer)
+    return writer.tag("codec", codec.name, _walk(codec.encode(value), writer))
 
 
 def _validation_fields(error: Any) -> Iterable[Any]:
@@ -263,12 +274,14 @@ _ENCODERS: dict[type, Encoder] = {
     types.BuiltinFunctionType: _reference,
     types.MethodType: _method,
     partial: _tagged("partial", lambda value: (value.func, list(value.args), value.keywords)),
-    _Rebuilt: _tagged("rebuilt", lambda value: [value.call]),
+    Rebuilt: _tagged("rebuilt", lambda value: [value.call]),
 }
 
 
 @lru_cache(maxsize=1024)
 def _encoder(cls: type) -> Encoder:
+    if codec := custom.find(cls):
+        return partial(_custom, codec)
     if cls in _ENCODERS:
         return _ENCODERS[cls]
     names = lineage(cls)
@@ -282,11 +295,11 @@ def _encoder(cls: type) -> Encoder:
     if issubclass(cls, BaseException):
         return _exception
     if "pydantic.BaseModel" in names:
-        return _tagged("state", lambda value: (generics.describe(cls), value.__getstate__()))
+        return _model
     if dataclasses.is_dataclass(cls) and not issubclass(cls, dict | list | set | tuple | str | int | float):
-        return _tagged("object", lambda value: (name_of(cls), _attributes(value)))
+        return _dataclass
     if issubclass(cls, tuple) and hasattr(cls, "_fields"):
-        return _tagged("namedtuple", lambda value: (name_of(cls), list(value)))
+        return _named_tuple
     if package == "numpy" and cls.__name__ == "ndarray":
         return lambda value, writer: writer.array(value)
     if package == "numpy" and "numpy.generic" in names:
@@ -306,19 +319,22 @@ def _encoder(cls: type) -> Encoder:
     raise unsupported(cls)
 
 
-def _object(name: str, attributes: dict[str, Any]) -> Any:
+custom.on_register.append(_encoder.cache_clear)
+
+
+def _object(name: str, attributes: dict[str, Any], unset: Collection[str] = ()) -> Any:
     # `__init__` and `__post_init__` have already run for these attributes.
     cls = resolve(name)
     value = cls.__new__(cls)
-    for attribute, item in attributes.items():
+    for attribute, item in complete(cls, attributes, unset).items():
         object.__setattr__(value, attribute, item)
     return value
 
 
-def _state(description: Any, state: Any) -> Any:
+def _state(description: Any, state: Any, unset: Collection[str] = ()) -> Any:
     cls = generics.build(description)
     value = cls.__new__(cls)
-    value.__setstate__(state)
+    value.__setstate__(complete_model(cls, state, unset))
     return value
 
 
@@ -334,26 +350,9 @@ def _validation_error(title: str, errors: list[Any], input_type: Any) -> Any:
     return ValidationError.from_exception_data(title, errors, input_type)
 
 
-def _build_exception(name: str, arguments: list[Any], attributes: dict[str, Any]) -> Any:
-    # The parameters of a user's `__init__` need not match `args`, so only the built-in base class is initialised.
+def _build_named_tuple(name: str, items: list[Any], names: list[str] | None = None) -> Any:
     cls = resolve(name)
-    base: Any = next(base for base in cls.__mro__ if base.__module__ == "builtins")
-    try:
-        error = base.__new__(cls, *arguments)
-    except TypeError:
-        error = cls.__new__(cls, *arguments)
-    base.__init__(error, *arguments)
-    for attribute, value in attributes.items():
-        if isinstance(getattr(cls, attribute, None), types.MemberDescriptorType):
-            BaseException.__setattr__(error, attribute, value)
-        else:
-            vars(error)[attribute] = value
-    if "urllib.HTTPError" in lineage(cls):
-        # It is also a file, and without one it raises KeyError for any missing attribute. The body is not recorded.
-        fields = (attributes.get(field) for field in ("url", "code", "msg", "hdrs"))
-        resolve("urllib.error:HTTPError").__init__(error, *fields, io.BytesIO())
-        error.close()
-    return error
+    return tuple.__new__(cls, complete_tuple(cls, items, names))
 
 
 def _headers(name: str, items: list[tuple[str, str]]) -> Any:
@@ -366,14 +365,15 @@ def _headers(name: str, items: list[tuple[str, str]]) -> Any:
 _KINDS: dict[str, Callable[..., Any]] = {
     "attribute": getattr,
     "call": lambda name, arguments: resolve(name)(*arguments),
+    "codec": custom.decode,
     "dict": dict,
-    "exception": _build_exception,
+    "exception": exceptions.build,
     "frozenset": sets.build_frozen,
     "headers": _headers,
     "invalid": _validation_error,
     "moment": lambda name, text, zone, fold: resolve(name).fromisoformat(text).replace(tzinfo=zone, fold=fold),
     "name": resolve,
-    "namedtuple": lambda name, items: tuple.__new__(resolve(name), items),
+    "namedtuple": _build_named_tuple,
     "object": _object,
     "partial": lambda function, arguments, keywords: partial(function, *arguments, **keywords),
     "rebuilt": lambda call: call(),

@@ -5,14 +5,14 @@ from __future__ import annotations
 from ..errors import StepError, TerminalError, printable, summary
 from ..tracebacks import user_traceback
 from . import exact
-from .envelope import Body, Encoded, join
+from .envelope import Body, Encoded, join, size
 from .limits import LOGGED_BYTES, check_size
 
 _TRACEBACK_CHARACTERS = 8000
 
 
 class StepTraceback(Exception):
-    """The cause of a recorded exception: shows where the step raised it."""
+    """The last cause of a recorded exception: shows where the step raised it."""
 
     # Every traceback formatter prints these as the heading, and omits the module `builtins`.
     __module__ = "builtins"
@@ -31,7 +31,10 @@ def encode(error: BaseException, retry: bool) -> Encoded:
     """
     details = {"retry": retry, "traceback": format_traceback(error)}
     try:
-        encoded = check_size(exact.encode({"error": error, **details}), "the exception", LOGGED_BYTES)
+        encoded = exact.encode({"error": error, **details})
+        if size(encoded) > LOGGED_BYTES:
+            # It may fit without its cause.
+            encoded = check_size(exact.encode({"error": error, **details}, notes=False), "the exception", LOGGED_BYTES)
         copy = exact.decode(*join(encoded))["error"]
         # A future cannot carry StopIteration.
         if isinstance(copy, Exception) and not isinstance(copy, StopIteration) and summary(copy) == summary(error):
@@ -46,6 +49,9 @@ def decode(content_type: str, body: Body) -> tuple[Exception, bool]:
     """Returns the exception, and whether the step is attempted again."""
     record = exact.decode(content_type, body)
     error: Exception = record["error"]
+    root: BaseException = error
+    while root.__cause__ is not None:
+        root = root.__cause__
     # Frozen dataclasses reject ordinary assignment.
-    BaseException.__setattr__(error, "__cause__", StepTraceback("\n" + record["traceback"].rstrip()))
+    BaseException.__setattr__(root, "__cause__", StepTraceback("\n" + record["traceback"].rstrip()))
     return error, record["retry"]

@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Callable, Mapping, MappingView, Set
 from datetime import date, time, timedelta
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
 from ..errors import PayloadError, summary
-from . import envelope
+from . import custom, envelope
 from .envelope import JSON, TAG, Body, Encoded, Writer, dump_pieces
 
 BYTES = "application/octet-stream"
@@ -118,6 +118,8 @@ def _sorted(items: Set[Any]) -> list[Any]:
 @lru_cache(maxsize=1024)
 def _converter(cls: type) -> Callable[[Any, Writer], Any]:
     """Returns the function that takes an instance of `cls` one level closer to JSON."""
+    if (codec := custom.find(cls)) and codec.plain:
+        return partial(_custom, codec.plain[0])
     names = lineage(cls)
     if issubclass(cls, Enum):
         return lambda value, _: value.value
@@ -153,6 +155,18 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
 
         return lambda value, _: to_jsonable_python(value)
     raise unsupported(cls)
+
+
+custom.on_register.append(_converter.cache_clear)
+
+
+def _custom(convert: Callable[[Any], Any], value: Any, writer: Writer) -> Any:
+    try:
+        return convert(value)
+    except PayloadError:
+        raise
+    except Exception as error:
+        raise PayloadError(f"cannot encode a value of type `{type(value).__qualname__}`: {summary(error)}") from None
 
 
 def _numpy_item(value: Any, writer: Writer) -> Any:
@@ -197,5 +211,5 @@ def unsupported(cls: type) -> PayloadError:
     """The error for a value that no encoding supports."""
     return PayloadError(
         f"cannot encode a value of type `{cls.__module__}.{cls.__qualname__}`: "
-        "use JSON values, containers, dataclasses, pydantic models, bytes or numpy arrays"
+        "use JSON values, containers, dataclasses, pydantic models, bytes or numpy arrays, or `rekindle.register_codec`"
     )

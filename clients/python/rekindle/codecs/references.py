@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextvars import ContextVar
+from dataclasses import dataclass
 from importlib import import_module
 from typing import Any
 
@@ -13,6 +15,13 @@ local_objects: ContextVar[dict[str, Any] | None] = ContextVar("rekindle_local_ob
 """Set by `rekindle.testing` for an app that is declared inside a test function, and so is never loaded by another
 process.
 """
+
+
+@dataclass
+class Rebuilt:
+    """Stands for the value that `call` returns."""
+
+    call: Callable[[], Any]
 
 
 def name_of(target: Any) -> str:

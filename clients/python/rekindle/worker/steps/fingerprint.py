@@ -42,7 +42,7 @@ def _describe(value: Any) -> str:
         return repr(value)
     name = type(value).__qualname__
     try:
-        parts = exact.encode(value)[1]
+        parts = exact.encode(value, notes=False)[1]
     except PayloadError:
         # Connections, locks and the like differ between processes.
         return f"<{name}>"

@@ -1,8 +1,8 @@
 """Records what a step changes in the objects that it is given, and repeats that on replay, which skips the step.
 
-The objects are the arguments, the owner of a bound method and the variables of a closure. Containers, arrays and the
-app's own objects are followed. Connections and other objects of libraries are not, nor are global variables, which
-belong to the process and not to the role.
+The objects are the arguments, the owner of a bound method and the variables of a closure. Containers, arrays, values
+with a codec and the app's own objects are followed. Connections and other objects of libraries are not, nor are global
+variables, which belong to the process and not to the role.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from ... import codecs
-from ...codecs import Body, Encoded, exact
+from ...codecs import Body, Encoded, custom, exact
 from ...codecs.plain import lineage
 from ...errors import PayloadError
 from ...tracebacks import PACKAGE_DIRECTORY
@@ -159,7 +159,7 @@ class _Comparison:
                 changed.append((value, kind, before, after, kept))
         changes, changed_ids = [], {id(it[0]) for it in changed}
         for value, kind, before, after, kept in changed:
-            added = [value.copy()] if kind is _ARRAY else after[kept:]
+            added = [value.copy()] if kind is _ARRAY else [(value,)] if kind is _ENCODED else after[kept:]
             moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
             items = [None if at in moved else item for at, item in enumerate(added)]
             # Another task may replace an item once more before the result arrives, which an outline would not show.
@@ -365,7 +365,7 @@ def _outline(items: list[Any]) -> int:
 
 def _digest(items: list[Any]) -> int:
     try:
-        return crc32(codecs.join(exact.encode(items))[1])
+        return crc32(codecs.join(exact.encode(items, notes=False))[1])
     except PayloadError:
         return _outline(items)
 
@@ -435,6 +435,14 @@ def _read_array(array: Any) -> list[Any]:
     return [crc32(array.reshape(-1).view("uint8") if array.flags.c_contiguous else array.tobytes())]
 
 
+def _write_encoded(value: Any, items: list[Any]) -> None:
+    codec = custom.find(type(value))
+    if codec is None or codec.assign is None:
+        raise Unrepeatable(f"a codec cannot change a `{type(value).__name__}` in place")
+    codec.assign(value, *items[0])
+
+
+_ENCODED = _Kind(lambda value: [_digest([value])], _write_encoded)
 _OBJECT = _Kind(_read_object, _write_object)
 _MAPPING = _Kind(lambda value: list(chain.from_iterable(value.items())), _write_mapping)
 _CELL = _Kind(_read_cell, _write_cell)
@@ -475,4 +483,10 @@ def _kind(cls: type) -> _Kind | None:
     if "numpy.ndarray" in names:
         return None if "numpy.MaskedArray" in names else _ARRAY
     is_data = dataclasses.is_dataclass(cls) or "pydantic.BaseModel" in names or cls is SimpleNamespace
-    return _OBJECT if is_data or is_own(sys.modules.get(cls.__module__)) else None
+    is_followed = is_data or is_own(sys.modules.get(cls.__module__))
+    if (codec := custom.find(cls)) and codec.plain and not (is_followed and cls.__dictoffset__):
+        return _ENCODED
+    return _OBJECT if is_followed else None
+
+
+custom.on_register.append(_kind.cache_clear)

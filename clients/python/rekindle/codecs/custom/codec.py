@@ -1,0 +1,37 @@
+"""How one type is converted to values that the encodings support."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from ...errors import PayloadError
+
+Conversion = Callable[[Any], Any]
+
+
+class Codec(NamedTuple):
+    """`encode` and `decode` serve the exact encoding, which records `name`."""
+
+    name: str
+    encode: Conversion
+    decode: Conversion
+    plain: tuple[Conversion, Conversion] | None = None
+    """The same pair for the plain encoding. Only mutable types of libraries have one."""
+    assign: Callable[[Any, Any], None] | None = None
+    """Makes an object equal to another, to repeat what a step did to its argument."""
+
+    def for_subclass(self, cls: type) -> Codec:
+        """Returns a codec that refuses to record a value which would come back as another class."""
+
+        def encode(value: Any) -> Any:
+            if type(self.decode(self.encode(value))) is not cls:
+                raise PayloadError(f"the codec of `{self.name}` does not restore `{cls.__qualname__}`: register another")
+            return self.encode(value)
+
+        return self._replace(encode=encode)
+
+
+def reinitialise(target: Any, source: Any) -> None:
+    """An `assign` for classes whose constructor takes an instance."""
+    target.__init__(source)
