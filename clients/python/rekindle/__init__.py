@@ -16,11 +16,14 @@ if _sys.hexversion < 0x030A0000:
 from . import typed as typed
 from .allowed import AllowedMessage
 from .app import App
+from .callbacks import CallbackRequest
 from .children import Child
+from .codecs.custom import register_codec
 from .context import Context
 from .errors import (
     AppError,
     ClientError,
+    CsvError,
     Forbidden,
     HistoryFull,
     InputMismatchWarning,
@@ -62,7 +65,7 @@ from .retry import Retry
 from .signals import Callback, Request
 from .steps import step
 from .worker.replay.checkpoints.progress import NO_STATE
-from .worker.steps import idempotency_key, step_attempt
+from .worker.steps import idempotency_key, step_attempt, step_cancelled
 from .workflows import Protocol
 
 __version__ = "0.3.0"
@@ -83,6 +86,7 @@ _LAZY = {
     "SessionInfo": ".client.models",
     "Status": ".client.models",
     "StreamEvent": ".client.models",
+    "read_csv": ".tables.reading",
 }
 
 if TYPE_CHECKING:
@@ -91,6 +95,7 @@ if TYPE_CHECKING:
     from .client.models import Question, SessionInfo, Status, StreamEvent
     from .client.sync import Client, Handle
     from .mapping import DeadLetter, MapResult
+    from .tables.reading import read_csv
 else:
 
     def __getattr__(name):
@@ -112,10 +117,12 @@ __all__ = [
     "AsyncClient",
     "AsyncHandle",
     "Callback",
+    "CallbackRequest",
     "Child",
     "Client",
     "ClientError",
     "Context",
+    "CsvError",
     "DeadLetter",
     "FailedMessage",
     "Failure",
@@ -166,6 +173,9 @@ __all__ = [
     "UnknownWorkflow",
     "UsageError",
     "idempotency_key",
+    "read_csv",
+    "register_codec",
     "step",
     "step_attempt",
+    "step_cancelled",
 ]

@@ -166,6 +166,7 @@ class App:
         timeout: Duration | None = None,
         limit: str | None = None,
         max_dead_letters: int = 1000,
+        escape_formulas: bool = True,
         **options: Any,
     ) -> Callable[[HookFunction], HookFunction]:
         """Declares a workflow that applies `function(item)` to each item in a pool, and returns a `MapResult`.
@@ -184,14 +185,16 @@ class App:
             retry: As for a step. An item that still fails becomes a `DeadLetter`.
             timeout: Of one call.
             limit: Each call waits for this `limit`.
-            max_dead_letters: With more, the session fails.
+            max_dead_letters: With more, or if every item is one, the session fails and leaves `output` as it was.
+            escape_formulas: In a CSV output, text that a spreadsheet would evaluate gets a leading apostrophe.
             options: Those of `role` for the workers, such as `resources`.
         """
         from .mapping import Map
 
         def declare(function: HookFunction) -> HookFunction:
             reading = (items, total, load is not None, batch, output)
-            spec = Map(function, name or function.__name__, *reading, retry, timeout, limit, max_dead_letters)
+            failures = (retry, timeout, limit, max_dead_letters)
+            spec = Map(function, name or function.__name__, *reading, *failures, escape_formulas)
             pool = self.add_protocol(spec.name, Protocol(spec.protocol))
             pool.protocol = os.path.join(os.path.dirname(self.protocol), f"{spec.name}.map.scr")
             pool.role("writer")(spec.writer)

@@ -46,6 +46,12 @@ class TerminalError(RekindleError):
     code = "TERMINAL"
 
 
+class CsvError(TerminalError):
+    """A CSV file is missing, damaged or ambiguous, or a row does not fit its type. The message names the line."""
+
+    code = "CSV"
+
+
 class StepError(RekindleError):
     """Replaces an exception of a step that cannot be recorded with its own type and arguments."""
 

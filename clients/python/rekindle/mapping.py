@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
-import csv
+import asyncio
 import inspect
-import io
 import itertools
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from dataclasses import dataclass, field
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, get_type_hints
+from typing import TYPE_CHECKING, Any, get_args, get_type_hints
+from zlib import crc32
 
 from . import codecs, flow
 from .durations import Duration
-from .errors import AppError, OutcomeUnknown, TerminalError, summary
+from .errors import AppError, NotExecuted, OutcomeUnknown, TerminalError, summary
 from .retry import Retry
+from .tables import frames, output
+from .tables.conversion import Table
+from .tables.reading import CsvFile
 from .worker.replay.scope import current_run
+from .worker.steps import current_attempt
 
 if TYPE_CHECKING:
     from .context import Context
@@ -80,6 +84,9 @@ class _Writer:
     unwritten: str = ""
     written_bytes: int = 0
     published: int = 0
+    checksum: int = 0
+    draft: str | None = None
+    """Identifies the file that becomes the output. A session that version 0.3 began has none, and writes in place."""
 
     @property
     def done(self) -> int:
@@ -101,6 +108,7 @@ class Map:
     timeout: Duration | None
     limit: str | None
     max_dead_letters: int
+    escape_formulas: bool = True
 
     def __post_init__(self) -> None:
         if not (self.name.isascii() and self.name.isidentifier()) or self.name in ("reader", "writer"):
@@ -129,7 +137,9 @@ class Map:
 
     async def reader(self, ctx: Context, input: Any = None) -> None:
         """Cuts the items into batches, and hands each to a free worker."""
-        items = input if self.items is None else self.items(input)
+        items = frames.as_rows(input if self.items is None else self.items(input))
+        if isinstance(items, CsvFile):
+            items = Table(items.options, items.type or self._item_type())
         if not _is_sequence(items):
             source = "the input" if self.items is None else "the result of `items`"
             raise TerminalError(f"map `{self.name}`: {source} must be a list of items, but is `{type(items).__name__}`")
@@ -138,6 +148,10 @@ class Map:
             await ctx.send("writer", "total", total)
         await ctx.dispatch(self.name, _batches(items, self.batch or 1), state=True)
 
+    def _item_type(self) -> Any:
+        annotation = _first_annotation(self.function)
+        return next(iter(get_args(annotation)), None) if self.batch else annotation
+
     async def worker(self, ctx: Context) -> None:
         """Sends the writer one outcome for each item: `[result]`, or `[item, error]`."""
         while True:
@@ -145,8 +159,11 @@ class Map:
             message = await ctx.receive("reader")
             if message.label == "stop":
                 return await ctx.send("writer", "stop")
-            first, items = message.payload
-            await ctx.send("writer", "outcomes", [first, await self._outcomes(ctx, items, self.retry)])
+            first, items, *rejected = message.payload
+            outcomes = await self._outcomes(ctx, items, self.retry) if items else []
+            for position, *outcome in rejected:
+                outcomes.insert(position, outcome)
+            await ctx.send("writer", "outcomes", [first, outcomes])
             await ctx.send("reader", "ready")
 
     async def _outcomes(self, ctx: Context, items: list[Any], retry: Retry | int | None) -> list[list[Any]]:
@@ -156,15 +173,19 @@ class Map:
         """
         apply = self._apply_async if inspect.iscoroutinefunction(self.function) else self._apply
         options: dict[str, Any] = {"retry": retry, "timeout": self.timeout, flow.DECORATED: (self.limit, None)}
+        # A test's crash runs reuse outcomes by their keys, and so cannot follow a batch that is halved differently.
+        if (run := current_run.get()) is not None and not run.resources.is_test:
+            options["unknown"] = _record_crash
         for _ in range(1 + _CRASHES_PER_ITEM):
             try:
                 results: Any = await ctx.step(self.name, apply, items, ctx.loaded, **options)
-                return [[result] for result in results]
+                if results is not None:
+                    return [[result] for result in results]
             except Exception as error:
-                if len(items) > 1:
-                    break
-                if not isinstance(error, OutcomeUnknown):
+                if len(items) == 1 and not isinstance(error, OutcomeUnknown):
                     return [[items[0], summary(error)]]
+            if len(items) > 1:
+                break
         else:
             return [[items[0], f"its worker crashed {1 + _CRASHES_PER_ITEM} times"]]
         outcomes = []
@@ -185,7 +206,7 @@ class Map:
 
     def _results(self, returned: Any, count: int) -> list[Any]:
         # Arrays and tensors, and their scalars, have `tolist`.
-        returned = returned.tolist() if hasattr(returned, "tolist") else returned
+        returned = returned.tolist() if hasattr(returned, "tolist") else frames.as_rows(returned)
         if self.batch and not _is_sequence(returned):
             raise TypeError(f"`{self.name}` must return a list of results, but returned a `{type(returned).__name__}`")
         results = list(returned) if self.batch else [returned]
@@ -197,7 +218,18 @@ class Map:
     async def writer(self, ctx: Context, input: Any = None) -> MapResult:
         """Puts the outcomes back in the order of the items, and keeps them or writes them to the output."""
         path = self.output(input) if callable(self.output) else self.output
-        state: _Writer = ctx.restored or _Writer((await ctx.receive("reader")).payload)
+        state: _Writer = ctx.restored or _Writer((await ctx.receive("reader")).payload, draft=ctx.uuid().hex)
+        try:
+            await self._collect(ctx, state, path)
+        except (TerminalError, asyncio.CancelledError):
+            if path is not None and state.draft:
+                await ctx.step("discard", output.discard, os.fspath(path), state.draft, idempotent=True)
+            raise
+        state.total = state.done
+        await _publish(ctx, state)
+        return state.result
+
+    async def _collect(self, ctx: Context, state: _Writer, path: Path | None) -> None:
         async for message in ctx.collect(self.name):
             if message.label == "outcomes":
                 state.early[message.payload[0]] = message.payload[1]
@@ -208,11 +240,14 @@ class Map:
             if state.done - state.published > _PROGRESS_STEP * (state.total or state.published):
                 await _publish(ctx, state)
             await ctx.checkpoint(state)
+        if state.done and not state.result.succeeded:
+            error = state.result.dead_letters[0].error
+            raise TerminalError(f"map `{self.name}`: all {state.done} items failed; item 0 failed with {error}")
         if path is not None:
             await _flush(ctx, state, path)
-        state.total = state.done
-        await _publish(ctx, state)
-        return state.result
+        if path is not None and state.draft:
+            draft = state.draft, state.written_bytes, state.checksum
+            await ctx.step("replace", output.replace, os.fspath(path), *draft, idempotent=True)
 
     def _take(self, state: _Writer, outcomes: list[list[Any]], path: Path | None) -> None:
         results, dead_letters = [], state.result.dead_letters
@@ -233,11 +268,21 @@ class Map:
             state.result.results += results
             return
         try:
-            state.unwritten += (
-                _csv(state, results) if os.fspath(path).lower().endswith(".csv") else _json_lines(results)
-            )
+            is_csv = os.fspath(path).lower().endswith(".csv")
+            state.unwritten += _csv(state, results, self.escape_formulas) if is_csv else _json_lines(results)
         except (TypeError, ValueError) as error:
             raise TerminalError(f"map `{self.name}`: a result cannot be written to {path}: {error}") from None
+
+
+async def _record_crash(items: list[Any], model: Any) -> None:
+    """Makes None the result of a step that a crash interrupted.
+
+    A result counts as progress, so the search for an item that kills its process does not use up `max_restarts`.
+    """
+    attempt = current_attempt.get()
+    if attempt is None or not attempt.call.was_interrupted:
+        # The previous attempt has timed out.
+        raise NotExecuted
 
 
 def _is_sequence(value: object) -> bool:
@@ -247,12 +292,16 @@ def _is_sequence(value: object) -> bool:
 
 
 def _batches(items: Iterable[Any], size: int) -> Iterator[list[Any]]:
-    """Yields each batch after the index of its first item."""
+    """Yields each batch after the index of its first item, and before the rows of a file that do not convert."""
     remaining = iter(items)
     for first in itertools.count(0, size):
         if not (batch := list(itertools.islice(remaining, size))):
             return
-        yield [first, batch]
+        if isinstance(items, Table):
+            rejected = [[position, row.values, row.error] for position, row in enumerate(batch) if row.error]
+            yield [first, [row.values for row in batch if not row.error], *rejected]
+        else:
+            yield [first, batch]
 
 
 def _convert(value: Any, annotation: Any) -> Any:
@@ -268,18 +317,20 @@ def _first_annotation(function: Callable[..., Any]) -> Any:
     return get_type_hints(holder, getattr(inspect.unwrap(function), "__globals__", {}), include_extras=True)["value"]
 
 
-def _csv(state: _Writer, results: list[Any]) -> str:
+def _csv(state: _Writer, results: list[Any], escapes_formulas: bool) -> str:
     """The keys of the first result, if it is a mapping, are the header."""
-    text = io.StringIO()
+    rows = []
     for result in results:
         if not isinstance(result, Mapping):
-            csv.writer(text, lineterminator="\n").writerow(result if isinstance(result, list) else [result])
+            rows.append(result if isinstance(result, list) else [result])
             continue
         if state.columns is None:
             state.columns = list(result)
-            csv.writer(text, lineterminator="\n").writerow(state.columns)
-        csv.DictWriter(text, state.columns, lineterminator="\n").writerow(result)
-    return text.getvalue()
+            rows.append(state.columns)
+        if extra := result.keys() - state.columns:
+            raise ValueError(f"the first result has no key `{min(extra)}`")
+        rows.append([result.get(column) for column in state.columns])
+    return "".join(output.csv_line(row, escapes_formulas) for row in rows)
 
 
 def _json_lines(results: list[Any]) -> str:
@@ -293,17 +344,7 @@ async def _publish(ctx: Context, state: _Writer) -> None:
 
 async def _flush(ctx: Context, state: _Writer, path: Path) -> None:
     data = state.unwritten.encode(errors="backslashreplace")
-    await ctx.step("write", _write, os.fspath(path), state.written_bytes, data, idempotent=True)
+    place = os.fspath(path), state.draft, state.written_bytes
+    state.draft = await ctx.step("write", output.write, *place, data, idempotent=True)
     state.unwritten, state.written_bytes = "", state.written_bytes + len(data)
-
-
-def _write(path: str, offset: int, data: bytes) -> None:
-    """A repeated call writes the same bytes to the same place."""
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o666), "wb") as file:
-        if os.fstat(file.fileno()).st_size < offset:
-            raise OSError(f"{path} has lost its first {offset} bytes; put it on storage that all agents share")
-        file.seek(offset)
-        file.write(data)
-        file.truncate()
-        file.flush()
-        os.fsync(file.fileno())
+    state.checksum = crc32(data, state.checksum)

@@ -99,6 +99,7 @@ class Session:
     def _create_host(self, app: App) -> Host:
         host = Host(app, self._loop, self._on_write)
         host.on_exception = self._on_exception
+        host.resources.is_test = True
         host.resources.replacements = self._plan.replacements
         return host
 

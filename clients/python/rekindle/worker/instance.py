@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from .. import codecs, hooks, tracing
 from ..codecs import Body, Encoded, failures
+from ..codecs.fields import ClassChanged
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary, terminal_error
 from ..roles import Role
@@ -81,6 +82,8 @@ class Instance:
         elif kind == "abort":
             if header.get("abandoned") and not header.get("stopping"):
                 self.steps.outlive_round()
+            if header.get("stopping") or not header.get("abandoned"):
+                self.steps.attempts.report_running()
             self._abort(header.get("abandoned", False))
         elif self._answers or kind == "cancel" or (self.run.tasks.is_concurrent and kind != "run"):
             self._answers.append((kind, header, body))
@@ -121,6 +124,8 @@ class Instance:
         elif (step := self.steps.pending.get(header.get("request", 0))) is not None:
             try:
                 step.receive(kind, header, body)
+            except ClassChanged as error:
+                self._diverge(f"{step.call.place}: the outcome of step `{step.call.name}` does not decode: {error}")
             except mutations.Unrepeatable as error:
                 self._diverge(
                     f"{step.call.place}: step `{step.call.name}` changed an object that it was given, and the replay "
@@ -227,6 +232,9 @@ class Instance:
                     await self.run.tasks.change()
         if self.steps.attempts.stragglers:
             await stragglers.wait(self.steps.attempts.stragglers, self._has_crashed)
+        if failure is None and self.run.is_extended and not self.run.inbox.is_empty():
+            await self.run.inbox.report_unread()
+        self.steps.attempts.report_running()
         self.link.is_closed = True
         if failure is not None and not (self.link.is_cancelled and isinstance(failure, asyncio.CancelledError)):
             if terminal is None and not self._stopping():

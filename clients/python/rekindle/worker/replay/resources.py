@@ -16,6 +16,7 @@ class Resources:
     def __init__(self, settings: Mapping[str, Any], source: str | None) -> None:
         self.settings = settings
         self.source = source
+        self.is_test = False
         self.replacements: Sequence[tuple[object, Callable[..., object]]] = ()
         """In a test: a step's name or function, and what runs in its place."""
 

@@ -23,6 +23,8 @@ class Call:
     """It does nothing, and only marks a place in the journal."""
     origin: str | None = None
     """The key of the call before a rollback that this one continues."""
+    was_interrupted = False
+    """A crash has interrupted the current attempt."""
     settles = 0
     """The number of an interrupted attempt whose outcome it only has to learn, in an instance without the role."""
 

@@ -8,6 +8,7 @@ from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Literal
 
 from ...codecs import Body, exact, failures
+from ...codecs.fields import ClassChanged
 from ...errors import PayloadError
 from .. import undo
 from ..transport import Header
@@ -79,19 +80,22 @@ class Step:
         """Handles a frame for the current request.
 
         Raises:
-            mutations.Unrepeatable: The replay would differ from the recorded run.
+            mutations.Unrepeatable, ClassChanged: The replay would differ from the recorded run.
         """
         call = self.call
         if kind == "run":
             self._state = "running"
             call.execution = header.get("execution", "")
             call.origin = header.get("key")
+            call.was_interrupted = bool(header.get("unknown"))
             in_doubt = (self._in_doubt or bool(header.get("unknown"))) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
         elif kind == "result":
             try:
                 self._conclude(header, body)
+            except ClassChanged:
+                raise
             except PayloadError as error:
                 self._raise(error)
         elif call.answer.done():

@@ -14,9 +14,9 @@ import os
 
 import rekindle
 
-app = rekindle.App("killer")
+app = rekindle.App("killer", max_restarts=1)
 
-@app.map(items=range, batch=2, workers=2, load=os.getpid)
+@app.map(items=range, batch=3, workers=2, load=os.getpid)
 def double(numbers, pid):
     assert pid == os.getpid()
     if 3 in numbers:
@@ -109,8 +109,52 @@ class Table:
 @pytest.mark.parametrize("returned", [Table(), {"score": [1]}, "1"])
 def test_a_batch_result_that_iterates_over_something_else_is_an_error(returned):
     score = rekindle.App("maps").map(name="score", batch=2, workers=1)(lambda rows: returned)
-    result = testing.run(score, [7])
-    assert result.results == [] and "must return a list of results" in result.dead_letters[0].error
+    with pytest.raises(rekindle.SessionFailed, match="must return a list of results"):
+        testing.run(score, [7])
+
+
+@pytest.mark.parametrize(("items", "reason"), [([0], "all 1 items failed"), ([1, 0, 0], "more than 1 dead letters")])
+def test_a_map_that_fails_keeps_the_previous_output(tmp_path, items, reason):
+    (path := tmp_path / "out.csv").write_text("previous")
+
+    @rekindle.App("maps").map(output=path, workers=1, max_dead_letters=1)
+    def long_line(divisor):
+        return "x" * (300_000 // divisor)
+
+    with pytest.raises(rekindle.SessionFailed, match=f"{reason}.*ZeroDivisionError"):
+        testing.run(long_line, items)
+    assert (path.read_text(), list(tmp_path.iterdir())) == ("previous", [path])
+
+
+def test_the_output_keeps_its_link_and_permissions(tmp_path):
+    (target := tmp_path / "target").touch(0o600)
+    (link := tmp_path / "out.csv").symlink_to(target)
+    testing.run(rekindle.App("maps").map(name="copy", output=link, workers=1)(lambda item: item), [1])
+    assert (link.is_symlink(), target.read_text(), target.stat().st_mode & 0o777) == (True, "1\n", 0o600)
+
+
+def test_text_stays_text_in_a_spreadsheet(tmp_path):
+    path, values = tmp_path / "out.csv", ["=1+1", "+49", "-a", "@b", "'=c", "d;=e", "f\rg", "-1.50", -2]
+    testing.run(rekindle.App("maps").map(name="copy", output=path, workers=1)(lambda item: {"=": item}), values)
+    lines = ["'=", "'=1+1", "'+49", "'-a", "'@b", "''=c", '"d;=e"', '"f\rg"', "-1.50", "-2", ""]
+    assert path.read_bytes().decode().split("\n") == lines
+    assert [row["="] for row in rekindle.read_csv(path)] == list(map(str, values))
+
+
+def test_a_row_that_does_not_convert_is_a_dead_letter_with_its_line(tmp_path):
+    (path := tmp_path / "in.csv").write_text("Name;Amount\na;1.5\nb;2\nc\nd;4\ne;x", encoding="utf-8-sig")
+
+    @rekindle.App("maps").map(items=rekindle.read_csv, batch=4, workers=1)
+    def double(rows: list[Row]):
+        return [2 * row.amount for row in rows]
+
+    result = testing.run(double, path, crash="reader")
+    assert (result.results, [letter.index for letter in result.dead_letters]) == ([4, 8], [0, 2, 4])
+    error = f"{path}, line 6: column `amount`: expected int, got 'x'"
+    assert result.dead_letters[2] == DeadLetter(4, {"Name": "e", "Amount": "x"}, error)
+    path.write_text("")
+    with pytest.raises(rekindle.SessionFailed, match="is empty"):
+        testing.run(double, path)
 
 
 def test_an_item_that_kills_its_process_becomes_a_dead_letter(tmp_path):

@@ -1,0 +1,1 @@
+"""The files and tables that a map reads and writes."""

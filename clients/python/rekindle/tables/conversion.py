@@ -1,0 +1,170 @@
+"""Converts the cells of a CSV file to the types of their columns."""
+
+from __future__ import annotations
+
+import json
+import reprlib
+import unicodedata
+from collections.abc import Callable, Iterator, Mapping
+from datetime import date, datetime, time
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin
+
+from . import cells, columns
+from .columns import Column
+from .layout import Layout, Options, Record
+from .output import unescape
+
+T = TypeVar("T")
+
+_NUMBERS, _DATES = (int, float, Decimal), (date, datetime)
+
+
+class Row(NamedTuple):
+    """Values that the row's annotation can decode or, with an error, the text of the cells."""
+
+    line: int
+    values: dict[str, Any]
+    error: str | None = None
+
+
+class _Ambiguous(Exception):
+    """A cell has two readings, and the file does not show which one it means."""
+
+
+class Table:
+    """The rows of a file, for one annotation."""
+
+    def __init__(self, options: Options, annotation: Any) -> None:
+        declared = columns.of(annotation)
+        self._options = options
+        self.layout = Layout(options, declared)
+        self._names = [self._text(name) for name in self.layout.header.cells]
+        while not self._names[-1]:
+            self._names.pop()
+        types = columns.value_types(annotation)
+        self._columns = self._locate(declared or [Column(name, types, True) for name in self._names])
+        self._conventions: dict[object, set[str]] = {}
+
+    def __len__(self) -> int:
+        return self.layout.count
+
+    def __iter__(self) -> Iterator[Row]:
+        for record in self.layout.rows():
+            try:
+                row = Row(record.line, self._values(record))
+            except _Ambiguous as error:
+                raise self.layout.error(record.line, str(error)) from None
+            except ValueError as error:
+                names = [*self._names, *(f"column {at + 1}" for at in range(len(self._names), len(record.cells)))]
+                texts = dict(zip(names, record.cells, strict=False))
+                row = Row(record.line, texts, str(self.layout.error(record.line, str(error))))
+            yield row
+
+    def _locate(self, wanted: list[Column]) -> list[tuple[int, Column]]:
+        keys, line = list(map(cells.column_key, self._names)), self.layout.header.line
+        located, missing = [], []
+        for column in wanted:
+            places = [at for at, name in enumerate(self._names) if name == column.name]
+            places = places or [at for at, key in enumerate(keys) if key == cells.column_key(column.name)]
+            if len(places) > 1:
+                remedy = "rename them, or pass `skip=` if this line is not the header"
+                raise self.layout.error(line, f"{len(places)} columns are named {column.name!r}: {remedy}")
+            if places:
+                located.append((places[0], column))
+            elif column.is_required:
+                missing.append(column)
+        if missing or not located:
+            names = ", ".join(f"`{column.name}`" for column in missing or wanted)
+            raise self.layout.error(line, f"the header has no column {names}; it has {str(self._names)[:500]}")
+        return located
+
+    def _values(self, record: Record) -> dict[str, Any]:
+        width = len(self._names)
+        if len(record.cells) < width or any(map(str.strip, record.cells[width:])):
+            raise ValueError(
+                f"the row has {len(record.cells)} values, but the header in line {self.layout.header.line} has {width}; "
+                "quote values that contain the delimiter, or pass `skip=` if that line is not the header"
+            )
+        values: dict[str, Any] = {}
+        for at, column in self._columns:
+            if text := self._text(record.cells[at]):
+                values[column.name] = self._value(text, column)
+            elif type(None) in column.types:
+                values[column.name] = None
+            elif column.is_required and str in column.types:
+                values[column.name] = ""
+            elif column.is_required:
+                raise ValueError(f"column `{column.name}` is empty")
+        return values
+
+    def _text(self, cell: str) -> str:
+        return cell if self._options.verbatim else unescape(unicodedata.normalize("NFC", cell.strip().replace("\xa0", " ")))
+
+    def _value(self, text: str, column: Column) -> Any:
+        types = [cls for cls in column.types if cls is not type(None)]
+        for cls in types:
+            try:
+                return text if cls is str else self._convert(text.strip(), cls)
+            except (ValueError, KeyError):
+                continue
+        expected = " or ".join(cls.__name__ if isinstance(cls, type) else str(cls) for cls in types)
+        remedy = "; write it as 2024-01-31, or pass `date_format=`" if types[0] in _DATES else ""
+        raise ValueError(f"column `{column.name}`: expected {expected}, got {reprlib.repr(text)}{remedy}")
+
+    def _convert(self, text: str, cls: Any) -> Any:
+        """Returns a JSON value."""
+        if cls in _NUMBERS:
+            number = self._number(text)
+            if cls is int and number != number.to_integral_value():
+                raise ValueError
+            return str(number) if cls is Decimal else cls(number)
+        if cls is bool:
+            return cells.TRUTH[text.lower()]
+        if cls in _DATES:
+            moment = self._moment(text)
+            if cls is date and moment.time() != time():
+                raise ValueError
+            return (moment.date() if cls is date else moment).isoformat()
+        if cls is time:
+            return cells.clock(text).isoformat()
+        origin = get_origin(cls) or cls
+        if origin is Literal or (isinstance(origin, type) and issubclass(origin, Enum)):
+            choices = [getattr(choice, "value", choice) for choice in get_args(cls) or cls]
+            return next((choice for choice in choices if str(choice) == text), text)
+        return json.loads(text) if origin in (list, dict, tuple, set) or columns.of(origin) else text
+
+    def _number(self, text: str) -> Decimal:
+        if text.isdecimal():
+            return Decimal(text)
+        readings = cells.numbers(text)
+        if self._options.decimal:
+            return readings[self._options.decimal]
+        # Spreadsheets that write a decimal comma separate with semicolons.
+        usual = {"."} if "." in text and self.layout.delimiter != ";" else set()
+        if (number := self._choose(readings, cells.numbers, _NUMBERS, usual)) is None:
+            raise _Ambiguous(f'{text!r} may be {readings["."]} or {readings[","]}: pass `decimal="."` or `decimal=","`')
+        return number
+
+    def _moment(self, text: str) -> datetime:
+        if self._options.date_format:
+            return cells.formatted_moment(text, self._options.date_format)
+        if (moment := self._choose(cells.moments(text), cells.moments, _DATES, set())) is None:
+            raise _Ambiguous(f'{text!r} may begin with the day or the month: pass a `date_format` such as "%d/%m/%Y"')
+        return moment
+
+    def _choose(
+        self, readings: dict[str, T], read: Callable[[str], Mapping[str, T]], types: tuple[type, ...], usual: set[str]
+    ) -> T | None:
+        """Decides between two readings by the other cells of these types, if those all follow one convention."""
+        if not readings:
+            raise ValueError
+        if len(set(readings.values())) == 1:
+            return next(iter(readings.values()))
+        if types not in self._conventions:
+            places = [at for at, column in self._columns if any(cls in types for cls in column.types)]
+            texts = (row.cells[at].strip() for row in self.layout.rows() for at in places if at < len(row.cells))
+            self._conventions[types] = {name for other in map(read, texts) if len(other) == 1 for name in other}
+        conventions = self._conventions[types] or usual
+        return readings[min(conventions)] if len(conventions) == 1 else None

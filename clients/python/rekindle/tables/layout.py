@@ -1,0 +1,133 @@
+"""Finds the encoding, delimiter, header and data rows of a CSV file."""
+
+from __future__ import annotations
+
+import csv
+import re
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE, BOM_UTF32_BE, BOM_UTF32_LE
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple
+
+from ..codecs import MESSAGE_BYTES
+from ..errors import CsvError
+from .cells import column_key
+from .columns import Column
+
+_DELIMITERS = ",;\t|"
+_HEADER_SEARCH_ROWS = 50
+_BYTE_ORDER_MARKS = {
+    "utf-8-sig": (BOM_UTF8,),
+    "utf-32": (BOM_UTF32_LE, BOM_UTF32_BE),
+    "utf-16": (BOM_UTF16_LE, BOM_UTF16_BE),
+}
+_WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+_UNDECODED = re.compile("[\udc80-\udcff]")
+_FOOTER = re.compile(r"((grand |sub)?totals?|sum):?|```", re.IGNORECASE)
+
+
+@dataclass(frozen=True)
+class Options:
+    """The arguments of `read_csv`."""
+
+    path: str
+    delimiter: str | None
+    encoding: str | None
+    decimal: str | None
+    date_format: str | None
+    skip: int
+    footer: int | None
+    verbatim: bool
+
+
+class Record(NamedTuple):
+    """A row that is not empty."""
+
+    line: int
+    cells: list[str]
+
+
+class Layout:
+    """Reads the whole file once, so that a damaged one fails before any row is processed."""
+
+    def __init__(self, options: Options, columns: list[Column] | None) -> None:
+        self._options = options
+        self._encoding = self._find_encoding()
+        csv.field_size_limit(max(csv.field_size_limit(), MESSAGE_BYTES))
+        self.delimiter, self.header = self._find_header(columns)
+        self.count = self._count_rows()
+
+    def rows(self) -> Iterator[Record]:
+        """The rows between the header and the footer."""
+        return islice(self._after_header(), self.count)
+
+    def error(self, line: int, problem: str) -> CsvError:
+        """An error that names the file and the line."""
+        return CsvError(f"{self._options.path}, line {line}: {problem}")
+
+    def _find_encoding(self) -> str:
+        path = self._options.path
+        try:
+            with open(path, "rb") as file:
+                start = file.read(4)
+        except (FileNotFoundError, IsADirectoryError) as error:
+            raise CsvError(f"cannot read {path}: {error.strerror}") from None
+        if start.startswith(_WORKBOOKS):
+            raise CsvError(f"{path} is a workbook or an archive: save it as CSV")
+        marked = next((name for name, marks in _BYTE_ORDER_MARKS.items() if start.startswith(marks)), None)
+        unmarked = {0: "utf-16-be", 1: "utf-16-le"}.get(start.find(0), "utf-8")
+        return marked or self._options.encoding or unmarked
+
+    def _lines(self) -> Iterator[str]:
+        number = 0
+        with open(self._options.path, encoding=self._encoding, errors="surrogateescape", newline="") as file:
+            try:
+                for number, line in enumerate(file, 1):
+                    if not line.isascii() and _UNDECODED.search(line):
+                        raise UnicodeError
+                    is_hint = number == 1 and re.match(r'"?sep=\W+$', line, re.IGNORECASE)
+                    yield "\n" if is_hint or number <= self._options.skip else line
+            except UnicodeError:
+                remedy = 'save the file as UTF-8, or pass its encoding, such as `encoding="cp1252"`'
+                raise self.error(max(number, 1), f"the text is not {self._encoding}: {remedy}") from None
+
+    def _records(self, delimiter: str, is_strict: bool) -> Iterator[Record]:
+        trims = not self._options.verbatim
+        reader = csv.reader(self._lines(), delimiter=delimiter, skipinitialspace=trims, strict=is_strict)
+        line = 1
+        try:
+            for cells in reader:
+                if any(map(str.strip, cells)):
+                    yield Record(line, cells)
+                line = reader.line_num + 1
+        except csv.Error as error:
+            raise self.error(line, f"{error}; close each quote, and double the quotes inside a value") from None
+
+    def _find_header(self, columns: list[Column] | None) -> tuple[str, Record]:
+        """The first row with the most of the columns. Without columns, the first row, split most consistently."""
+        wanted = {column_key(column.name) for column in columns or ()}
+        candidates = []
+        for delimiter in self._options.delimiter or _DELIMITERS:
+            sample = list(islice(self._records(delimiter, is_strict=False), _HEADER_SEARCH_ROWS))
+            for record in sample if columns else sample[:1]:
+                width, found = len(record.cells), len(wanted.intersection(map(column_key, record.cells)))
+                alike = sum(len(other.cells) == width for other in sample)
+                candidates.append(((found, width > 1, -record.line, alike, width), delimiter, record))
+        if not candidates:
+            raise CsvError(f"{self._options.path} is empty: it needs at least a header")
+        _, delimiter, header = max(candidates, key=lambda candidate: candidate[0])
+        return delimiter, header
+
+    def _after_header(self) -> Iterator[Record]:
+        return (record for record in self._records(self.delimiter, is_strict=True) if record.line > self.header.line)
+
+    def _count_rows(self) -> int:
+        for count, last in deque(enumerate(self._after_header(), 1), maxlen=1):
+            label = next(filter(None, map(str.strip, last.cells)))
+            if self._options.footer is None and _FOOTER.fullmatch(label):
+                remedy = "pass `footer=1` to skip it, or `footer=0` to read it"
+                raise self.error(last.line, f"the last row begins with {label!r}, and may not be data: {remedy}")
+            return max(0, count - (self._options.footer or 0))
+        return 0

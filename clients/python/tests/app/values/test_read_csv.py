@@ -1,0 +1,119 @@
+"""`rekindle.read_csv` on files as people and spreadsheets save them."""
+
+import enum
+from dataclasses import dataclass
+from datetime import date, datetime
+from decimal import Decimal
+from typing import NamedTuple, TypedDict
+
+import pydantic
+import pytest
+
+import rekindle
+
+
+@dataclass
+class Order:
+    order_id: str
+    amount: Decimal
+    day: date | None = None
+
+
+CLEAN = "order_id,amount,day\n007,1234,2026-01-02\nZoë,-0.5,2026-03-25\n"
+ORDERS = [Order("007", Decimal(1234), date(2026, 1, 2)), Order("Zoë", Decimal("-0.5"), date(2026, 3, 25))]
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read(content, type=Order, **options):
+        (tmp_path / "in.csv").write_bytes(content.encode() if isinstance(content, str) else content)
+        return list(rekindle.read_csv(tmp_path / "in.csv", type, **options))
+
+    return read
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        CLEAN.replace("\n", "\r\n").encode("utf-8-sig"),
+        CLEAN.replace(",", "\t").encode("utf-16"),
+        CLEAN.replace("\n", ",\r,,,\r"),
+        CLEAN.replace(",", " , ").replace("ë", "e\u0308"),
+        "sep=;\n" + CLEAN.replace(",", ";"),
+    ],
+)
+def test_the_form_of_the_file_does_not_matter(read, content):
+    assert read(content) == ORDERS
+    assert read(content, None)[1] == {"order_id": "Zoë", "amount": "-0.5", "day": "2026-03-25"}
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "Orders, 2026\n\nOrder ID;Amount;Day\n007;1.234;02/01/2026\nZoë;0,5-;25/03/2026",
+        'day,note,amount,order_id\n1/2/2026,"a\nb","1,234",007\n3/25/2026,,(0.5),Zoë',
+    ],
+)
+def test_other_cells_decide_what_an_ambiguous_one_means(read, content):
+    assert read(content) == ORDERS
+
+
+@pytest.mark.parametrize(
+    ("content", "message", "remedy"),
+    [
+        ("order_id;amount;day\n007;1.234;2.1.2026", "line 2: '1.234' may be 1.234 or 1234", {"decimal": ","}),
+        ("order_id,amount,day\n007,1234,2/1/2026", "line 2: .* day or the month", {"date_format": "%d/%m/%Y"}),
+        (CLEAN.encode("cp1252"), "line 3: the text is not utf-8", {"encoding": "cp1252"}),
+        (CLEAN + "Total,1233.5,", "line 4: the last row begins with 'Total'", {"footer": 1}),
+    ],
+)
+def test_nothing_is_guessed(read, content, message, remedy):
+    with pytest.raises(rekindle.CsvError, match=f"{message}.*{next(iter(remedy))}"):
+        read(content)
+    assert read(content, **remedy) in (ORDERS, ORDERS[:1])
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ("", "is empty"),
+        (b"PK\x03\x04", "save it as CSV"),
+        ("order_id,price\n", "line 1: the header has no column `amount`"),
+        ("order_id,amount,amount\n", "2 columns are named 'amount'"),
+        ('order_id,amount\n"a,1\nb,2\n', "line 2: .*close each quote"),
+        ("order_id,amount\na,1,5\n", "line 2: the row has 3 values"),
+        ("order_id,amount\na,\n", "column `amount` is empty"),
+        ("order_id,amount\na,NaN\n", "column `amount`: expected Decimal, got 'NaN'"),
+    ],
+)
+def test_a_damaged_file_names_the_cause(read, content, message):
+    with pytest.raises(rekindle.CsvError, match=message):
+        read(content)
+
+
+class Level(enum.Enum):
+    HIGH = 2
+
+
+class Model(pydantic.BaseModel):
+    count: int = pydantic.Field(alias="n")
+    level: Level
+    note: str = "none"
+
+
+class Pair(NamedTuple):
+    paid: bool
+    note: int | None
+
+
+class Moment(TypedDict):
+    at: datetime
+
+
+def test_each_kind_of_record_converts_its_cells(read):
+    content = "n,level,note,paid,at\n12.0,2,,FALSE,1/31/2026 2:30 PM\n"
+    assert read(content, Model) == [Model(n=12, level=Level.HIGH)]
+    assert read(content, Pair) == [(False, None)]
+    assert read(content, Moment) == [{"at": datetime(2026, 1, 31, 14, 30)}]
+    assert read("a\n1.234\n", dict[str, float]) == [{"a": 1.234}]
+    assert read("a\n '=x \n", None, verbatim=True) == [{"a": " '=x "}]
