@@ -19,6 +19,10 @@ from ..retry import Retry
 
 _MAX_RETRY_AFTER_SECONDS = 3600.0
 _TRANSIENT_STATUSES = (408, 409, 429)
+_TRANSIENT_CODES = frozenset(
+    "api_error internal_error internal_server_error overloaded_error rate_limit_error rate_limit_exceeded server_error "
+    "server_is_overloaded service_unavailable service_unavailable_error slow_down timeout_error".split()
+)
 _MIN_SECRET_BYTES = 8
 _SECRET_NAME = re.compile(r"key|token|secret|password|authorization", re.IGNORECASE)
 _SECRET_VALUE = re.compile(rb"\bsk-[\w*-]{8,}|(?<=Bearer )[\w.~+/=-]{8,}")
@@ -26,6 +30,9 @@ _SECRET_VALUE = re.compile(rb"\bsk-[\w*-]{8,}|(?<=Bearer )[\w.~+/=-]{8,}")
 
 class AttemptFailed(Exception):
     """Stands for an attempt's exception in the journal, with credentials masked."""
+
+    notes: Any = None
+    """See `steps.Recorder`."""
 
     def __init__(self, message: str, record: tuple[str, bytes], is_retried: bool, retry_after: float | None) -> None:
         super().__init__(message)
@@ -82,29 +89,46 @@ class RecordedRetry(Retry):
 
     def __init__(self, policy: Retry) -> None:
         super().__init__(policy.on, policy.attempts, policy.initial, policy.max, policy.factor)
+        self.retried: list[AttemptFailed] = []
+        """The failures that the caller of the step does not get, also in a replay."""
 
     def allows(self, error: BaseException, attempt: int) -> bool:
         return error.is_retried if isinstance(error, AttemptFailed) else super().allows(error, attempt)
 
     def delay_after(self, error: BaseException, attempt: int) -> float:
+        if isinstance(error, AttemptFailed):
+            self.retried.append(error)
         return max(self.delay(attempt), (isinstance(error, AttemptFailed) and error.retry_after) or 0)
 
 
 def is_transient(error: Exception) -> bool:
     """Whether an exception stands for a rate limit, a server error, a timeout or a lost connection."""
     for cause in _causes(error):
-        if getattr(cause, "code", None) == "insufficient_quota":
+        if "insufficient_quota" in _codes(cause):
             return False
     for cause in _causes(error):
         status = getattr(cause, "status_code", None) or getattr(getattr(cause, "response", None), "status_code", None)
         if isinstance(status, int) and status >= 400:
             return status in _TRANSIENT_STATUSES or status >= 500
+        if any(code in _TRANSIENT_CODES or re.fullmatch(r"429|5\d\d", code) for code in _codes(cause)):
+            return True
         # The providers' SDKs and HTTP clients share no base class.
         if any(
             re.search("Connection|Timeout|Transport|RateLimit|Unavailable", it.__name__) for it in type(cause).__mro__
         ):
             return True
     return False
+
+
+def _codes(error: BaseException) -> list[str]:
+    """An error inside a stream follows the status 200, so only its code shows its kind."""
+    codes = [getattr(error, "code", None)]
+    body = getattr(error, "body", None)
+    if isinstance(body, dict) and isinstance(details := body.get("error", body), dict):
+        codes += [details.get("code"), details.get("type")]
+    # The frameworks keep only the text of a failed response.
+    codes += re.findall(r"(?:\bcode='?|^(?=\w+: ))([a-z_]+)", str(error))
+    return [str(code) for code in codes if code]
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from .. import codecs
 from ..codecs import exact
 from ..errors import PayloadError
+from ..worker.steps import current_attempt
 
 Change = tuple[Any, str, Any]
 """A field's name, with `set` or `fill` and an encoded value, `inner` and the changes of its fields, or `delete`."""
@@ -73,6 +74,36 @@ def apply(state: Any, changed: list[Change]) -> None:
             object.__setattr__(state, name, exact.decode(*content))
             # Pydantic's `exclude_unset` depends on it.
             getattr(state, "__pydantic_fields_set__", set()).add(name)
+
+
+class Tracker:
+    """Follows one object through the attempts of a step."""
+
+    def __init__(self, state: object) -> None:
+        self._state = state
+        self._before: Snapshot | None = None
+
+    def begin(self) -> None:
+        """Starts to watch, unless an attempt has ended without `take`."""
+        if self._before is None:
+            self._before = snapshot(self._state)
+
+    def take(self) -> list[Change]:
+        """The changes since `begin`."""
+        before, self._before = self._before, None
+        return [] if before is None else changes(self._state, before, _report_loss)
+
+    def repeat(self, changed: list[Change]) -> None:
+        """Makes recorded changes."""
+        apply(self._state, changed)
+
+
+def _report_loss(field: object) -> None:
+    if (attempt := current_attempt.get()) is not None:
+        attempt.call.run.link.warn_once(
+            f"a tool changed the field `{field}` of `deps` or `context` to a value that cannot be saved, so a replay "
+            "does not repeat that change"
+        )
 
 
 def _encode(value: object) -> tuple[str, bytes] | None:

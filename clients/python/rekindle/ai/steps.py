@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import inspect
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from .. import flow
-from ..errors import UsageError
+from ..errors import NotExecuted, UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
 from ..worker.scope import current_instance, role_context
-from ..worker.steps import current_attempt, step_attempt
+from ..worker.steps import current_attempt
 from . import state as states
 from .failures import AttemptFailed, RecordedRetry, is_transient
+
+Body = Callable[[], Awaitable[Any]]
 
 Options = Mapping[str, Any]
 """Keyword arguments of `Context.step`."""
@@ -37,10 +41,10 @@ TIMED_OUT = (
 )
 """The result of a tool call that timed out and is not idempotent."""
 
-_OPTIONS = ("idempotent", "retry", "timeout", "limit", "readonly")
+_OPTIONS = ("idempotent", "retry", "timeout", "limit", "readonly", "unknown")
 
 
-def check_options(options: object, owner: str) -> Options:
+def check_options(options: object, owner: str, has_lookup: bool = True) -> Options:
     """Returns the step options that a user gave to `owner`.
 
     Raises:
@@ -54,6 +58,12 @@ def check_options(options: object, owner: str) -> Options:
         raise UsageError(f"{owner} has the unknown step option {unknown[0]!r}; the options are {', '.join(_OPTIONS)}")
     if not isinstance(options.get("retry"), Retry | int | None):
         raise UsageError(f"{owner}: `retry` must be a `rekindle.Retry(...)` or a number, but is {options['retry']!r}")
+    if options.get("unknown") is not None:
+        if not has_lookup or options.get("idempotent") or options.get("readonly"):
+            raise UsageError(f"{owner} runs again after a crash, so it cannot have the step option `unknown`")
+        if not callable(options["unknown"]):
+            raise UsageError(f"{owner}: `unknown` must be a function, but is {options['unknown']!r}")
+        return {**options, "idempotent": False}
     return {"idempotent": True, **options} if options.get("readonly") else dict(options)
 
 
@@ -87,8 +97,37 @@ def digest(*values: Any) -> str:
     return blake2b(encoded, digest_size=8).hexdigest()
 
 
+def warn(text: str) -> None:
+    """Adds a warning to the session's log, from the role or a step. The text before a colon identifies it."""
+    if (instance := current_instance.get()) is not None:
+        instance.run.loop.call_soon_threadsafe(instance.run.link.warn_once, text)
+
+
+async def look_up(options: Options, /, *args: Any, **kwargs: Any) -> Any:
+    """Calls the user's `unknown` function."""
+    result = await asyncio.to_thread(options["unknown"], *args, **kwargs)
+    return await result if inspect.isawaitable(result) else result
+
+
+class Recorder:
+    """Records what a call leaves in a framework's objects besides its result. This one records nothing."""
+
+    def take(self) -> Any:
+        """Returns the notes of the attempt that is ending, or None."""
+
+    def restore(self, notes: Any, is_replayed: bool) -> None:
+        """Receives the recorded notes of each attempt, in order."""
+
+
 async def run(
-    name: str, body: Callable[[], Awaitable[Any]], options: Options, argument: Any = None, state: object = None
+    name: str,
+    body: Body,
+    options: Options,
+    argument: Any = None,
+    state: object = None,
+    *,
+    recorder: Recorder | None = None,
+    lookup: Body | None = None,
 ) -> Any:
     """Runs `body` as a step, and returns its recorded result.
 
@@ -98,6 +137,8 @@ async def run(
         options: For `Context.step`.
         argument: Describes the call in the timeline. It must not hold credentials.
         state: An object whose changes by `body` a replay repeats.
+        recorder: Records the other effects of `body`.
+        lookup: Calls the option `unknown`, and returns what `body` would have.
     """
     run, ctx = current_run.get(), role_context()
     assert run is not None and ctx is not None
@@ -107,8 +148,9 @@ async def run(
     policy = options.get("retry") or None
     if isinstance(policy, int):
         policy = Retry(attempts=policy)
-    call = _Call(body, policy, state)
-    keywords = {**options, "retry": policy and RecordedRetry(policy)}
+    retry = policy and RecordedRetry(policy)
+    call = _Call(body, lookup, retry, state, recorder or Recorder())
+    keywords = {**options, "retry": retry, "unknown": call.look_up if lookup and options.get("unknown") else None}
     # A model with tools of its own may have effects, which `"idempotent": False` declares.
     if keywords.pop("readonly", False) and options.get("idempotent"):
         keywords[flow.READONLY] = True
@@ -116,15 +158,15 @@ async def run(
         with waiting():
             result = await ctx.step(name, call.attempt, argument, **keywords)
     except AttemptFailed as failure:
-        if not call.has_run:
-            states.apply(state, failure.changes)
+        call.restore(failure)
         error = failure.original()
+    except Exception:
+        call.restore()
+        raise
     else:
-        if not isinstance(result, WithChanges):
-            return result
-        if not call.has_run:
-            states.apply(state, result.changes)
-        return result.result
+        record = result if isinstance(result, WithChanges | WithNotes) else WithChanges(result, [])
+        call.restore(record)
+        return record.result
     raise error
 
 
@@ -135,34 +177,64 @@ class WithChanges(NamedTuple):
     changes: Any
 
 
+class WithNotes(NamedTuple):
+    """The recorded result of a call whose `Recorder` took notes."""
+
+    result: Any
+    changes: Any
+    notes: Any
+
+
 class _Call:
     """As an object of this package, it keeps the engine from searching the framework's objects for changes."""
 
-    def __init__(self, body: Callable[[], Awaitable[Any]], policy: Retry | None, state: object) -> None:
+    def __init__(
+        self, body: Body, lookup: Body | None, retry: RecordedRetry | None, state: object, recorder: Recorder
+    ) -> None:
         self._body = body
-        self._policy = policy
-        self._state = state
-        self._before: states.Snapshot | None = None
+        self._lookup = lookup
+        self._retry = retry
+        self._state = states.Tracker(state)
+        self._recorder = recorder
         self.has_run = False
+        """The next record is that of an attempt in this process."""
+
+    def restore(self, *last: AttemptFailed | WithChanges | WithNotes) -> None:
+        """Takes in the records of the retried attempts, and then that of the last one."""
+        retried = self._retry.retried if self._retry else []
+        records = [*retried, *last]
+        retried.clear()
+        for record in records:
+            is_replayed, self.has_run = not self.has_run, False
+            if is_replayed:
+                self._state.repeat(record.changes)
+            if (notes := getattr(record, "notes", None)) is not None:
+                self._recorder.restore(notes, is_replayed)
 
     async def attempt(self, _argument: Any) -> Any:
+        return await self._record(self._body)
+
+    async def look_up(self, _argument: Any) -> Any:
+        assert self._lookup is not None
+        return await self._record(self._lookup)
+
+    async def _record(self, body: Body) -> Any:
+        attempt = current_attempt.get()
+        assert attempt is not None
+        self.restore()
         self.has_run = True
-        if self._before is None:
-            self._before = states.snapshot(self._state)
+        self._state.begin()
         try:
-            result = await self._body()
-            changes = states.changes(self._state, self._before, _report_loss)
-            return WithChanges(result, changes) if changes else result
+            result = await body()
         except Exception as error:
-            failure = AttemptFailed.of(error, self._policy is not None and self._policy.allows(error, step_attempt()))
-            failure.changes = states.changes(self._state, self._before, _report_loss)
+            if body is self._lookup and isinstance(error, NotExecuted):
+                raise
+            failure = AttemptFailed.of(error, self._retry is not None and self._retry.allows(error, attempt.number))
+            failure.changes, failure.notes = self._state.take(), self._recorder.take()
+        else:
+            changes, notes = self._state.take(), self._recorder.take()
+            if notes is not None:
+                return WithNotes(result, changes, notes)
+            return WithChanges(result, changes) if changes else result
         # Outside the handler, so that the recorded traceback does not include the unmasked exception.
         raise failure
-
-
-def _report_loss(field: object) -> None:
-    if (attempt := current_attempt.get()) is not None:
-        attempt.call.run.link.warn_once(
-            f"a tool changed the field `{field}` of `deps` or `context` to a value that cannot be saved, so a replay "
-            "does not repeat that change"
-        )

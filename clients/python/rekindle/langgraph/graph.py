@@ -2,30 +2,37 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, TypeVar, cast
+from uuid import uuid4
 
 from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.runnables import Runnable, RunnableConfig
 from langgraph._internal._config import patch_configurable
-from langgraph._internal._constants import CONF, CONFIG_KEY_READ, CONFIG_KEY_SEND, RESUME
+from langgraph._internal._constants import CONF, CONFIG_KEY_READ, CONFIG_KEY_RUNTIME, CONFIG_KEY_SEND, RESUME
 from langgraph._internal._runnable import RunnableSeq
+from langgraph.channels.delta import DeltaChannel
+from langgraph.channels.transcript import TranscriptChannel
 from langgraph.constants import START
 from langgraph.graph.state import CompiledStateGraph
 from langgraph.prebuilt import ToolNode
+from langgraph.prebuilt.tool_node import msg_content_output
 from langgraph.pregel._messages import ensure_message_ids
 from langgraph.pregel._read import DEFAULT_BOUND, PregelNode
 from langgraph.pregel._write import ChannelWrite
+from langgraph.types import Command
 
 from ..ai import steps
 from ..ai.steps import Options
 from ..errors import OutcomeUnknown, UsageError
 from ..worker.scope import role_context
-from . import tasks, threads, values
-from .tasks import Settings
+from . import policies, streams, threads, values
+from .tasks import Settings, Task
+from .untracked import Untracked
 from .values import Writes
 
 Graph = TypeVar("Graph", bound=CompiledStateGraph[Any, Any, Any, Any])
@@ -75,7 +82,24 @@ def _node_names(graph: CompiledStateGraph[Any, Any, Any, Any]) -> set[str]:
     return set(graph.nodes).union(*map(_node_names, inner))
 
 
+class _DurableNode(PregelNode):
+    retry_policy: Any = policies.OutsideRoles()
+    timeout: Any = policies.OutsideRoles()
+
+
 class _DurableGraph(CompiledStateGraph[Any, Any, Any, Any]):
+    retry_policy: Any = policies.OutsideRoles()
+    step_timeout: Any = policies.OutsideRoles()
+
+    @property
+    def cache(self) -> Any:
+        cache = vars(self)["cache"]
+        return cache if cache is None or role_context() is None else policies.RecordedCache(cache)
+
+    @cache.setter
+    def cache(self, cache: Any) -> None:
+        vars(self)["cache"] = cache
+
     @property
     def checkpointer(self) -> Any:
         return threads.in_session(vars(self)["checkpointer"])
@@ -90,17 +114,30 @@ class _DurableGraph(CompiledStateGraph[Any, Any, Any, Any]):
         return super().stream(*args, **kwargs)
 
     async def astream(self, input: Any, config: RunnableConfig | None = None, **kwargs: Any) -> AsyncIterator[Any]:
-        async with threads.loaded(vars(self)["checkpointer"], self.config, config):
-            async for item in super().astream(input, config, **kwargs):
+        if role_context() is not None:
+            config = self._configure(config, kwargs.get("stream_mode") or self.stream_mode)
+        items: Any = super().astream(input, config, **kwargs)
+        async with threads.loaded(vars(self)["checkpointer"], self.config, config), contextlib.aclosing(items):
+            async for item in items:
                 yield item
+
+    def _configure(self, config: RunnableConfig | None, stream_mode: Any) -> RunnableConfig | None:
+        if threads.is_stored(vars(self)["checkpointer"]):
+            _refuse_incremental_channels(self)
+        keys = {streams.WANTS_CUSTOM: "custom" in stream_mode, policies.STEP_TIMEOUT: vars(self).get("step_timeout")}
+        keys = {key: value for key, value in keys.items() if value}
+        return patch_configurable(config, keys) if keys else config
 
     async def aget_state(self, config: RunnableConfig, **kwargs: Any) -> Any:
         async with threads.loaded(vars(self)["checkpointer"], self.config, config, saves=False):
             return await super().aget_state(config, **kwargs)
 
     async def abulk_update_state(self, config: RunnableConfig, *args: Any, **kwargs: Any) -> RunnableConfig:
-        async with threads.loaded(vars(self)["checkpointer"], self.config, config):
-            return await super().abulk_update_state(config, *args, **kwargs)
+        async with threads.loaded(vars(self)["checkpointer"], self.config, config) as thread:
+            updated = await super().abulk_update_state(config, *args, **kwargs)
+        if thread is None or thread.saved_id is None or updated[CONF].get("checkpoint_ns"):
+            return updated
+        return patch_configurable(updated, {"checkpoint_id": thread.saved_id})
 
     def get_state(self, *args: Any, **kwargs: Any) -> Any:
         self._refuse_if_stored("a role is a coroutine: use the graph's `aget_state`")
@@ -124,10 +161,19 @@ class _DurableGraph(CompiledStateGraph[Any, Any, Any, Any]):
             raise UsageError(problem)
 
 
+def _refuse_incremental_channels(graph: Any) -> None:
+    """Their values are spread over all checkpoints, and a session stores only the last one."""
+    remembering = [it for _, it in graph.get_subgraphs(recurse=True) if getattr(it, "checkpointer", None) is True]
+    for name, channel in (item for it in (graph, *remembering) for item in it.channels.items()):
+        if isinstance(channel, DeltaChannel | TranscriptChannel):
+            kind = type(channel).__name__
+            raise UsageError(f"a session cannot store the `{kind}` `{name}`: use a reducer, or an `InMemorySaver`")
+
+
 def _rebuild(graph: CompiledStateGraph[Any, Any, Any, Any], settings: Settings) -> _DurableGraph:
     rebuilt = copy.copy(graph)
     rebuilt.__class__ = _DurableGraph
-    rebuilt.nodes = {name: _Node(name, node, settings, graph.channels).build() for name, node in graph.nodes.items()}
+    rebuilt.nodes = {name: _Node(name, node, settings, graph).build() for name, node in graph.nodes.items()}
     return cast(_DurableGraph, rebuilt)
 
 
@@ -150,11 +196,12 @@ class _InRole(Runnable[Any, Any]):
 class _Node:
     """A node's step records its writes, which include the decisions of its conditional edges."""
 
-    def __init__(self, name: str, node: PregelNode, settings: Settings, channels: Mapping[str, object]) -> None:
+    def __init__(self, name: str, node: PregelNode, settings: Settings, graph: Any) -> None:
         self._name = name
         self._node = node
         self._settings = settings
-        self._channels = channels
+        self._channels = graph.channels
+        self._retry = vars(node)["retry_policy"] or vars(graph)["retry_policy"] or ()
 
     def build(self) -> PregelNode:
         node, original = self._node.copy({}), self._node.node
@@ -166,10 +213,16 @@ class _Node:
             durable: Runnable[Any, Any] = self._writing(original, is_step=True)
         else:
             has_routers = not all(isinstance(writer, ChannelWrite) for writer in writers)
-            durable = self._writing(writers[0] if len(writers) == 1 else RunnableSeq(*writers), is_step=has_routers)
+            durable = self._writing(self._writers(), is_step=has_routers)
             durable = durable if inner is None else RunnableSeq(inner, durable)
-        vars(node)["node"] = _InRole(original, durable.ainvoke)
+        vars(node)["node"] = _InRole(original, partial(self._apply_policies, durable))
+        node.__class__ = _DurableNode
         return node
+
+    async def _apply_policies(self, durable: Runnable[Any, Any], input: Any, config: RunnableConfig) -> Any:
+        if (timeout := vars(self._node)["timeout"]) is not None:
+            config = patch_configurable(config, {policies.TIMEOUT: (self._name, timeout)})
+        return await policies.retry(self._retry, partial(durable.ainvoke, input), config)
 
     def _inner(self) -> Runnable[Any, Any] | None:
         """A subgraph or a `ToolNode` runs in the role, and has a step for each of its nodes or calls."""
@@ -183,17 +236,35 @@ class _Node:
         return tools
 
     def _writing(self, runnable: Runnable[Any, Any], is_step: bool) -> Runnable[Any, Any]:
-        async def write(input: Any, config: RunnableConfig) -> None:
-            collect = partial(_collect_writes, runnable, input, self._channels)
+        async def write(input: Any, config: RunnableConfig) -> Any:
             if is_step:
-                options = self._options(input, is_router=runnable is not self._node.node)
-                writes = await tasks.run(self._name, collect, config, self._settings, options, steps.digest(input))
+                writes = await self._record_writes(runnable, input, config)
             else:
-                writes = await collect(config)
+                writes = await _collect_writes(runnable, input, self._channels, config)
                 writes = await values.with_recorded_ids(writes) if self._name == START else writes
             config[CONF][CONFIG_KEY_SEND](writes)
+            # The stream mode `messages` finds the results of a `ToolNode` in what its writers pass on.
+            return input
 
         return _InRole(runnable, write)
+
+    async def _record_writes(self, runnable: Runnable[Any, Any], input: Any, config: RunnableConfig) -> Writes:
+        options, untracked = self._options(input, is_router=runnable is not self._node.node), Untracked(self._channels)
+
+        async def collect(runnable: Runnable[Any, Any], input: Any, own: RunnableConfig) -> Writes:
+            writes = untracked.withhold(await _collect_writes(runnable, input, self._channels, own))
+            await threads.note_writes(config, untracked.without(writes))
+            return writes
+
+        async def look_up(own: RunnableConfig) -> Writes:
+            return await collect(self._writers(), await steps.look_up(options, input), own)
+
+        task = Task(self._name, partial(collect, runnable, input), config, self._settings, options, input)
+        return untracked.restore(await task.run(steps.digest(untracked.hide(input)), look_up))
+
+    def _writers(self) -> Runnable[Any, Any]:
+        writers = self._node.flat_writers
+        return writers[0] if len(writers) == 1 else RunnableSeq(*writers)
 
     def _options(self, input: Any, is_router: bool) -> Options:
         if is_router:
@@ -204,18 +275,39 @@ class _Node:
         async def invoke(config: RunnableConfig) -> Any:
             # The step records the answers to `interrupt` by itself.
             config = patch_configurable(config, {CONFIG_KEY_SEND: lambda _writes: None})
-            return await tools._arun_one(call, input_type, dataclasses.replace(runtime, config=config))
+            own = dataclasses.replace(
+                runtime, config=config, stream_writer=config[CONF][CONFIG_KEY_RUNTIME].stream_writer
+            )
+            return _with_id(await tools._arun_one(call, input_type, own))
+
+        async def look_up(_config: RunnableConfig) -> Any:
+            found = await steps.look_up(options, **call["args"])
+            if not isinstance(found, ToolMessage | Command):
+                content: Any = msg_content_output(found)
+                found = ToolMessage(content, name=name, tool_call_id=call["id"])
+            return _with_id(found)
 
         name, settings = call["name"], self._settings
         options = {**settings.tool_step, **settings.nodes.get(self._name, {}), **settings.tools.get(name, {})}
         try:
-            return await tasks.run(f"tool.{name}:{call['id']}", invoke, runtime.config, settings, options, call["args"])
+            task = Task(f"tool.{name}:{call['id']}", invoke, runtime.config, settings, options, None)
+            return await task.run(call["args"], look_up)
         except OutcomeUnknown:
             ctx = role_context()
             assert ctx is not None
             return ToolMessage(
                 steps.INTERRUPTED, id=str(ctx.uuid()), name=name, tool_call_id=call["id"], status="error"
             )
+
+
+def _with_id(result: Any) -> Any:
+    """The role would give a tool's message another id in each replay."""
+    update = result.update if isinstance(result, Command) else None
+    messages = update.get("messages") if isinstance(update, dict) else result
+    for message in messages if isinstance(messages, list) else [messages]:
+        if isinstance(message, ToolMessage) and message.id is None:
+            message.id = str(uuid4())
+    return result
 
 
 async def _collect_writes(

@@ -1,31 +1,33 @@
-"""Runs a node, a router or a tool call as a step, and turns its `interrupt` into a question."""
+"""Runs a node, a router or a tool call as steps, and turns its `interrupt` into a question."""
 
 from __future__ import annotations
 
 import asyncio
 import dataclasses
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from typing import Any, TypeVar
-from uuid import UUID
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
 
-from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.runnables import RunnableConfig
-from langgraph._internal._config import merge_configs, patch_configurable
-from langgraph._internal._constants import CONF, CONFIG_KEY_CHECKPOINTER, CONFIG_KEY_SCRATCHPAD
-from langgraph.constants import TAG_NOSTREAM
+from langchain_core.runnables.config import get_async_callback_manager_for_config
+from langgraph._internal import _constants as keys
+from langgraph._internal._config import merge_configs, patch_configurable, recast_checkpoint_ns
+from langgraph._internal._constants import CONF
 from langgraph.errors import GraphInterrupt, ParentCommand, is_invalid_resume
 from langgraph.pregel._algo import LazyAtomicCounter
 
-from ..ai import questions, steps
+from ..ai import questions, state, steps
 from ..ai.failures import is_transient
 from ..ai.steps import Options
+from ..errors import UsageError
 from ..retry import Retry
-from . import values
-
-T = TypeVar("T")
-
-Body = Callable[[RunnableConfig], Awaitable[Any]]
+from ..worker.replay.scope import current_run
+from ..worker.steps import current_attempt
+from . import nested, policies, stores, streams, threads, values
+from .functions import TaskResults
+from .listener import Listener, StreamingListener, repeat_usage
+from .policies import Body
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,114 +41,273 @@ class Settings:
     tools: Mapping[str, Options]
 
 
-async def run(
-    name: str, body: Body, config: RunnableConfig, settings: Settings, options: Options, argument: Any
-) -> Any:
-    """Returns the recorded result of `body`, which runs again from its start after each answer, as in LangGraph."""
-    answers: list[Any] = []
-    question = None
-    while True:
-        attempt = _Attempt(body, config, settings.stream, answers)
-        if options.get("idempotent") and "retry" not in options:
-            own = {**options, "retry": Retry(on=attempt.is_transient_model_error, attempts=10, initial=1)}
-        else:
-            own = dict(options)
-        outcome, record = await steps.run(name, attempt.run, own, [argument, *answers] if answers else argument)
-        value = values.decode(record)
-        if outcome == "returned":
-            return value
-        if outcome == "parent":
-            raise ParentCommand(value)
-        if outcome == "invalid":
-            answers.pop()
-        else:
-            question = value
+class Task(steps.Recorder):
+    """The code runs again from its start after each answer, as in LangGraph.
+
+    One run of idempotent code spans several steps if it invokes a graph: a step ends as "continued" at each checkpoint.
+    """
+
+    def __init__(
+        self, name: str, body: Body, config: RunnableConfig, settings: Settings, options: Options, input: Any
+    ) -> None:
+        run, runtime = current_run.get(), config[CONF][keys.CONFIG_KEY_RUNTIME]
+        assert run is not None
+        self._name = name
+        self._body = body
+        self._config = config
+        self._settings = settings
+        self._options = options
+        self._handlers = get_async_callback_manager_for_config(config).handlers
+        self._checkpoints = nested.Checkpoints(name, config, _own_namespace(name, config))
+        self._store = stores.StoreWrites(run, runtime.store)
+        self._events = streams.Events(config, self._handlers)
+        self._functions = TaskResults()
+        # A change inside a value of the state reaches its channel, even if the node does not return it.
+        self._input = state.Tracker(dict(input if isinstance(input, dict) else getattr(input, "__dict__", {})))
+        self._answers: list[tuple[nested.Place | None, Any]] = []
+        self._notes: dict[str, Any] | None = None
+        """Those of the last step."""
+        self._is_replayed = False
+        self._has_checkpoints = True
+        self._is_idempotent = False
+        self._origin: tuple[str, str] | None = None
+        """The step from which the idempotency key derives, while the code spans steps."""
+        self._ending: dict[str, Any] | None = None
+        """Further notes of the running step. None if the code has returned."""
+        self._listener = Listener(self._check_tool)
+        self._gate = nested.Gate(False)
+        self._running: asyncio.Future[tuple[str, Any]] | None = None
+        self._is_in_step = False
+        self._is_over = False
+
+    # In the role
+
+    async def run(self, argument: Any, lookup: Body) -> Any:
+        """Returns the recorded result of the code."""
+        question, place = None, None
+        try:
+            while True:
+                outcome, value = await self._run_code(argument, lookup)
+                if outcome == "returned":
+                    return value
+                if outcome == "parent":
+                    raise ParentCommand(self._readdress(value))
+                if outcome == "paused":
+                    raise GraphInterrupt()
+                if outcome == "invalid":
+                    self._answers.pop()
+                else:
+                    # Release 0.3 took no notes. Its graphs start again, and take all answers in order.
+                    self._has_checkpoints &= self._notes is not None
+                    self._checkpoints.check_complete()
+                    question, place = value, (self._notes or {}).get("place")
+                self._answers.append((place, await self._ask(question)))
+        finally:
+            self._is_over = True
+            if not self._is_in_step:
+                self._stop()
+
+    async def _run_code(self, argument: Any, lookup: Body) -> tuple[str, Any]:
+        arguments, self._origin = [argument, *(answer for _, answer in self._answers)], None
+        outcome, record = await self._request(arguments if self._answers else argument, lookup)
+        count = 0
+        while outcome == "continued":
+            count, self._origin = count + 1, record
+            outcome, record = await self._request([*arguments, f"checkpoint {count}"], lookup)
+        return outcome, values.decode(record)
+
+    async def _request(self, argument: Any, lookup: Body) -> Any:
+        options, self._notes = self._next_options(), None
+        self._is_idempotent = bool(options.get("idempotent"))
+        context, find = self._config[CONF][keys.CONFIG_KEY_RUNTIME].context, partial(self._look_up, lookup)
+        try:
+            result = await steps.run(self._name, self._step, options, argument, context, recorder=self, lookup=find)
+        except Exception as error:
+            if self._notes is not None:
+                vars(error)[policies.IS_NOTED] = True
+            await self._deliver_events()
+            raise
+        await self._deliver_events()
+        return result
+
+    async def _deliver_events(self) -> None:
+        if self._notes and "events" in self._notes:
+            await self._events.deliver(self._notes["events"], self._is_replayed)
+
+    def _next_options(self) -> Options:
+        pending = (self._notes or {}).get("graphs", {}).get("tools", {})
+        if not all(self._may_repeat(tool) for tools in pending.values() for tool in tools):
+            return {**self._options, "idempotent": False}
+        if self._options.get("idempotent"):
+            return {"retry": Retry(on=self._is_transient_model_error, attempts=10, initial=1), **self._options}
+        return self._options
+
+    def _may_repeat(self, tool: str) -> bool:
+        """Whether the app declares that for a tool of an invoked graph, or for the node."""
+        settings = self._settings
+        options = {**settings.tool_step, **settings.nodes.get(self._name, {}), **settings.tools.get(tool, {})}
+        return bool(options.get("idempotent") or self._options.get("readonly"))
+
+    async def _ask(self, question: Any) -> Any:
         answer = None
         # LangGraph takes None for the absence of an answer.
         while answer is None:
-            label, answer = await questions.ask(settings.question, question)
-            answer = label if answer is None and label != settings.question else answer
-        answers.append(answer)
+            label, answer = await questions.ask(self._settings.question, question)
+            answer = label if answer is None and label != self._settings.question else answer
+        return answer
 
+    def _readdress(self, command: Any) -> Any:
+        """A command of an invoked graph names this node with the task id of the run that was recorded."""
+        namespace = self._config[CONF]["checkpoint_ns"]
+        is_own = recast_checkpoint_ns(command.graph) == recast_checkpoint_ns(namespace)
+        return dataclasses.replace(command, graph=namespace) if is_own else command
 
-class _Attempt:
-    def __init__(self, body: Body, config: RunnableConfig, stream: bool | None, answers: list[Any]) -> None:
-        self._body = body
-        self._config = config
-        self._stream = stream
-        self._answers = answers
-        self._listener = _Listener()
+    def restore(self, notes: Any, is_replayed: bool) -> None:
+        self._notes, self._is_replayed = notes, is_replayed
+        self._store.restore(notes.get("store", []), is_replayed)
+        if is_replayed:
+            self._stop()
+            self._input.repeat(notes.get("input", []))
+            self._functions.results.update(notes.get("tasks", {}))
+            repeat_usage(self._handlers, notes.get("usage", []))
+            if "graphs" in notes:
+                self._checkpoints.repeat(notes["graphs"])
 
-    def is_transient_model_error(self, error: Exception) -> bool:
-        """Other errors are for the node's own `RetryPolicy`."""
-        return any(error is it for it in self._listener.errors) and is_transient(error)
+    # In a step
 
-    async def run(self) -> tuple[str, Any]:
-        listener = self._listener = _StreamingListener() if self._stream else _Listener()
-        publishing = None if self._stream is False else asyncio.ensure_future(listener.publish())
+    def take(self) -> Any:
+        usage, self._listener.usage = self._listener.usage, []
+        ending, self._ending = self._ending, None
+        notes = {
+            "graphs": self._checkpoints.take(),
+            "store": self._store.take(),
+            "events": self._events.take(),
+            "input": self._input.take(),
+            "tasks": ending is not None and dict(self._functions.results),
+            "usage": usage,
+            **(ending or {}),
+        }
+        taken = {kind: note for kind, note in notes.items() if note}
+        return taken if taken or ending is not None else None
+
+    async def _look_up(self, lookup: Body) -> tuple[str, Any]:
+        return "returned", values.encode(await lookup(self._config))
+
+    async def _step(self) -> tuple[str, Any]:
+        attempt = current_attempt.get()
+        assert attempt is not None
+        call, publishing = attempt.call, None
+        if self._origin is not None:
+            call.origin, call.execution = self._origin
+        self._input.begin()
+        self._ending = {}
+        running = self._running = self._running or self._start()
+        listener, self._is_in_step, is_continued = self._listener, True, False
+        if self._settings.stream is not False:
+            publishing = asyncio.ensure_future(listener.publish())
         try:
-            return "returned", values.encode(await self._body(self._configure(listener)))
+            self._gate.begin_step()
+            await asyncio.wait((running, self._gate.reached), return_when=asyncio.FIRST_COMPLETED)
+            if not running.done():
+                self._gate.end_step()
+                is_continued = True
+                return "continued", (call.origin or call.key, call.execution)
+            outcome, record = running.result()
+            if outcome == "interrupted":
+                record, self._ending["place"] = record
+            elif outcome == "returned":
+                self._ending = None
+            return outcome, record
+        except Exception as error:
+            await threads.note_failure(self._config, error)
+            raise
+        finally:
+            self._is_in_step = False
+            if self._is_over or not is_continued:
+                self._stop()
+            if publishing is not None:
+                listener.end_step()
+                await publishing
+            if not is_continued:
+                # The step lasts as long as code that handles its cancellation.
+                await asyncio.wait([running])
+
+    def _start(self) -> asyncio.Future[tuple[str, Any]]:
+        if self._origin is not None:
+            self._checkpoints.check_complete()
+            self._events.resumed = set(self._checkpoints.pending_tools)
+        self._listener = (StreamingListener if self._settings.stream else Listener)(self._check_tool)
+        self._gate = nested.Gate(bool(self._options.get("idempotent")))
+        return asyncio.ensure_future(self._execute())
+
+    def _stop(self) -> None:
+        self._gate.close()
+        if self._running is not None:
+            self._running.cancel()
+            self._running = None
+
+    async def _execute(self) -> tuple[str, Any]:
+        stores.current.set(self._store)
+        streams.current.set(self._events)
+        try:
+            return "returned", values.encode(await policies.within_timeouts(self._body, self._configure()))
         except GraphInterrupt as interrupt:
-            return "interrupted", values.encode(interrupt.args[0][0].value)
+            if self._functions.was_interrupted:
+                raise UsageError(f"a `@task` of `{self._name}` calls `interrupt`: call it in the node") from None
+            if not interrupt.args[0]:
+                return "paused", None
+            first = interrupt.args[0][0]
+            return "interrupted", (values.encode(first.value), self._checkpoints.places.get(first.id))
         except ParentCommand as command:
             return "parent", values.encode(command.args[0])
         except Exception as error:
             if self._answers and is_invalid_resume(error):
-                return "invalid", values.encode(None)
+                return "invalid", None
             raise
-        finally:
-            if publishing is not None:
-                listener.close()
-                await publishing
 
-    def _configure(self, listener: _Listener) -> RunnableConfig:
-        """The answers go where a graph that the node invokes finds them too."""
-        answers = deque(self._answers)
+    def _configure(self) -> RunnableConfig:
+        outer, checkpoints = self._config[CONF], self._checkpoints
+        answers = deque(answer for place, answer in self._answers if place is None)
+        for place in {place for place, _ in self._answers if place is not None}:
+            checkpoints.answer(place, [answer for its, answer in self._answers if its == place])
 
         def next_answer(consume: bool = False) -> Any:
             return None if not answers else answers.popleft() if consume else answers[0]
 
-        scratchpad = dataclasses.replace(
-            self._config[CONF][CONFIG_KEY_SCRATCHPAD],
-            resume=[],
-            interrupt_counter=LazyAtomicCounter(),
-            get_null_resume=next_answer,
-        )
-        config = patch_configurable(self._config, {CONFIG_KEY_SCRATCHPAD: scratchpad, CONFIG_KEY_CHECKPOINTER: None})
-        return merge_configs(config, {"callbacks": [listener]})
+        saver = nested.Saver(checkpoints, self._gate, bool(outer.get(keys.CONFIG_KEY_RESUMING)))
+        own = self._events.configuration() | {
+            keys.CONFIG_KEY_SCRATCHPAD: dataclasses.replace(
+                outer[keys.CONFIG_KEY_SCRATCHPAD],
+                resume=[],
+                interrupt_counter=LazyAtomicCounter(),
+                subgraph_counter=LazyAtomicCounter(),
+                get_null_resume=next_answer,
+            ),
+            keys.CONFIG_KEY_CHECKPOINTER: saver if self._has_checkpoints else None,
+            keys.CONFIG_KEY_CHECKPOINT_NS: checkpoints.namespace,
+            keys.CONFIG_KEY_DURABILITY: "sync",
+            keys.CONFIG_KEY_CALL: self._functions.wrap(outer[keys.CONFIG_KEY_CALL]),
+        }
+        if checkpoints.pending_tools:
+            own |= {keys.CONFIG_KEY_RESUMING: True, keys.CONFIG_KEY_REPLAY_STATE: None}
+        return merge_configs(patch_configurable(self._config, own), {"callbacks": [self._listener]})
+
+    def _is_transient_model_error(self, error: Exception) -> bool:
+        """Other errors are for the node's own `RetryPolicy`."""
+        return any(error is it for it in self._listener.errors) and is_transient(error)
+
+    def _check_tool(self, tool: str, metadata: dict[str, Any]) -> None:
+        is_nested = metadata.get("langgraph_checkpoint_ns") != self._config["metadata"].get("langgraph_checkpoint_ns")
+        if is_nested and self._is_idempotent and not self._may_repeat(tool):
+            steps.warn(
+                f"a crash would repeat the tool `{tool}` of a graph that `{self._name}` invokes: declare whether the "
+                "node or the tool is `idempotent` in `durable`"
+            )
 
 
-class _Listener(BaseCallbackHandler):
-    """Collects the tokens and errors of the models that a step calls, possibly from a thread."""
-
-    run_inline = True
-
-    def __init__(self) -> None:
-        self.errors: list[BaseException] = []
-        self._loop = asyncio.get_running_loop()
-        self._tokens: asyncio.Queue[str | None] = asyncio.Queue()
-
-    def on_llm_new_token(self, token: Any, *, chunk: Any = None, tags: list[str] | None = None, **_: Any) -> None:
-        text = token if chunk is None else chunk.text
-        if text and isinstance(text, str) and TAG_NOSTREAM not in (tags or ()):
-            self._loop.call_soon_threadsafe(self._tokens.put_nowait, str(text))
-
-    def on_llm_error(self, error: BaseException, **_: Any) -> None:
-        self.errors.append(error)
-
-    def close(self) -> None:
-        self._loop.call_soon(self._tokens.put_nowait, None)
-
-    async def publish(self) -> None:
-        while (text := await self._tokens.get()) is not None:
-            await steps.stream(text)
-
-
-class _StreamingListener(_Listener):
-    """LangChain's models use their streaming API if a handler has these methods."""
-
-    def tap_output_aiter(self, run_id: UUID, output: AsyncIterator[T]) -> AsyncIterator[T]:
-        return output
-
-    def tap_output_iter(self, run_id: UUID, output: Iterator[T]) -> Iterator[T]:
-        return output
+def _own_namespace(name: str, config: RunnableConfig) -> str:
+    """Keeps the graphs of parallel tool calls apart, and those of the attempts of a `RetryPolicy`."""
+    namespace: str = config[CONF]["checkpoint_ns"]
+    attempt = config[CONF][keys.CONFIG_KEY_RUNTIME].execution_info.node_attempt
+    is_whole_task = name == config["metadata"].get("langgraph_node") and attempt == 1
+    return namespace if is_whole_task else f"{namespace}-{steps.digest(name, attempt)}"

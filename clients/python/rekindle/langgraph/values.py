@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from langchain_core.messages import BaseMessage
+from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 
 from ..ai import steps
 from ..codecs import exact
 from ..errors import PayloadError
 
-_SERIALIZER = JsonPlusSerializer(allowed_msgpack_modules=True)
+SERIALIZER = JsonPlusSerializer(allowed_msgpack_modules=True)
 
 Writes = list[tuple[str, Any]]
 
@@ -29,7 +30,7 @@ def encode(value: Any) -> Any:
         exact.encode(value)
     except PayloadError as refusal:
         try:
-            return Serialized(*_SERIALIZER.dumps_typed(value))
+            return Serialized(*SERIALIZER.dumps_typed(value))
         except TypeError:
             raise refusal from None
     return value
@@ -37,7 +38,21 @@ def encode(value: Any) -> Any:
 
 def decode(record: Any) -> Any:
     """The inverse of `encode`."""
-    return _SERIALIZER.loads_typed(record) if isinstance(record, Serialized) else record
+    return SERIALIZER.loads_typed(record) if isinstance(record, Serialized) else record
+
+
+def pending_tools(channels: Mapping[str, Any]) -> list[str]:
+    """The tools that a model has called in the last message of a channel, and that have no results yet."""
+    names = []
+    for value in channels.values():
+        answered = set()
+        for message in reversed(value) if isinstance(value, list) else ():
+            if not isinstance(message, ToolMessage):
+                calls = message.tool_calls if isinstance(message, AIMessage) else []
+                names += [call["name"] for call in calls if call["id"] not in answered]
+                break
+            answered.add(message.tool_call_id)
+    return names
 
 
 async def with_recorded_ids(writes: Writes) -> Writes:

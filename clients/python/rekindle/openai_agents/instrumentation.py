@@ -6,10 +6,10 @@ its behaviour. The objects are therefore wrapped in place, once. A wrapper does 
 
 from __future__ import annotations
 
+import asyncio
 import functools
-import inspect
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from typing import Any
 
 import agents
@@ -19,38 +19,14 @@ from openai.types.responses import ResponseTextDeltaEvent
 from ..ai import steps
 from ..codecs import exact
 from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError
-from . import settings
 from .protocol_tools import MessageTool, ProtocolTools
 from .settings import Settings
+from .usage import ToolUsage
+from .wrappers import Function, deferred, wrap
 
-_MARK = "_rekindle_original"
 _MODEL_PARAMETERS = ("system_instructions", "input", "model_settings", "tools", "output_schema", "handoffs", "tracing")
+_LAST_EVENTS = ("response.completed", "response.incomplete", "response.failed", "response.error", "error")
 _UNSUPPORTED_TOOLS = (agents.ComputerTool, agents.ApplyPatchTool, agents.LocalShellTool, agents.CustomTool)
-
-Function = Callable[..., Any]
-
-
-def _wrap(owner: object, attribute: str, durable: Function) -> None:
-    """In a durable run, calls `durable(settings, original, ...)` in place of a function of `owner`."""
-    original = getattr(owner, attribute)
-    if hasattr(original, _MARK):
-        return
-
-    @functools.wraps(original)
-    def wrapper(*args: Any, **kwargs: Any) -> Any:
-        run = settings.active()
-        return original(*args, **kwargs) if run is None else durable(run, original, *args, **kwargs)
-
-    setattr(wrapper, _MARK, original)
-    setattr(owner, attribute, wrapper)
-
-
-def _call(function: Function, *args: Any, **kwargs: Any) -> Callable[[], Awaitable[Any]]:
-    async def body() -> Any:
-        result = function(*args, **kwargs)
-        return await result if inspect.isawaitable(result) else result
-
-    return body
 
 
 def instrument_config(config: RunConfig) -> None:
@@ -70,9 +46,9 @@ def instrument_agent(agent: Agent[Any], seen: set[int] | None = None) -> None:
     seen.add(id(agent))
     _instrument_model(agent.model)
     _instrument_guardrails(agent.input_guardrails, agent.output_guardrails)
-    _wrap(agent, "get_all_tools", _list_tools)
+    wrap(agent, "get_all_tools", _list_tools)
     for server in agent.mcp_servers:
-        _wrap(server, "list_tools", functools.partial(_list_mcp_tools, server))
+        wrap(server, "list_tools", functools.partial(_list_mcp_tools, server))
     for tool in agent.tools:
         _instrument_tool(tool, seen)
     for target in agent.handoffs:
@@ -89,13 +65,13 @@ def _instrument_provider(provider: ModelProvider) -> None:
         _instrument_model(model)
         return model
 
-    _wrap(provider, "get_model", get_model)
+    wrap(provider, "get_model", get_model)
 
 
 def _instrument_model(model: object) -> None:
     if isinstance(model, Model):
-        _wrap(model, "get_response", _get_response)
-        _wrap(model, "stream_response", _stream_response)
+        wrap(model, "get_response", _get_response)
+        wrap(model, "stream_response", _stream_response)
 
 
 def _prepare(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[dict[str, Any], str]:
@@ -104,13 +80,13 @@ def _prepare(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[dict[str, A
     request["tools"] = [tool for tool in request["tools"] if not isinstance(tool, MessageTool) or tool.is_offered]
     # The SDK builds these for each turn, and invokes the one that the model picks.
     for handoff in request["handoffs"]:
-        _wrap(handoff, "on_invoke_handoff", functools.partial(_hand_off, handoff))
+        wrap(handoff, "on_invoke_handoff", functools.partial(_hand_off, handoff))
     return request, steps.digest(request["system_instructions"], request["input"])
 
 
 async def _get_response(run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
     request, digest = _prepare(args, kwargs)
-    return await steps.run("model", _call(original, **request), run.model_step, digest)
+    return await steps.run("model", deferred(original, **request), run.model_step, digest)
 
 
 async def _stream_response(run: Settings, original: Function, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
@@ -128,6 +104,8 @@ async def _stream_response(run: Settings, original: Function, *args: Any, **kwar
                     last.delta += event.delta
                     continue
             events.append(event)
+        if not any(event.type in _LAST_EVENTS for event in events):
+            raise ConnectionError("the model's stream ended before its response was complete")
         return events
 
     for event in await steps.run("model", consume, run.model_step, digest):
@@ -150,7 +128,7 @@ async def _list_tools(_run: Settings, original: Function, *args: Any, **kwargs: 
 
 
 async def _list_mcp_tools(server: Any, _run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
-    return await steps.run(f"mcp.{server.name}.list_tools", _call(original, *args, **kwargs), steps.READ)
+    return await steps.run(f"mcp.{server.name}.list_tools", deferred(original, *args, **kwargs), steps.READ)
 
 
 def _instrument_tool(tool: object, seen: set[int]) -> None:
@@ -168,19 +146,28 @@ def _instrument_tool(tool: object, seen: set[int]) -> None:
             instrument_config(config)
     elif hasattr(tool.on_invoke_tool, "_invoke_tool_impl"):
         # Inside the handler that turns exceptions into results, so that a retry policy sees them.
-        _wrap(tool.on_invoke_tool, "_invoke_tool_impl", functools.partial(_invoke_tool, tool.name))
+        wrap(tool.on_invoke_tool, "_invoke_tool_impl", functools.partial(_invoke_tool, tool))
     else:
-        _wrap(tool, "on_invoke_tool", functools.partial(_invoke_tool, tool.name))
+        wrap(tool, "on_invoke_tool", functools.partial(_invoke_tool, tool))
 
 
-async def _invoke_tool(name: str, run: Settings, original: Function, context: Any, arguments: str) -> Any:
+async def _invoke_tool(tool: FunctionTool, run: Settings, original: Function, context: Any, arguments: str) -> Any:
     # A copy of a tool shares its function, but may have another name.
-    name = getattr(context, "tool_name", name)
+    name = getattr(context, "tool_name", tool.name)
     key = f"tool.{name}:{getattr(context, 'tool_call_id', '')}"
     options = {**run.tool_step, **run.tools.get(name, {})}
+    # The SDK's own timeout cancels only the role's wait for the step.
+    has_sdk_timeout = tool.timeout_seconds is not None and name == tool.name and "timeout" not in options
+    if has_sdk_timeout:
+        options["timeout"] = tool.timeout_seconds
+    usage = ToolUsage(context)
+
+    async def look_up() -> Any:
+        return await steps.look_up(options, **parse(arguments))
 
     async def invoke() -> Any:
-        result = await _call(original, context, arguments)()
+        with usage.counting():
+            result = await deferred(original, context, arguments)()
         try:
             exact.encode(result)
         except PayloadError:
@@ -190,10 +177,13 @@ async def _invoke_tool(name: str, run: Settings, original: Function, context: An
 
     # The SDK's answer to an exception asks the model to try again.
     try:
-        return await steps.run(key, invoke, options, parse(arguments), context.context)
+        return await steps.run(key, invoke, options, parse(arguments), context.context, recorder=usage, lookup=look_up)
     except OutcomeUnknown:
         return steps.INTERRUPTED
     except StepTimeout:
+        if has_sdk_timeout:
+            # The SDK's timer ends this wait, and its `timeout_behavior` applies.
+            await asyncio.Future()
         if options.get("idempotent"):
             raise
         return steps.TIMED_OUT
@@ -207,7 +197,7 @@ def parse(arguments: str | None) -> Any:
         return arguments
 
 
-# Hand-offs, guardrails and memory
+# Hand-offs and guardrails
 
 
 def _target(handoff: Handoff[Any, Any]) -> Any:
@@ -233,31 +223,8 @@ def _instrument_guardrails(*groups: list[Any] | None) -> None:
     async def check(name: str, _run: Settings, original: Function, *args: Any) -> Any:
         call_id = getattr(getattr(args[0], "context", None), "tool_call_id", None)
         key = f"guardrail.{name}:{call_id}" if call_id else f"guardrail.{name}"
-        return await steps.run(key, _call(original, *args), steps.READ, steps.digest(args[2:]))
+        context = args[0].context.context if call_id else getattr(args[0], "context", None)
+        return await steps.run(key, deferred(original, *args), steps.READ, steps.digest(args[2:]), context)
 
     for guardrail in (guardrail for group in groups for guardrail in group or ()):
-        _wrap(guardrail, "guardrail_function", functools.partial(check, guardrail.get_name()))
-
-
-def instrument_session(session: Any) -> None:
-    """Covers a store of conversation history. A replay must see the history that the first run saw."""
-
-    async def access(name: str, _run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
-        options = {} if name == "pop_item" else steps.READ if name == "get_items" else steps.REPEATABLE
-        return await steps.run(f"session.{name}", _call(original, *args, **kwargs), options)
-
-    async def add(_run: Settings, original: Function, items: list[Any], *args: Any, **kwargs: Any) -> None:
-        write = _call(original, items, *args, **kwargs)
-
-        async def write_unless_stored() -> None:
-            if await session.get_items(len(items)) != items:
-                await write()
-
-        try:
-            await steps.run("session.add_items", write, {}, steps.digest(items))
-        except OutcomeUnknown:
-            await steps.run("session.add_items", write_unless_stored, steps.REPEATABLE, steps.digest(items))
-
-    for name in ("get_items", "pop_item", "clear_session"):
-        _wrap(session, name, functools.partial(access, name))
-    _wrap(session, "add_items", add)
+        wrap(guardrail, "guardrail_function", functools.partial(check, guardrail.get_name()))

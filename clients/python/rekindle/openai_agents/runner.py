@@ -16,7 +16,7 @@ from ..errors import UsageError
 from ..worker.replay.resources import Resources
 from ..worker.replay.scope import current_run
 from ..worker.scope import role_context
-from . import instrumentation, settings
+from . import instrumentation, memory, settings
 from .settings import Settings
 
 Input = str | list[Any] | RunState[Any]
@@ -100,7 +100,7 @@ def _settings(
 ) -> Settings:
     return Settings(
         stream,
-        {**steps.READ, **steps.check_options(model, "`model_step`")},
+        {**steps.READ, **steps.check_options(model, "`model_step`", has_lookup=False)},
         steps.check_options(tool, "`tool_step`"),
         {name: steps.check_options(own, f"tool `{name}`") for name, own in (tools or {}).items()},
     )
@@ -130,7 +130,7 @@ class _Run:
         if isinstance(input, RunState) and input._current_agent is not None:
             instrumentation.instrument_agent(input._current_agent)
         if options.get("session") is not None:
-            instrumentation.instrument_session(options["session"])
+            memory.instrument(options["session"])
 
     @contextlib.contextmanager
     def scope(self) -> Iterator[None]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal
@@ -14,9 +15,12 @@ from pydantic_ai.durable_exec import (
     ModelRequestParams,
     RoleBasedOperationConfig,
     ToolsetCallToolId,
+    durable_unit_scope,
     record_durable_unit,
 )
+from pydantic_ai.durable_exec._toolset import wrap_tool_call_result
 from pydantic_ai.exceptions import ToolFailed
+from pydantic_ai.usage import RunUsage
 from pydantic_core import to_jsonable_python
 
 from ..ai import steps
@@ -28,10 +32,44 @@ METADATA_KEY = "rekindle"
 
 
 class _Parameters:
-    """Hands an operation's parameters to `execute`, in place of a cache key."""
+    """Hands an operation and its parameters to `execute`, in place of a cache key."""
+
+    def __init__(self, operation: DurableOperation[Any, Any, Any]) -> None:
+        self._operation = operation
 
     def project(self, params: object) -> tuple[object, ...]:
-        return (params,)
+        return self._operation, params
+
+
+class _ToolCall(steps.Recorder):
+    """Counts the usage of the agents that a tool runs. It has its own copy, because tools run in parallel."""
+
+    def __init__(self, operation: DurableOperation[Any, Any, Any], params: Any, options: Options) -> None:
+        self._operation = operation
+        self._params = params
+        self._options = options
+        self._used = RunUsage()
+
+    async def run(self) -> object:
+        ctx = copy.copy(self._params.ctx)
+        before, ctx.usage = copy.copy(ctx.usage), copy.copy(ctx.usage)
+        try:
+            with durable_unit_scope():
+                result = await self._operation.handler(dataclasses.replace(self._params, ctx=ctx))
+                return self._operation.result_codec.dump(result)
+        finally:
+            self._used.incr(ctx.usage - before)
+
+    async def look_up(self) -> object:
+        result = await wrap_tool_call_result(steps.look_up(self._options, **self._params.tool_args))
+        return self._operation.result_codec.dump(result)
+
+    def take(self) -> Any:
+        used, self._used = self._used, RunUsage()
+        return dict(vars(used)) if used.has_values() else None
+
+    def restore(self, notes: Any, is_replayed: bool) -> None:
+        self._params.ctx.usage.incr(RunUsage(**notes))
 
 
 class Backend(JournalCallableOperationBackend[Options]):
@@ -46,7 +84,7 @@ class Backend(JournalCallableOperationBackend[Options]):
         super().__init__(agent_name=agent_name, default_model_id=default_model_id, config=config)
 
     def bind(self, operation: DurableOperation[Any, Any, Any]) -> BoundDurableOperation[Any, Any, Any]:
-        return super().bind(dataclasses.replace(operation, cache_identity=_Parameters()))
+        return super().bind(dataclasses.replace(operation, cache_identity=_Parameters(operation)))
 
     def execution_attempt(self) -> int:
         return step_attempt()
@@ -60,11 +98,14 @@ class Backend(JournalCallableOperationBackend[Options]):
         cache_key: tuple[Any, ...],
         config: Options,
     ) -> object:
-        [params] = cache_key
+        operation, params = cache_key
         run = getattr(params, "ctx", None) or getattr(params, "run_context", None)
         is_tool = isinstance(operation_id, ToolsetCallToolId)
         argument = None
+        extras: dict[str, Any] = {}
         if is_tool:
+            tool = _ToolCall(operation, params, config)
+            body, extras = tool.run, {"state": params.ctx.deps, "recorder": tool, "lookup": tool.look_up}
             name = f"{name.partition('__')[0]}__tool.{params.name}"
             argument = to_jsonable_python(params.tool_args, serialize_unknown=True, bytes_mode="base64")
         elif isinstance(params, ModelRequestParams):
@@ -79,7 +120,7 @@ class Backend(JournalCallableOperationBackend[Options]):
             return await body()
 
         try:
-            return await steps.run(name, attempt, config, argument, state=run.deps if is_tool and run else None)
+            return await steps.run(name, attempt, config, argument, **extras)
         except OutcomeUnknown:
             if is_tool:
                 raise ToolFailed(steps.INTERRUPTED) from None

@@ -77,7 +77,7 @@ class Durability(BaseDurabilityCapability[AgentDepsT]):
         super().__init__(models=models, event_stream_handler=event_stream_handler, name=name)
         self._stream = stream
         self._approver = approver
-        self._model_step = steps.check_options(model_step, "`model_step`")
+        self._model_step = steps.check_options(model_step, "`model_step`", has_lookup=False)
         self._tool_step = steps.check_options(tool_step, "`tool_step`")
 
     def for_agent(self, agent: AbstractAgent[AgentDepsT, Any]) -> AbstractCapability[AgentDepsT]:

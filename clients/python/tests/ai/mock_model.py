@@ -28,6 +28,8 @@ class Reply:
     headers: dict = field(default_factory=dict)
     hold: threading.Event | None = None
     """The stream stops after its first token, and ends unfinished when this is set."""
+    error: str = ""
+    """The stream fails with this code after its first token."""
 
 
 def assistant(request):
@@ -51,6 +53,7 @@ class MockModel(ThreadingHTTPServer):
     def reset(self, effects):
         self.script = assistant
         self.requests = []
+        self.bodies = []
         self.finished = []
         self._effects = effects
 
@@ -77,9 +80,14 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        self.server.bodies.append(body)
+        if self.path.endswith("/compact"):
+            self._begin(200, {"content-type": "application/json"})
+            self.wfile.write(json.dumps(_response("compact", "summary", [])[0]).encode())
+            return
         items = body.get("messages") or body["input"]
         outputs = (it for it in items if it.get("role") == "tool" or it.get("type") == "function_call_output")
-        tools = [tool.get("function", tool) for tool in body.get("tools") or ()]
+        tools = [tool.get("function", tool) for tool in body.get("tools") or () if tool["type"] == "function"]
         request = Request(
             prompts=[_text(item["content"]) for item in items if item.get("role") == "user"],
             results=[_text(item.get("output", item.get("content"))) for item in outputs],
@@ -111,6 +119,13 @@ class _Handler(BaseHTTPRequestHandler):
             if number == len(events):
                 self.server.finished.append(request)
             self.wfile.write(f"data: {json.dumps(event)}\n\n".encode())
+            if is_token and reply.error:
+                failure = {"error": {"code": reply.error, "message": "The server had an error."}}
+                if "type" in event:
+                    response = events[0][1]["response"] | failure | {"status": "failed"}
+                    failure = {"type": "response.failed", "response": response, "sequence_number": number}
+                self.wfile.write(f"data: {json.dumps(failure)}\n\n".encode())
+                return
             if is_token and reply.hold is not None:
                 reply.hold.wait()
                 return

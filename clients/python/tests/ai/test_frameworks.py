@@ -11,8 +11,10 @@ from support import workflow
 
 import rekindle
 import rekindle.testing
+from rekindle.ai import versions
 from rekindle.ai.steps import INTERRUPTED
 from rekindle.testing.plan import Crash
+from tools.cluster import ROOT, SDK
 
 ANSWER = "Oslo has 12 degrees; Lisbon has 18 degrees; booked Lisbon"
 
@@ -90,3 +92,23 @@ def test_importing_rekindle_loads_no_framework():
     script = "import sys, rekindle, rekindle.testing, rekindle.ai.steps; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
     assert not {"pydantic", "pydantic_ai", "agents", "langgraph", "mcp"} & set(loaded)
+
+
+@pytest.mark.parametrize("extra", versions.SUPPORTED)
+def test_the_import_accepts_only_the_versions_of_the_extra(extra, monkeypatch):
+    module = importlib.import_module(f"rekindle.{extra.replace('-', '_')}")
+    ranges = ", ".join(f'"{name}>={least},<{beyond}"' for name, (least, beyond) in versions.SUPPORTED[extra].items())
+    assert all(f"{extra} = [{ranges}]" in (it / "pyproject.toml").read_text() for it in (ROOT, SDK))
+    for version in ("0.9.99", "2.85.0rc1"):
+        monkeypatch.setattr(versions.metadata, "version", lambda _, it=version: it)
+        with pytest.raises(ImportError, match=f"but {version} is installed"):
+            importlib.reload(module)
+    monkeypatch.setenv("REKINDLE_SKIP_VERSION_CHECK", "1")
+    importlib.reload(module)
+
+
+def test_a_permanent_error_inside_a_stream_is_not_retried(assist, model, sessions):
+    model.script = lambda request: Reply("one two", error="invalid_prompt")
+    with pytest.raises(rekindle.SessionPaused):
+        sessions.run(assist, "plan a trip")
+    assert not any(frame.header["type"] == "sleep" for frame in sessions.frames)

@@ -1,15 +1,16 @@
 import asyncio
+import contextlib
 import operator
 import random
 import threading
 from typing import Annotated, TypedDict
 
 import pytest
+from features_langgraph import THREAD, Database, calling, chain
 from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage
-from langgraph.checkpoint.base import BaseCheckpointSaver
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import END, START, MessagesState, StateGraph
-from langgraph.types import Command, Send, interrupt
+from langgraph.types import Command, RetryPolicy, Send, interrupt
 from support import workflow
 
 import rekindle
@@ -77,13 +78,6 @@ def test_a_subgraph_has_its_own_steps_and_may_route_its_parent():
     assert "finished step `leave`" in report.events["main"]
 
 
-def test_an_interrupt_reaches_through_a_graph_that_a_node_invokes():
-    inner = single(lambda state: {"log": [interrupt("?")]}).compile()
-    graph = durable(single(lambda state: inner.invoke(state)).compile(checkpointer=InMemorySaver()))
-    main = workflow(lambda ctx: graph.ainvoke({"log": []}, {"configurable": {"thread_id": "1"}}))
-    assert run(main, signals={"resume": "yes"}, crash="everywhere") == {"log": ["yes"]}
-
-
 def test_messages_keep_their_ids_on_replay(sessions):
     builder = single(lambda state: {"messages": [AIMessage("first"), ("ai", "second")]}, MessagesState)
     builder.add_node("trim", lambda state: {"messages": [RemoveMessage(it.id) for it in state["messages"][:-1]]})
@@ -98,15 +92,6 @@ def test_messages_keep_their_ids_on_replay(sessions):
     assert [content for _, content in sessions.result(first)] == ["second"]
     for event in range(1, len(first.steps) + 1):
         assert sessions.result(sessions.again(first, Crash("main", event))) == sessions.result(first)
-
-
-class Database(BaseCheckpointSaver):
-    """A checkpointer that outlives sessions."""
-
-    def __init__(self):
-        super().__init__()
-        store = InMemorySaver()
-        self.aget_tuple, self.aput, self.get_next_version = store.aget_tuple, store.aput, store.get_next_version
 
 
 @pytest.mark.parametrize("saver", [InMemorySaver, Database])
@@ -142,6 +127,69 @@ def test_the_state_of_a_stored_thread_is_read_and_updated_in_the_store():
         return [before, await graph.ainvoke({"log": []}, thread)]
 
     assert run(later) == [{"log": [0]}, {"log": [0, "edit", 2]}]
+
+
+def test_a_failed_run_is_stored_and_a_restart_retries_only_its_node():
+    seen = []
+
+    async def flaky(state):
+        seen.append(await saver.aget_tuple(THREAD))
+        if len(seen) < 3:
+            raise ConnectionError
+        return {"log": ["up"]}
+
+    saver, policy = Database(), RetryPolicy(initial_interval=100, max_attempts=2, jitter=False)
+    graph = durable(chain(lambda state: {"log": [len(seen)]}, flaky, retry_policy=policy).compile(checkpointer=saver))
+    report = simulate(workflow(lambda ctx: graph.ainvoke({"log": []}, THREAD)))
+    assert report.result == asyncio.run(graph.aget_state(THREAD)).values == {"log": [0, "up"]}
+    assert seen[2].checkpoint["channel_values"]["log"] == [0] and report.elapsed.total_seconds() >= 100
+
+
+def test_a_stream_that_is_closed_early_stores_its_thread():
+    graph = durable(chain(*[lambda state: {"log": ["x"]}] * 3).compile(checkpointer=Database()))
+
+    @workflow
+    async def main(ctx):
+        async with contextlib.aclosing(graph.astream({"log": []}, THREAD)) as updates:
+            await anext(updates)
+
+    run(main)
+    assert asyncio.run(graph.aget_state(THREAD)).values == {"log": ["x"]}
+
+
+def test_a_session_continues_the_subgraph_memory_of_a_plain_run():
+    inner = chain(lambda state: {"log": [len(state["log"])]}).compile(checkpointer=True)
+    plain = chain(calling(inner)).compile(checkpointer=Database())
+    asyncio.run(plain.ainvoke({"log": []}, THREAD))
+    assert run(workflow(lambda ctx: durable(plain).ainvoke({"log": []}, THREAD))) == {"log": [[0], [0, 1]]}
+
+
+def test_a_node_keeps_its_idempotency_key_when_it_resumes_a_graph():
+    keys, inner = [], chain(*[lambda state: {"log": ["x"]}] * 2).compile()
+
+    def node(state):
+        keys.append(rekindle.idempotency_key())
+        return inner.invoke(state)
+
+    assert run(invoking(durable(chain(node).compile())), crash="everywhere") == {"log": ["x", "x"]}
+    assert len(keys) > 3 and len(set(keys)) == 1
+
+
+def test_an_invoked_graph_whose_state_cannot_be_saved_runs_but_does_not_resume():
+    def main(last):
+        inner = chain(lambda state: {"log": [threading.Lock()]}, last).compile()
+        return invoking(durable(chain(lambda state: {"log": inner.invoke(state)["log"][1:]}).compile()))
+
+    assert run(main(lambda state: {"log": [1]}), crash="everywhere") == {"log": [1]}
+    with pytest.raises(rekindle.SessionPaused, match="a graph that `n0` invokes cannot resume"):
+        run(main(lambda state: interrupt("?")))
+
+
+def test_an_invoked_graph_asks_again_after_an_invalid_answer():
+    inner = chain(lambda state: {"log": [interrupt("?", response_schema=int), interrupt("?")]}).compile()
+    signals = [("resume", answer) for answer in ("many", 4, "yes")]
+    main = invoking(durable(chain(calling(inner)).compile()))
+    assert run(main, signals=signals, crash="everywhere") == {"log": [[4, "yes"]]}
 
 
 def test_a_node_that_runs_tools_by_itself_is_not_repeated(sessions):

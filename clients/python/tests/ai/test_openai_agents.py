@@ -2,8 +2,7 @@ import asyncio
 from dataclasses import dataclass
 
 import agents
-import pytest
-from agents import Agent, GuardrailFunctionOutput, RunContextWrapper, SQLiteSession, function_tool, handoff
+from agents import Agent, GuardrailFunctionOutput, RunContextWrapper, function_tool, handoff
 from agents.mcp import MCPServer
 from mcp import types
 from mock_model import Reply
@@ -120,18 +119,6 @@ def test_an_agent_as_a_tool_and_a_guardrail_are_recorded(model, sessions):
     assert checks == ["cat?"]
 
 
-def test_a_replay_neither_reads_nor_writes_the_memory(model, sessions, tmp_path):
-    agent, memory = Agent("assistant", model="mock"), SQLiteSession("user", tmp_path / "memory.db")
-    model.script = lambda request: Reply("+".join(request.prompts))
-
-    @workflow
-    async def main(ctx):
-        return [(await Runner.run(agent, prompt, session=memory)).final_output for prompt in "ab"]
-
-    assert replayed(sessions, model, main)[0] == ["a", "a+b"]
-    assert len(asyncio.run(memory.get_items())) == 4
-
-
 class Stock(MCPServer):
     name = "stock"
     connect = cleanup = list_prompts = get_prompt = None
@@ -190,12 +177,6 @@ def test_without_an_approver_the_role_gets_the_interruptions_and_the_events(mode
 
     report = simulate(main, signals={"go": True}, crash="everywhere")
     assert (report.result, report.streams["main"]) == ("was paid", ["was ", "paid"])
-
-
-def test_a_tool_that_cannot_be_recorded_is_refused(model):
-    agent = Agent("assistant", model="mock", tools=[agents.LocalShellTool(executor=lambda request: "")])
-    with pytest.raises(rekindle.SessionPaused, match="cannot record the calls of a `LocalShellTool`"):
-        run(workflow(lambda ctx: _output(Runner.run(agent, "go"))))
 
 
 def test_an_agent_still_runs_outside_a_session(model):

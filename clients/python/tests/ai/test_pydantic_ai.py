@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from mcp.server.mcpserver import MCPServer
 from mock_model import API_KEY, Reply
-from pydantic_ai import Agent, DeferredToolRequests, ModelRetry, RunContext
+from pydantic_ai import Agent, ModelRetry, RunContext
 from pydantic_ai.capabilities import HandleDeferredToolCalls
 from pydantic_ai.mcp import MCPToolset
 from support import calling, workflow
@@ -90,20 +90,6 @@ def test_run_stream_publishes_tokens_and_a_plain_run_does_not(model):
 
     report = simulate(chat, crash="everywhere")
     assert (report.result, report.streams["main"]) == (["hello one", "hello two"], ["hello ", "one"])
-
-
-def test_without_an_approver_the_role_gets_the_deferred_requests(model):
-    agent = Agent(MODEL, output_type=[str, DeferredToolRequests], capabilities=[Durability()])
-    agent.tool_plain(name="pay", requires_approval=True)(lambda: "paid")
-    model.script = calling(("pay", {}))
-
-    @workflow
-    async def pay(ctx):
-        first = await agent.run("pay")
-        results = first.output.build_results(approve_all=await ctx.signal("go", bool))
-        return (await agent.run(message_history=first.all_messages(), deferred_tool_results=results)).output
-
-    assert run(pay, signals={"go": True}, crash="everywhere") == "paid"
 
 
 def test_a_wait_for_a_resume_token_times_out_durably(model):

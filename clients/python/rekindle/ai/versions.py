@@ -1,0 +1,41 @@
+"""The versions of the frameworks whose private APIs the integrations are tested with."""
+
+from __future__ import annotations
+
+import os
+import re
+from importlib import metadata
+
+SUPPORTED = {
+    "pydantic-ai": {"pydantic-ai-slim": ("2.84", "2.85")},
+    "openai-agents": {"openai-agents": ("0.30", "0.31")},
+    "langgraph": {
+        "langchain-core": ("1.9", "2"),
+        "langgraph": ("1.3.6", "1.4"),
+        "langgraph-checkpoint": ("4.4", "4.5"),
+        "langgraph-prebuilt": ("1.2", "1.3"),
+    },
+}
+"""By extra and package: the first version that is supported, and the first that is not."""
+
+_OVERRIDE = "REKINDLE_SKIP_VERSION_CHECK"
+
+
+def check(extra: str) -> None:
+    """Raises `ImportError` if a package of the extra is installed in another version."""
+    if os.environ.get(_OVERRIDE) == "1":
+        return
+    for package, (least, beyond) in SUPPORTED[extra].items():
+        try:
+            installed = metadata.version(package)
+        except metadata.PackageNotFoundError:
+            continue
+        if not _release(least) <= _release(installed) < _release(beyond):
+            raise ImportError(
+                f"`rekindle[{extra}]` needs {package}>={least},<{beyond}, but {installed} is installed\n"
+                f"hint: run `pip install 'rekindle[{extra}]'`, or set {_OVERRIDE}=1 to try this version"
+            )
+
+
+def _release(version: str) -> list[int]:
+    return [int(number) for number in re.split(r"[^\d.]", version)[0].split(".") if number]
