@@ -41,6 +41,12 @@ app.workflow("refund", async (ctx, directory: string) => {
   return [amount, approved, (await ctx.signal("late", { timeout: 10 })) ?? null];
 });
 
+app.workflow("webhook", async (ctx) => {
+  const callback = ctx.callback({ parse: integer, verify: async ({ query }) => query === "signed" });
+  await ctx.publish(callback.url);
+  return [await callback.wait(), callback.request?.body.length];
+});
+
 app.workflow("named", async (ctx) => {
   const before = ctx.session;
   await ctx.step("one", () => 0, { idempotent: true });
@@ -86,3 +92,9 @@ app.map(
 );
 
 app.map("square", async (number: number) => number * number, { workers: 1 });
+
+app.map("trim", (text: string) => text.trim(), {
+  items: (job: { texts: string[]; path: string }) => job.texts,
+  output: (job) => job.path,
+  workers: 1,
+});

@@ -3,10 +3,12 @@
 import json
 import shutil
 import subprocess
+import urllib.error
 
 import pytest
-from suites import APPS, BINARY, result
+from suites import APPS, BINARY, post, result
 
+import rekindle
 from tools.cluster import TIMEOUT, until
 
 SHOP = """
@@ -197,3 +199,23 @@ def test_a_map_writes_each_result_in_order_and_sets_bad_items_aside(cluster, tmp
     assert path.read_text().splitlines() == ["number,text", *(f'{n},"is {12 // n}, ""roughly"""' for n in (1, 2, 3))]
     assert handle.query() == {"done": 5, "total": 5, "dead_letters": 2}
     assert result(cluster.admin.start(f"{app}.square", [3, 4]))["results"] == [9, 16]
+
+
+@pytest.mark.slow
+def test_a_map_escapes_formulas_and_keeps_its_output_if_every_item_fails(cluster, tmp_path):
+    app, path = cluster.deploy(str(APPS / "workflows.ts")), tmp_path / "out.csv"
+    result(cluster.admin.start(f"{app}.trim", {"texts": ["=1+1", "-5", "a;b"], "path": str(path)}))
+    with pytest.raises(rekindle.SessionFailed, match="all 2 items failed"):
+        result(cluster.admin.start(f"{app}.trim", {"texts": [1, 2], "path": str(path)}))
+    assert path.read_text().splitlines() == ["'=1+1", "-5", '"a;b"']
+    assert list(tmp_path.iterdir()) == [path]
+
+
+def test_a_web_callback_outlasts_requests_that_it_refuses(cluster):
+    handle = cluster.admin.start(cluster.deploy(str(APPS / "workflows.ts")) + ".webhook")
+    url = handle.query(wait=TIMEOUT)
+    for query, body in [("forged", b"1"), ("signed", b'"many"')]:
+        with pytest.raises(urllib.error.HTTPError, match="400"):
+            post(f"{url}?{query}", body)
+    post(f"{url}?signed", b"21\n")
+    assert result(handle) == [21, 3]

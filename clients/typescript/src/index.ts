@@ -20,6 +20,6 @@ export type { ConfinementOptions, SecretSource } from "./confinement.js";
 export type { ReplicationOptions, Restart } from "./replication.js";
 export type { ErrorClass, Retry } from "./retry.js";
 export * from "./signals.js";
-export { idempotencyKey, step } from "./step.js";
+export { idempotencyKey, step, stepCancelled } from "./step.js";
 export * as typed from "./typed.js";
 export type { RewindOptions, Rollback } from "./client/rollbacks.js";

@@ -1,13 +1,11 @@
 /** `App.map`: a pool that applies one function to many items, as three roles of a generated protocol. */
 
-import { constants } from "node:fs";
-import { open } from "node:fs/promises";
-
 import type { App, RoleOptions } from "./app.js";
 import { decode, encode } from "./codecs/plain.js";
 import type { Context, StepOptions } from "./context.js";
 import { summary } from "./describe.js";
-import { AppError, CancelledError, OutcomeUnknown, TerminalError } from "./errors.js";
+import { AppError, CancelledError, NotExecuted, OutcomeUnknown, TerminalError } from "./errors.js";
+import { csvRow, discard, replace, writeAt } from "./output.js";
 import { Protocol } from "./protocol.js";
 import { scope } from "./worker/steps/scope.js";
 
@@ -39,6 +37,8 @@ export interface MapOptions<Input = unknown, Item = unknown, Model = unknown>
   output?: string | ((input: Input) => string);
   /** With more, the session fails. Default: 1,000. */
   maxDeadLetters?: number;
+  /** `false` omits the `'` before CSV text that a spreadsheet would run as a formula. */
+  escapeFormulas?: boolean;
 }
 
 /** An item for which the function of a map has failed. */
@@ -68,6 +68,15 @@ interface Writing {
   unwritten: string;
   writtenBytes: number;
   published: number;
+  /** Identifies the file that becomes the output. A session that release 0.3 began has none, and writes in place. */
+  draft?: string;
+}
+
+interface Destination {
+  name: string;
+  path: string | undefined;
+  maxDeadLetters: number;
+  escapeFormulas: boolean;
 }
 
 class MapProtocol extends Protocol {
@@ -97,7 +106,8 @@ class MapProtocol extends Protocol {
 
 /** @internal */
 export function declareMap(app: App, name: string, run: MapFunction<unknown, unknown, unknown>, options: MapOptions): App {
-  const { items, total, load, batch, workers = 4, output, maxDeadLetters = 1000, retry, timeout, limit, ...role } = options;
+  const { items, total, load, batch, workers = 4, output, maxDeadLetters = 1000, escapeFormulas = true, ...others } = options;
+  const { retry, timeout, limit, ...role } = others;
   if (typeof name !== "string" || !/^[A-Za-z_]\w*$/.test(name) || name === "reader" || name === "writer") {
     throw new AppError(`${JSON.stringify(name)} cannot name a map: use letters, digits and \`_\`, but not "reader" or "writer"`);
   }
@@ -109,11 +119,12 @@ export function declareMap(app: App, name: string, run: MapFunction<unknown, unk
     throw new AppError(`map \`${name}\`: \`${option}\` must be an integer of at least ${least}, but is ${String(value)}`);
   }
   const worker = new Worker(name, run, { batch, retry, timeout, limit });
+  const pathOf = (input: unknown): string | undefined => (typeof output === "function" ? output(input) : output);
   const onLoad = load && (async () => worker.use(await load()));
   return (
     app
       .addProtocol(name, { protocol: new MapProtocol(name) })
-      .role("writer", (ctx, input) => write(ctx, name, typeof output === "function" ? output(input) : output, maxDeadLetters))
+      .role("writer", (ctx, input) => write(ctx, { name, path: pathOf(input), maxDeadLetters, escapeFormulas }))
       .role("reader", (ctx, input) => read(ctx, name, input, { items, total, batch }))
       // An item that kills its process must not take those of other workers with it.
       .role(name, (ctx) => worker.serve(ctx), { hosting: "process", ...role, count: workers, onLoad })
@@ -171,10 +182,12 @@ class Worker {
    */
   async #outcomes(ctx: Context, items: unknown[], retries: boolean): Promise<Outcome[]> {
     const { retry, timeout, limit } = this.options;
-    const options = { retry: retries ? retry : undefined, timeout, limit, args: [items] };
+    const options = { retry: retries ? retry : undefined, timeout, limit, args: [items], unknown: recordCrash };
     for (let crashes = 0; crashes <= CRASHES_PER_ITEM; crashes += 1) {
       try {
-        return (await ctx.step(this.name, () => this.#apply(items), options)).map((result) => [result]);
+        const results = await ctx.step<unknown[] | null>(this.name, () => this.#apply(items), options);
+        if (results !== null) return results.map((result) => [result]);
+        if (items.length === 1) continue;
       } catch (error) {
         if (error instanceof CancelledError) throw error;
         if (items.length === 1 && error instanceof OutcomeUnknown) continue;
@@ -202,8 +215,15 @@ class Worker {
   }
 }
 
+/** A result counts as progress, so the search for an item that kills its process does not use up `maxRestarts`. */
+function recordCrash(): null {
+  if (scope.getStore()?.attempt?.followsCrash) return null;
+  // The previous attempt has timed out.
+  throw new NotExecuted();
+}
+
 /** Puts the outcomes back in the order of the items, and keeps them or writes them to the output. */
-async function write(ctx: Context, name: string, path: string | undefined, maxDeadLetters: number): Promise<MapResult> {
+async function write(ctx: Context, destination: Destination): Promise<MapResult> {
   const state = (ctx.restored as Writing | undefined) ?? {
     total: (await ctx.receive<number | null>("reader")).payload ?? null,
     result: { succeeded: 0, results: [], deadLetters: [] },
@@ -212,12 +232,29 @@ async function write(ctx: Context, name: string, path: string | undefined, maxDe
     unwritten: "",
     writtenBytes: 0,
     published: 0,
+    draft: ctx.uuid(),
   };
+  try {
+    await collect(ctx, state, destination);
+  } catch (error) {
+    const { path } = destination;
+    const { draft } = state;
+    const isFinal = error instanceof TerminalError || error instanceof CancelledError;
+    if (isFinal && path !== undefined && draft) await ctx.step("discard", () => discard(path, draft), { idempotent: true });
+    throw error;
+  }
+  state.total = done(state);
+  await publish(ctx, state);
+  return state.result;
+}
+
+async function collect(ctx: Context, state: Writing, destination: Destination): Promise<void> {
+  const { name, path, maxDeadLetters } = destination;
   for await (const { label, payload } of ctx.collect<[number, Outcome[]]>(name)) {
     if (label === "outcomes") state.early.set(...payload);
     for (let next; (next = state.early.get(done(state))); ) {
       state.early.delete(done(state));
-      take(state, next, name, path);
+      take(state, next, destination);
     }
     const { deadLetters } = state.result;
     const last = deadLetters.at(-1);
@@ -231,17 +268,21 @@ async function write(ctx: Context, name: string, path: string | undefined, maxDe
     if (done(state) - state.published > PROGRESS_STEP * (state.total ?? state.published)) await publish(ctx, state);
     await ctx.checkpoint(state);
   }
-  if (path !== undefined) await flush(ctx, state, path);
-  state.total = done(state);
-  await publish(ctx, state);
-  return state.result;
+  const [first] = state.result.deadLetters;
+  if (first !== undefined && state.result.succeeded === 0) {
+    throw new TerminalError(`map \`${name}\`: all ${done(state)} items failed; item 0 failed with ${first.error}`);
+  }
+  if (path === undefined) return;
+  await flush(ctx, state, path);
+  const { draft, writtenBytes } = state;
+  if (draft) await ctx.step("replace", () => replace(path, draft, writtenBytes), { idempotent: true });
 }
 
 function done({ result }: Writing): number {
   return result.succeeded + result.deadLetters.length;
 }
 
-function take(state: Writing, outcomes: Outcome[], name: string, path: string | undefined): void {
+function take(state: Writing, outcomes: Outcome[], { name, path, escapeFormulas }: Destination): void {
   const { result } = state;
   for (const [value, error] of outcomes) {
     if (error !== undefined) {
@@ -252,7 +293,7 @@ function take(state: Writing, outcomes: Outcome[], name: string, path: string | 
     result.succeeded += 1;
     try {
       if (path === undefined) result.results.push(value);
-      else state.unwritten += /\.csv$/i.test(path) ? csv(state, value) : `${JSON.stringify(value ?? null)}\n`;
+      else state.unwritten += /\.csv$/i.test(path) ? csv(state, value, escapeFormulas) : `${JSON.stringify(value ?? null)}\n`;
     } catch (problem) {
       throw new TerminalError(`map \`${name}\`: a result cannot be written to ${String(path)}: ${summary(problem)}`);
     }
@@ -260,20 +301,15 @@ function take(state: Writing, outcomes: Outcome[], name: string, path: string | 
 }
 
 /** The keys of the first result, if it is an object, are the header. */
-function csv(state: Writing, result: unknown): string {
-  if (Array.isArray(result)) return csvRow(result);
-  if (typeof result !== "object" || result === null) return csvRow([result]);
-  const header = state.columns === null ? csvRow(Object.keys(result)) : "";
+function csv(state: Writing, result: unknown, escapeFormulas: boolean): string {
+  const row = (values: unknown[]): string => csvRow(values, escapeFormulas);
+  if (Array.isArray(result)) return row(result);
+  if (typeof result !== "object" || result === null) return row([result]);
+  const header = state.columns === null ? row(Object.keys(result)) : "";
   const columns = (state.columns ??= Object.keys(result));
   const extra = Object.keys(result).find((key) => !columns.includes(key));
   if (extra !== undefined) throw new TypeError(`the first result has no key \`${extra}\``);
-  return header + csvRow(columns.map((key) => (result as Record<string, unknown>)[key]));
-}
-
-function csvRow(values: unknown[]): string {
-  const texts = values.map((value) => (typeof value === "object" && value ? JSON.stringify(value) : String(value ?? "")));
-  // Readers skip an empty line.
-  return `${texts.map((text) => (/[",\r\n]/.test(text) ? `"${text.replace(/"/g, '""')}"` : text)).join(",") || '""'}\n`;
+  return header + row(columns.map((key) => (result as Record<string, unknown>)[key]));
 }
 
 function publish(ctx: Context, state: Writing): Promise<void> {
@@ -283,21 +319,7 @@ function publish(ctx: Context, state: Writing): Promise<void> {
 
 async function flush(ctx: Context, state: Writing, path: string): Promise<void> {
   const [offset, data] = [state.writtenBytes, Buffer.from(state.unwritten)];
-  await ctx.step("write", () => writeAt(path, offset, data), { idempotent: true });
+  const { draft } = state;
+  state.draft = await ctx.step("write", () => writeAt(path, draft, offset, data).then(() => draft), { idempotent: true });
   [state.unwritten, state.writtenBytes] = ["", offset + data.length];
-}
-
-/** A repeated call writes the same bytes to the same place. */
-async function writeAt(path: string, offset: number, data: Buffer): Promise<void> {
-  const file = await open(path, constants.O_WRONLY | constants.O_CREAT);
-  try {
-    if ((await file.stat()).size < offset) {
-      throw new Error(`${path} has lost its first ${offset} bytes; put it on storage that all agents share`);
-    }
-    for (let at = 0; at < data.length; ) at += (await file.write(data, at, data.length - at, offset + at)).bytesWritten;
-    await file.truncate(offset + data.length);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
 }

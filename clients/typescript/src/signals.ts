@@ -3,7 +3,12 @@
 import type { ParseOptions, WaitOptions } from "./context.js";
 import type { Duration } from "./durations.js";
 
-export interface SignalOptions<T> extends ParseOptions<T>, WaitOptions {
+export interface Described {
+  /** A JSON schema of the value, such as `{ type: "boolean" }`, from which forms are built. */
+  schema?: object;
+}
+
+export interface SignalOptions<T> extends ParseOptions<T>, WaitOptions, Described {
   /**
    * What is being asked, such as the refund to approve. Clients see it as the question's payload, and only a signal that
    * names this question counts, so a repeated click cannot answer the next one.
@@ -34,6 +39,28 @@ export interface Request<T = unknown> {
   reject(reason: string): Promise<void>;
 }
 
+/** The HTTP request that has delivered a web callback. */
+export interface CallbackRequest {
+  /** By lower-case name. Cookies are left out. */
+  readonly headers: Readonly<Record<string, string>>;
+  /** The bytes as they were sent. */
+  readonly body: Uint8Array;
+  /** The part of the URL after `?`. */
+  readonly query: string;
+}
+
+export interface CallbackOptions<T> extends ParseOptions<T>, Described {
+  /**
+   * For links and webhooks: a GET shows a confirmation page, forms are decoded, a body that `parse` rejects does not use up
+   * the URL, and a redelivery is acknowledged.
+   */
+  web?: boolean;
+  /** Refuses a request unless it returns true, as for a signature. It must be deterministic. Implies `web`. */
+  verify?: (request: CallbackRequest) => boolean | PromiseLike<boolean>;
+  /** The question on the confirmation page. */
+  prompt?: string;
+}
+
 /**
  * A URL to which one HTTP POST can be sent without a token. The role saves no checkpoint until the callback has been
  * received, has timed out or is closed.
@@ -43,6 +70,8 @@ export interface Callback<T = unknown> {
   readonly url: string;
   /** The URL without its scheme and host. */
   readonly path: string;
+  /** Set once a web callback has been received over its URL. */
+  readonly request?: CallbackRequest;
   /** Returns the body of the POST. A timeout closes the callback. */
   wait(options: WaitOptions & Timed): Promise<T | undefined>;
   wait(options?: WaitOptions): Promise<T>;
@@ -64,7 +93,7 @@ export interface Signals {
   request<T = unknown>(name: string, options?: Omit<SignalOptions<T>, "about">): Promise<Request<T>>;
 
   /** Opens a callback for a webhook or an approval link. Hand out its `url` in a step, and then `wait` for it. */
-  callback<T = unknown>(options?: ParseOptions<T>): Callback<T>;
+  callback<T = unknown>(options?: CallbackOptions<T>): Callback<T>;
 
   /** Replaces the value that `handle.query` returns, also while the session waits and after it has finished. */
   publish(value: unknown): Promise<void>;

@@ -41,3 +41,11 @@ export function step<Arguments extends unknown[], Result>(
 export function idempotencyKey(): string | undefined {
   return attempts.getStore()?.idempotencyKey;
 }
+
+/**
+ * Whether the running step should end early, because its session is stopping, its role was stopped, or it has timed out.
+ * The session's key and the step's permit are held until it ends. False outside a step.
+ */
+export function stepCancelled(): boolean {
+  return scope.getStore()?.attempt?.isCancelled ?? false;
+}

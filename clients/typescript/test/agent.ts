@@ -25,7 +25,7 @@ export class Agent {
 
   /** Sends frames as one read would, and returns what the instance wrote until it blocked. */
   async send(...frames: (ToWorker & { payload?: Payload })[]): Promise<Frame[]> {
-    for (const frame of frames) this.#host.receive(1n, frame, frame.payload ?? NO_VALUE);
+    for (const frame of frames) this.#host.receive(frame.type === "stopping" ? 0n : 1n, frame, frame.payload ?? NO_VALUE);
     await setImmediate();
     // Requests are held back until the end of the iteration in which the role made them.
     await setImmediate();

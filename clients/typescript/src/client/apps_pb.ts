@@ -117,6 +117,7 @@ export const MESSAGES = {
   },
   AppSignalReply: {
     buffered: [1, "bool"],
+    duplicate: [2, "bool"],
   },
   AppSendRequest: {
     requestId: [1, "bytes"],

@@ -40,6 +40,8 @@ export class Host {
       started.run(payload, this.#checkpoints.get(id), this.#adopted.get(id) ?? []);
       this.#checkpoints.delete(id);
       this.#adopted.delete(id);
+    } else if (header.type === "stopping") {
+      this.#instances.get(BigInt(header.instance))?.activity.noteStopping();
     } else if (header.type === "adopt") {
       const adopted = this.#adopted.get(id) ?? [];
       adopted.push([header, payload]);

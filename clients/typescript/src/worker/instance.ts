@@ -67,7 +67,10 @@ export class Instance implements Caller {
     this.requests = new Requests(this.link, this.progress, onActivity);
     this.gate = new Gate(this.link, this.requests, () => this.#answers().length > 0);
     this.waits = new Waits(this);
-    this.activity = new Activity(onActivity, () => this.#notify());
+    const onStragglers = (requests: number[]): void => {
+      if (start.ledger?.extended) this.link.writeAlways({ type: "straggling", requests });
+    };
+    this.activity = new Activity(onActivity, () => this.#notify(), onStragglers);
     this.compensations = new Compensations(this.app.compensations);
     this.checkpoints = new Checkpoints(this, this.app.roles.get(declaredName(start.role)), () => this.#isQuiet());
   }
@@ -151,11 +154,13 @@ export class Instance implements Caller {
   async #live(role: Promise<Payload>): Promise<void> {
     const { result, error } = await this.#play(role);
     if (this.gate.cancellation === undefined) {
+      this.activity.reportStragglers();
       this.link.write({ type: "done", compensations: !this.compensations.isEmpty, error }, result);
       if (!this.compensations.isEmpty) await this.#until(() => this.gate.cancellation !== undefined);
     }
     if (this.gate.cancellation !== undefined) {
       for (const plan of this.compensations.plans()) await this.step(plan);
+      this.activity.reportStragglers();
       this.link.write({ type: "done", compensations: false });
     }
     if (this.#phase === "live") this.#leave();
@@ -173,16 +178,23 @@ export class Instance implements Caller {
     }
     this.gate.close();
     for (const answer of this.#answers()) answer.abandon();
+    const returnsSignals = ending.status === "fulfilled" && this.start.ledger?.extended === true;
+    if (returnsSignals) this.waits.inbox.withdrawAll();
     const isTerminal = ending.status === "rejected" && ending.reason instanceof TerminalError;
     if (ending.status === "rejected" && !isTerminal && !this.gate.cancellation && !this.start.stopping) {
       for (const request of this.link.holdback.withdraw()) this.#steps.delete(request);
     }
     for (const step of this.#steps.values()) {
       step.abandon();
+      if (isTerminal) this.activity.noteStopping();
       // The agent cannot apply the grace period, because it learns of the error only after the steps.
       if (isTerminal) step.interruptAfter(this.app.cancelGraceMs);
     }
     await this.#until(() => this.#steps.size === 0 && this.outbox.isEmpty && !this.activity.isHeld);
+    if (returnsSignals) {
+      await this.#until(() => !this.waits.inbox.hasRequests);
+      this.waits.inbox.reportUnread();
+    }
     if (ending.status === "fulfilled") return { result: ending.value };
     const error: unknown = ending.reason;
     if (error === this.gate.cancellation && error !== undefined) return {};
@@ -250,6 +262,7 @@ export class Instance implements Caller {
 
   #cancel(reason: string): void {
     this.link.write({ type: "cancelled" });
+    this.activity.noteCleanup();
     if (this.gate.cancellation === undefined) this.gate.cancel(reason, this.#forgetRequests());
   }
 
@@ -263,6 +276,7 @@ export class Instance implements Caller {
     if (isAbandoned && !isStopping) for (const step of this.#steps.values()) step.outliveRound();
     for (const answer of this.#forgetRequests()) answer.abandon();
     this.activity.abort(isAbandoned);
+    if (isStopping || !isAbandoned) this.activity.reportStragglers();
     if (isAbandoned || !this.activity.isBusy) this.#confirmAbort();
   }
 

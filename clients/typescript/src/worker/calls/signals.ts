@@ -3,11 +3,13 @@
 import type { Payload } from "../../codecs/envelope.js";
 import { standIns } from "../../codecs/fingerprint.js";
 import { decode, encode } from "../../codecs/plain.js";
-import type { ParseOptions, WaitOptions } from "../../context.js";
+import type { WaitOptions } from "../../context.js";
+import { summary } from "../../describe.js";
 import { milliseconds } from "../../durations.js";
-import { PayloadTooLarge, UsageError } from "../../errors.js";
-import type { Callback, Request, SignalOptions, Signals, Timed } from "../../signals.js";
+import { CancelledError, PayloadTooLarge, UsageError } from "../../errors.js";
+import type { Callback, CallbackOptions, CallbackRequest, Request, SignalOptions, Signals, Timed } from "../../signals.js";
 import { type Caller, perform, rejectInStep } from "./caller.js";
+import { describeForm, unpack } from "./deliveries.js";
 
 const VALUE_BYTES = 512 << 10;
 const NAME_BYTES = 64;
@@ -16,8 +18,16 @@ const REASON_CHARACTERS = 4000;
 
 type Options<T> = SignalOptions<T> & Partial<Timed>;
 
+interface Accepted<T> {
+  number: number;
+  value: T;
+  request: CallbackRequest | undefined;
+}
+
 export class RoleSignals implements Signals {
   readonly #instance: Caller;
+  /** The last form that was sent for each signal. */
+  readonly #forms = new Map<string, string>();
 
   constructor(instance: Caller) {
     this.#instance = instance;
@@ -47,10 +57,17 @@ export class RoleSignals implements Signals {
     }) as Request<T>;
   }
 
-  callback<T>({ parse }: ParseOptions<T> = {}): Callback<T> {
+  callback<T>({ parse, verify, schema, prompt, web: isWeb, ...rest }: CallbackOptions<T> = {}): Callback<T> {
     rejectInStep("callback");
     const instance = supported(this.#instance, "callback");
     const { progress, start } = instance;
+    const [misspelt] = Object.keys(rest);
+    if (misspelt !== undefined) throw new UsageError(`\`ctx.callback\` has no option \`${misspelt}\``);
+    const web = isWeb === true || verify !== undefined;
+    if (web && !start.ledger?.extended) {
+      throw new UsageError("a web callback needs feature level 7\nhint: upgrade all nodes and agents");
+    }
+    const form = describeForm(schema, prompt);
     instance.checkpoints.precede(false);
     progress.noteCall();
     const key = progress.key("callback");
@@ -59,8 +76,9 @@ export class RoleSignals implements Signals {
     const base = (process.env["REKINDLE_PUBLIC_URL"] || (start.public_url ?? "")).replace(/\/+$/, "");
     const path = `/api/v1/callbacks/${encodeURIComponent(session)}/${token}`;
     let isOpen = true;
-    let received: { value: T } | undefined;
+    let received: Accepted<T> | undefined;
     const release = instance.checkpoints.hold();
+    if (start.ledger?.extended) instance.link.write({ type: "expect", name: token, callback: true, web, type_name: "", form });
     instance.link.write({ type: "callback", token, key: start.ledger && key, public_url: base });
     instance.waits.inbox.tokens.add(token);
     const close = (): void => {
@@ -72,7 +90,7 @@ export class RoleSignals implements Signals {
       if (received === undefined && !instance.gate.isClosed) instance.link.write({ type: "callback", token, closed: true });
     };
     const wait = async (options: WaitOptions & Partial<Timed> = {}): Promise<T> => {
-      if (isOpen) received = await this.#next("callback", token, { ...options, parse });
+      if (isOpen) received = await this.#next("callback", token, { ...options, parse, web, verify });
       close();
       return received?.value as T;
     };
@@ -83,6 +101,9 @@ export class RoleSignals implements Signals {
           "a callback has no URL, because the address of the HTTP API is not known\n" +
             "hint: pass --web to `rekindle run`, start the nodes with --web or --public-url, or set REKINDLE_PUBLIC_URL",
         );
+      },
+      get request() {
+        return received?.request;
       },
       path,
       wait,
@@ -109,13 +130,14 @@ export class RoleSignals implements Signals {
   }
 
   /** The number and value of the next signal that parses. */
-  #next<T>(call: string, name: string, options: Options<T>): Promise<{ number: number; value: T } | undefined> {
+  #next<T>(call: string, name: string, options: Options<T> & CallbackOptions<T>): Promise<Accepted<T> | undefined> {
     return perform(this.#instance, call, async (instance) => {
       supported(instance, call);
       if (typeof name !== "string" || !/^[^@\p{C}]\P{C}*$/u.test(name) || Buffer.byteLength(name) > NAME_BYTES) {
         throw new UsageError(`a signal's name has 1 to ${NAME_BYTES} printable bytes, and does not start with \`@\``);
       }
-      const { timeout, signal, parse, state } = options;
+      const { timeout, signal, parse, state, schema, web, verify } = options;
+      if (schema !== undefined) this.#expect(name, describeForm(schema));
       const about = "about" in options ? small(options.about, "`about`") : undefined;
       if (state !== undefined) await instance.checkpoints.passUnthrottled(state);
       const deadline = timeout === undefined ? undefined : instance.progress.nowMs + milliseconds(timeout);
@@ -127,16 +149,44 @@ export class RoleSignals implements Signals {
         const listen = { name, callback: call === "callback", timeout_ms: left, saved };
         const received = await instance.waits.inbox.wait(listen, about, signal);
         if (received === undefined) return undefined;
+        const { value, request } = web ? unpack(received.payload) : { value: received.payload, request: undefined };
+        const reply = (error?: string): void =>
+          instance.link.write({ type: "reply", signal: received.number, error, mistyped: true });
+        if (request !== undefined && verify !== undefined && !(await this.#passes(verify, request))) {
+          reply("the request did not pass verification");
+          continue;
+        }
         try {
-          return { number: received.number, value: decode(received.payload, parse) };
+          const accepted = { number: received.number, value: decode(value, parse), request };
+          if (web) reply();
+          return accepted;
         } catch (error) {
           const label = call === "callback" ? call : name;
           const problem = `\`${label}\` has the wrong type, and is ignored: ${(error as Error).message}`;
           instance.link.log("warning", `signal ${problem}`);
-          instance.link.write({ type: "reply", signal: received.number, error: `request ${problem}`, mistyped: true });
+          reply(`request ${problem}`);
         }
       }
     });
+  }
+
+  /** A malformed request may make `verify` throw, which must not crash the role. */
+  async #passes(verify: NonNullable<CallbackOptions<unknown>["verify"]>, request: CallbackRequest): Promise<boolean> {
+    let problem = "did not return true";
+    try {
+      if ((await verify(request)) === true) return true;
+    } catch (error) {
+      if (error instanceof CancelledError) throw error;
+      problem = `threw ${summary(error)}`;
+    }
+    this.#instance.link.log("warning", `a request for a callback is refused, because \`verify\` ${problem}`);
+    return false;
+  }
+
+  #expect(name: string, form: string): void {
+    if (!this.#instance.start.ledger?.extended || this.#forms.get(name) === form) return;
+    this.#forms.set(name, form);
+    this.#instance.link.write({ type: "expect", name, callback: false, web: false, type_name: "", form });
   }
 }
 

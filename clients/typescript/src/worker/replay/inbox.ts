@@ -77,6 +77,15 @@ export class Inbox {
     for (const wait of this.#waits.values()) if (wait.answer.done) await this.#withdraw(wait);
   }
 
+  withdrawAll(): void {
+    for (const wait of this.#waits.values()) void this.#withdraw(wait);
+  }
+
+  /** Gives the signals that no call has taken back to the agent. */
+  reportUnread(): void {
+    for (const [, { number }] of this.#unclaimed.splice(0)) this.recorder.link.write({ type: "unread", signal: number });
+  }
+
   answers(): Pending[] {
     return [...this.#waits.values()].flatMap(({ answer, withdrawal }) => (withdrawal ? [answer, withdrawal] : [answer]));
   }

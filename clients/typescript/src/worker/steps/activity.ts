@@ -4,17 +4,57 @@ import { CancelledError } from "../../errors.js";
 export interface Running {
   readonly request: number;
   readonly controller: AbortController;
+  /** A crash has interrupted an earlier run of this attempt. */
+  readonly followsCrash: boolean;
+  /** The function should end early. */
+  readonly isCancelled: boolean;
 }
 
 /** The step functions that an instance must wait for. */
 export class Activity {
   readonly #running = new Set<Running>();
+  /** The attempts whose code has not ended, including those that nothing waits for. */
+  readonly #executing = new Set<Running>();
+  #hasReportedStragglers = false;
+  #isStopping = false;
   #holds = 0;
 
   constructor(
     private readonly onActivity: () => void,
     private readonly onEnd: () => void,
+    private readonly onStragglers: (requests: number[]) => void,
   ) {}
+
+  /** The session is stopping, and the role has not begun its cleanup. */
+  get isStopping(): boolean {
+    return this.#isStopping;
+  }
+
+  noteStopping(): void {
+    this.#isStopping = true;
+  }
+
+  noteCleanup(): void {
+    this.#isStopping = false;
+  }
+
+  /** Notes that the code of an attempt runs, until the returned function is called. */
+  execute(attempt: Running): () => void {
+    this.#executing.add(attempt);
+    return () => {
+      this.#executing.delete(attempt);
+      if (this.#executing.size > 0 || !this.#hasReportedStragglers) return;
+      this.#hasReportedStragglers = false;
+      this.onStragglers([]);
+    };
+  }
+
+  /** Has the agent hold the session's key and permits for the code that still runs. */
+  reportStragglers(): void {
+    if (this.#executing.size === 0) return;
+    this.#hasReportedStragglers = true;
+    this.onStragglers([...this.#executing].map(({ request }) => request));
+  }
 
   get isHeld(): boolean {
     return this.#holds > 0;

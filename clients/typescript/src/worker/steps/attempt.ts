@@ -41,6 +41,7 @@ export class RunningAttempt implements Running {
   #timeout: StepTimeout | undefined;
   /** The runtime has ended the role's round, so no outcome is recorded. */
   #isAbandoned = false;
+  #isUndoing = false;
   /** Holds the value of a success that was reported. */
   #success: [unknown] | undefined;
   #span: AttemptSpan | undefined;
@@ -53,8 +54,17 @@ export class RunningAttempt implements Running {
     private readonly plan: StepPlan,
     readonly request: number,
     private readonly number: number,
-    private readonly identity: Pick<RunFrame, "key" | "execution">,
+    private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown">,
   ) {}
+
+  get isCancelled(): boolean {
+    if (this.#isUndoing) return false;
+    return this.controller.signal.aborted || (this.instance.activity.isStopping && this.plan.compensates === undefined);
+  }
+
+  get followsCrash(): boolean {
+    return this.identity.unknown === true;
+  }
 
   /**
    * @param caller Carries the caller's `AsyncLocalStorage`, such as a trace, into the function.
@@ -70,6 +80,7 @@ export class RunningAttempt implements Running {
     }
     const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
     if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
+    const noteEnd = instance.activity.execute(this);
     caller
       .runInAsyncScope(() => scope.run({ instance, attempt: this }, () => this.#run()))
       // The timer cannot fire while the function blocks the event loop.
@@ -79,6 +90,7 @@ export class RunningAttempt implements Running {
         (error: unknown) => this.#finish(() => this.#threw(this.#timeout ?? error)),
       )
       .catch((error: unknown) => instance.interrupt(error))
+      .finally(noteEnd)
       .finally(() => this.#release?.());
   }
 
@@ -94,6 +106,7 @@ export class RunningAttempt implements Running {
     if (!this.instance.activity.has(this)) return;
     const interrupt = (): void => {
       const error = new OutcomeUnknown(`step \`${this.plan.name}\` was interrupted because the session is stopping`);
+      this.instance.activity.reportStragglers();
       this.#finish(() => this.#complete("unknown", NO_VALUE, summary(error)));
       this.controller.abort(error);
     };
@@ -193,6 +206,7 @@ export class RunningAttempt implements Running {
     const limit = this.#isAbandoned ? "round" : "timeout";
     this.#warn(`still ran after its ${limit}, and has succeeded; ${undo ? "it is compensated now" : "its effect stays"}`);
     if (undo === undefined) return;
+    this.#isUndoing = true;
     // A step that has failed may run again and need another compensation. Any other may be recorded after all, and then
     // its ordinary compensation repeats this one.
     const argument = this.#argument(`undo/${this.#key}${this.#isAbandoned ? "" : "/late"}`, new AbortController());

@@ -65,7 +65,7 @@ export interface Start {
   /** The failure of some role can roll it back. */
   exposed?: boolean;
   /** Set from feature level 7 on. `callbacks` has the executions of the callbacks that a rollback has withdrawn. */
-  ledger?: { callbacks?: Record<string, string>; settle?: Settle; fork?: Fork };
+  ledger?: { callbacks?: Record<string, string>; settle?: Settle; fork?: Fork; extended?: boolean };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;
@@ -141,6 +141,7 @@ export type ToWorker =
   | { type: "cancel"; reason?: string }
   | { type: "due"; stop?: boolean }
   | { type: "abort"; abandoned?: boolean; stopping?: boolean }
+  | { type: "stopping"; instance: number }
   | { type: "restore" };
 
 /** The frames that the agent answers, without their `request`. */
@@ -181,6 +182,9 @@ export type FromWorker =
   | { type: "stream"; step: number | undefined }
   | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
   | { type: "withdraw"; key: string }
+  | { type: "unread"; signal: number }
+  | { type: "straggling"; requests: number[] }
+  | { type: "expect"; name: string; callback: boolean; web: boolean; type_name: string; form: string }
   | { type: "reply"; signal: number; error: string | undefined; mistyped?: boolean }
   | { type: "dead_letters"; total: number }
   | { type: "callback"; token: string; key?: string; closed?: boolean; public_url?: string }
