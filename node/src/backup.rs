@@ -103,6 +103,8 @@ pub struct Restored {
     pub identity: String,
     /// The backup that it starts from.
     pub from: Contents,
+    /// Whether its sessions and schedules are paused.
+    pub paused: bool,
 }
 
 /// Why a cluster cannot be restored from a file.
@@ -116,6 +118,11 @@ pub enum BackupError {
         /// Why the file cannot be used.
         reason: String,
     },
+    /// The state is from a feature level at which its sessions or schedules cannot be paused.
+    #[error(
+        "the state cannot be paused: {0}\nhint: omit --paused, and start no agent until you have checked the sessions"
+    )]
+    Pause(String),
     /// The directory cannot be used for the new node.
     #[error(transparent)]
     Folder(#[from] StartError),
@@ -158,8 +165,18 @@ impl Restoration {
         data_dir::check_cluster(&cluster)?;
         data_dir::check_unused(folder)?;
         let identity = ClusterIdentity::random();
-        let restored = Restored { node: state.last_node().0 + 1, cluster, identity: identity.to_string(), from };
+        let restored =
+            Restored { node: state.last_node().0 + 1, cluster, identity: identity.to_string(), from, paused: false };
         Ok(Restoration { restored, identity, state, history, source: None, folder: folder.to_owned() })
+    }
+
+    /// Makes the cluster start with every session and schedule paused.
+    pub fn pause(&mut self) -> Result<(), BackupError> {
+        self.state
+            .pause_everything(NodeId(self.restored.node))
+            .map_err(|error| BackupError::Pause(error.to_string()))?;
+        self.restored.paused = true;
+        Ok(())
     }
 
     /// The cluster that [`Restoration::write`] creates.

@@ -30,6 +30,7 @@ class Cluster(Commands):
         agents: The names of the first agents.
         secure: Requires TLS, and the secret in `tls/secret` or a token.
         snapshot: A backup from which the only node is restored.
+        restore_flags: Further flags for that restore.
         blobs: The directory of the agents' blob store.
         timing: The nodes' flags for leases and elections. Benchmarks pass none, to measure the defaults.
         program: A binary other than the one under test.
@@ -43,6 +44,7 @@ class Cluster(Commands):
         agents: Sequence[str] = ("agent",),
         secure: bool = False,
         snapshot: Path | None = None,
+        restore_flags: Sequence[str] = (),
         blobs: Path | None = None,
         node_flags: Sequence[str] = (),
         timing: Sequence[str] = _TOLERANT_TIMING,
@@ -59,6 +61,7 @@ class Cluster(Commands):
         self.processes: dict[Name, subprocess.Popen[bytes]] = {}
         self._first_agents = agents
         self._snapshot = snapshot
+        self._restore_flags = restore_flags
         self._timing = timing
 
     def __enter__(self) -> Self:
@@ -170,7 +173,7 @@ class Cluster(Commands):
             self.environment["REKINDLE_SECRET_FILE"] = str(self.directory / "tls" / "secret")
             self.environment["REKINDLE_TLS_DIR"] = str(self.directory / "tls" / "client")
         if self._snapshot:
-            target = ["--data-dir", "restored", "--at", *self.endpoints, *self._blob_flags()]
+            target = ["--data-dir", "restored", "--at", *self.endpoints, *self._blob_flags(), *self._restore_flags]
             printed = self.cli("cluster", "snapshot", "restore", self._snapshot, *target).stdout
             self.start_printed_node("restored", printed)
         else:

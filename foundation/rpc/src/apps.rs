@@ -15,6 +15,8 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, fill, new_request_id, retry};
+use rekindle_proto::convert::apps::payload;
+use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::applications_client::ApplicationsClient;
 
@@ -65,6 +67,14 @@ long_calls! {
     logs(v1::AppLogsRequest) -> Streaming<v1::AppLogLine>;
 }
 
+/// Rejects an oversized value as a node would. Far above the limit, the node's transport would end the call without naming the cause.
+fn check_size(what: &str, value: Option<&v1::Payload>) -> Result<(), ClientError> {
+    payload(value.cloned()).check(what).map_err(|refusal| {
+        let error = RequestError::from(refusal);
+        ClientError::Refused { code: error.code(), reason: error.reason().to_owned(), message: error.to_string() }
+    })
+}
+
 impl Client {
     /// Registers a revision, unless the latest one has the same content.
     pub async fn deploy(&self, request: v1::DeployRequest) -> Result<v1::DeployReply, ClientError> {
@@ -109,6 +119,8 @@ impl Client {
 
     /// Starts a session. `created` is false if one with this id existed, which an earlier attempt of this call may have started.
     pub async fn start_app_session(&self, mut request: v1::AppStartRequest) -> Result<v1::AppStartReply, ClientError> {
+        check_size("the input", request.input.as_ref())?;
+        check_size("the signal", request.signal_payload.as_ref())?;
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.input.as_ref()));
         self.upload(limit, id, request, rpc!(start)).await
     }
@@ -145,6 +157,7 @@ impl Client {
         &self,
         mut request: v1::AppSignalRequest,
     ) -> Result<v1::AppSignalReply, ClientError> {
+        check_size("the signal", request.payload.as_ref())?;
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
         self.upload(limit, id, request, rpc!(signal)).await
     }
@@ -154,12 +167,14 @@ impl Client {
         &self,
         mut request: v1::AppSendRequest,
     ) -> Result<v1::AppSignalReply, ClientError> {
+        check_size("the signal", request.payload.as_ref())?;
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
         self.upload(limit, id, request, rpc!(send)).await
     }
 
     /// Sends a request and waits for the reply. Retries are deduplicated.
     pub async fn ask_app_session(&self, mut request: v1::AppSendRequest) -> Result<v1::Payload, ClientError> {
+        check_size("the request", request.payload.as_ref())?;
         if request.idempotency_key.is_empty() {
             request.idempotency_key = format!("{:?}", new_request_id());
         }
@@ -170,9 +185,18 @@ impl Client {
         Ok(self.persist(request).await?.1)
     }
 
-    pub async fn use_app_callback(&self, mut request: v1::AppCallbackRequest) -> Result<(), ClientError> {
+    pub async fn inspect_app_callback(&self, id: &str, token: &str) -> Result<v1::AppCallbackInfo, ClientError> {
+        let request = v1::AppCallbackInfoRequest { id: id.to_owned(), token: token.to_owned() };
+        self.call_apps(None, request, rpc!(inspect_callback)).await
+    }
+
+    pub async fn use_app_callback(
+        &self,
+        mut request: v1::AppCallbackRequest,
+    ) -> Result<v1::AppSignalReply, ClientError> {
+        check_size("the signal", request.payload.as_ref())?;
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
-        self.upload(limit, id, request, rpc!(callback)).await.map(drop)
+        self.upload(limit, id, request, rpc!(callback)).await
     }
 
     pub async fn control_app_session(

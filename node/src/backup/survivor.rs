@@ -59,6 +59,11 @@ impl Survivor {
         })
     }
 
+    /// See [`Restoration::pause`].
+    pub fn pause(&mut self) -> Result<(), BackupError> {
+        self.restoration.pause()
+    }
+
     /// The cluster that [`Survivor::rebuild`] creates.
     pub fn cluster(&self) -> &Restored {
         self.restoration.cluster()

@@ -6,11 +6,41 @@
 
 use std::collections::BTreeSet;
 
-use crate::apps::model::AppEffect;
-use crate::ids::{AgentId, NodeId, SessionSecret};
+use crate::apps::model::{Action, AppCommand, AppEffect, ScheduleAction, ScheduleControl};
+use crate::apps::rules::lifecycle::postponement;
+use crate::command::Command;
+use crate::ids::{AgentId, Generation, NodeId, SessionSecret};
 use crate::machine::StateMachine;
+use crate::reply::Rejection;
+
+const PAUSE_REASON: &str = "restored from a backup: it may have got further since, and resuming repeats that work";
 
 impl StateMachine {
+    /// Pauses every session and schedule of a saved state. Fails if its feature level cannot express that.
+    pub fn pause_everything(&mut self, by: NodeId) -> Result<(), Rejection> {
+        let apps = self.state.apps.clone();
+        let deployments = self.sessions().filter(|session| !session.has_ended());
+        let mut commands: Vec<_> = deployments
+            .map(|session| Command::PauseSession { session: session.id.clone(), reason: PAUSE_REASON.to_owned() })
+            .collect();
+        for (name, app) in apps.apps() {
+            for schedule in app.ticks.keys().cloned() {
+                let control = ScheduleControl { app: name.clone(), schedule, action: ScheduleAction::Pause };
+                commands.push(Command::App(AppCommand::Schedule(Box::new(control))));
+            }
+        }
+        for command in &commands {
+            self.execute(self.meta(by), 0, command, &mut Vec::new())?;
+        }
+        for session in apps.sessions_from(Generation(u64::MAX)) {
+            let (id, reason) = (session.id.clone(), PAUSE_REASON.to_owned());
+            self.apply_to_apps(0, &AppCommand::Control { id, action: Action::Pause, reason })?;
+        }
+        // A timeout overrides a pause, and would compensate a session that has completed since the backup.
+        postponement::remove_timeouts(&mut self.state.apps, &mut self.app_index);
+        Ok(())
+    }
+
     /// Makes this the state of a new cluster, which node `by` bootstraps. `key` must be random and secret. Returns the effects on the
     /// history, to which a session that fails here may move an older one.
     pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) -> Vec<AppEffect> {

@@ -152,7 +152,7 @@ impl Server<'_> {
     fn report(&self, outcome: Result<v1::DeployReply>) -> Result<()> {
         match outcome {
             Ok(deployed) => {
-                let v1::DeployReply { app, revision, created } = &deployed;
+                let v1::DeployReply { app, revision, created, .. } = &deployed;
                 let event = json!({"event": "deployed", "app": app, "revision": revision, "created": created});
                 self.output.value(&event, |_| text::deployed(&deployed))
             }

@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use rekindle_console::apps::views::{Summary, status_name};
 use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::{self, ScheduleAction};
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::revision::unknown_app;
@@ -52,7 +54,10 @@ async fn list(client: &Client, only: Option<&str>, output: &Output) -> Result<()
     let schedules = || apps.iter().flat_map(|app| app.schedules.iter().map(|schedule| (&app.name, schedule)));
     let value = |(app, it): (&String, &v1::AppSchedule)| {
         let next_ms = Some(it.next_ms).filter(|ms| *ms > 0);
-        json!({"app": app, "name": it.name, "cron": it.cron, "timezone": it.timezone, "paused": it.paused, "next_ms": next_ms})
+        json!({
+            "app": app, "name": it.name, "cron": it.cron, "timezone": it.timezone, "paused": it.paused, "next_ms": next_ms,
+            "blocked_by": it.blocked_by.as_ref().map(Summary::of),
+        })
     };
     output.value(&json!({"schedules": schedules().map(value).collect::<Vec<_>>()}), |_| {
         let mut rows = vec![["APP", "SCHEDULE", "CRON", "TIME ZONE", "NEXT"].map(str::to_owned).to_vec()];
@@ -61,11 +66,21 @@ async fn list(client: &Client, only: Option<&str>, output: &Output) -> Result<()
                 .map(|(app, it)| vec![app.clone(), it.name.clone(), it.cron.clone(), it.timezone.clone(), next(it)]),
         );
         if rows.len() == 1 { "no schedules".to_owned() } else { columns(&rows) }
-    })
+    })?;
+    if output.is_text() && schedules().any(|(_, schedule)| schedule.blocked_by.is_some()) {
+        say(
+            "hint: a blocked schedule skips its ticks until that session ends: resume or cancel it, or set `overlap=\"allow\"`",
+        );
+    }
+    Ok(())
 }
 
 pub(super) fn next(schedule: &v1::AppSchedule) -> String {
-    if schedule.paused { "paused".to_owned() } else { text::time(schedule.next_ms) }
+    match &schedule.blocked_by {
+        Some(session) => format!("blocked by {} session {}", status_name(session.status()), shown(&session.id)),
+        None if schedule.paused => "paused".to_owned(),
+        None => text::time(schedule.next_ms),
+    }
 }
 
 async fn set_paused(client: &Client, named: &Named, paused: bool, output: &Output) -> Result<()> {

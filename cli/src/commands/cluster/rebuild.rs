@@ -22,7 +22,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<ExitCode> {
     let endpoint = normalise(&args.at)?;
-    let survivor = Survivor::open(&args.from, &args.data_dir)?;
+    let mut survivor = Survivor::open(&args.from, &args.data_dir)?;
+    if args.paused {
+        survivor.pause()?;
+    }
     block_on(check_quorum_is_lost(&survivor, global))?;
     say(&warning(&survivor));
     if !args.accept_data_loss {

@@ -38,9 +38,12 @@ pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -
             let missing = contents.blobs.len() - checkpoints::verify(file, &contents)?.len();
             report(file, &contents, missing, output)?;
         }
-        SnapshotCommand::Restore { file, data_dir, at, blobs, cluster } => {
+        SnapshotCommand::Restore { file, data_dir, at, blobs, cluster, paused } => {
             let endpoint = normalise(at)?;
-            let restoration = Restoration::prepare(file, data_dir, cluster.as_deref())?;
+            let mut restoration = Restoration::prepare(file, data_dir, cluster.as_deref())?;
+            if *paused {
+                restoration.pause()?;
+            }
             // Restore the checkpoints before the state, so that the command can be retried after a failure.
             let (stores, missing) = block_on(restore_checkpoints(file, restoration.cluster(), blobs.as_deref()))?;
             let restored = restoration.write(&endpoint)?;
@@ -196,11 +199,16 @@ pub(super) fn start_hint(restored: &Restored, folder: &Path, endpoint: &str, glo
     let Restored { node, cluster, from, .. } = restored;
     let command = super::node_command::bootstrap(*node, endpoint, cluster, folder, global);
     let folder = shell_word(folder);
+    let repeats = if restored.paused {
+        "Sessions and schedules are paused: check them, then use `rekindle session resume` and `rekindle schedule resume`"
+    } else {
+        "Sessions continue at once and repeat the steps that this state lacks; --paused lets you check them first"
+    };
     format!(
         "{folder} is the data directory of node {node}, the first node of a new cluster `{cluster}` with {} \
          unfinished sessions. Start it:\n  {command}\n\
          then add further nodes, for which `rekindle cluster add` prints the commands,\n\
-         and agents, also with empty data directories. All nodes and agents of the old cluster must be stopped\n",
+         and agents, also with empty data directories. All nodes and agents of the old cluster must be stopped\n{repeats}\n",
         from.sessions
     )
 }

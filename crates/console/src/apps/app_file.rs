@@ -282,7 +282,13 @@ pub async fn deploy(client: &Client, request: v1::DeployRequest, level_timeout: 
             Err(ClientError::Refused { reason, .. }) if reason == "LEVEL" && started.elapsed() < level_timeout => {
                 tokio::time::sleep(LEVEL_RETRY_INTERVAL).await;
             }
-            reply => return Ok(reply?),
+            reply => {
+                let reply = reply?;
+                for warning in &reply.warnings {
+                    say(&format!("warning: {warning}"));
+                }
+                return Ok(reply);
+            }
         }
     }
 }

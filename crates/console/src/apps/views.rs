@@ -40,8 +40,12 @@ pub fn app(app: &v1::AppInfo) -> Json {
         })
     });
     let schedules = app.schedules.iter();
-    let schedules =
-        schedules.map(|it| json!({"name": it.name, "cron": it.cron, "timezone": it.timezone, "next_ms": it.next_ms, "paused": it.paused}));
+    let schedules = schedules.map(|it| {
+        json!({
+            "name": it.name, "cron": it.cron, "timezone": it.timezone, "next_ms": it.next_ms, "paused": it.paused,
+            "blocked_by": it.blocked_by.as_ref().map(Summary::of),
+        })
+    });
     json!({
         "name": app.name, "active": app.active, "queued": app.queued, "deleted": app.deleted,
         "max_concurrent": app.max_concurrent, "queued_since_ms": app.queued_since_ms,

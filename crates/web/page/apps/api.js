@@ -25,7 +25,7 @@ import { Problem, call } from "../calls.js";
  *   places: {state: number, roles: string[], next: string[]}[]}} Graph
  * @typedef {{entries: Entry[], omitted: number, graphs: Graph[]}} Timeline
  * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[]}} Revision
- * @typedef {{name: string, cron: string, timezone: string, next_ms: number, paused: boolean}} Schedule
+ * @typedef {{name: string, cron: string, timezone: string, next_ms: number, paused: boolean, blocked_by: ?{id: string, status: string}}} Schedule
  * @typedef {{name: string, active: number, queued: number, max_concurrent: number, queued_since_ms: number,
  *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[]}} App
  * @typedef {{session: string, protocol: string, phase: string, started_at_ms: number, recoveries: number,

@@ -39,10 +39,11 @@ export function card({ name, active, queued, max_concurrent, queued_since_ms, se
     protocol,
     foldNames(roles).join(", "),
   ]);
-  const scheduleRows = schedules.map(({ name, cron, timezone, next_ms, paused }) => [
+  const scheduleRows = schedules.map(({ name, cron, timezone, next_ms, paused, blocked_by }) => [
     link(name, { label: `schedule=${name}` }),
     html("code", {}, cron),
     timezone,
+    blocked_by ? link(`blocked by ${blocked_by.status} session ${blocked_by.id}`, { label: `schedule=${name}`, status: blocked_by.status }) :
     next_ms > 0 ? html("time", { title: new Date(next_ms).toISOString() }, `in ${lasting(Math.max(0, next_ms - Date.now()))}`) : paused ? "paused" : "never",
   ]);
   return html(

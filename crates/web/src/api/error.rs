@@ -5,7 +5,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rekindle_console::exit::bounded;
 use rekindle_proto::status::{
-    DISK_FULL, HISTORY_FULL, NO_BLOB_STORE, OUTCOME_UNKNOWN, OVERLOADED, RATE_LIMITED, VALUE_UNAVAILABLE,
+    DISK_FULL, FOREIGN_REFUSAL, HISTORY_FULL, NO_BLOB_STORE, OUTCOME_UNKNOWN, OVERLOADED, RATE_LIMITED,
+    VALUE_UNAVAILABLE,
 };
 use rekindle_rpc::ClientError;
 use serde::Serialize;
@@ -16,9 +17,9 @@ pub(super) type Reply = Result<Response, ApiError>;
 #[derive(Serialize)]
 pub(super) struct ApiError {
     #[serde(skip)]
-    status: StatusCode,
+    pub(super) status: StatusCode,
     code: String,
-    error: String,
+    pub(super) error: String,
 }
 
 impl ApiError {
@@ -38,6 +39,10 @@ impl ApiError {
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
         let (status, code) = match &error {
+            // The request as a whole exceeds the node's message size.
+            ClientError::Refused { code: Code::OutOfRange, reason, .. } if reason == FOREIGN_REFUSAL => {
+                (StatusCode::PAYLOAD_TOO_LARGE, "LIMIT")
+            }
             ClientError::Refused { code, reason, .. } => (refusal_status(*code, reason), reason.as_str()),
             ClientError::NoLeader { .. } => (StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE"),
             ClientError::OutcomeUnknown { .. } => (StatusCode::GATEWAY_TIMEOUT, OUTCOME_UNKNOWN),

@@ -31,9 +31,9 @@ use tonic::{Request, Response, Status};
 
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
 use self::scheduler::placement::Placement;
-use self::sessions::{follow, interface, lookup, rewinds, search, signals, snapshots};
+use self::sessions::{callbacks, follow, interface, lookup, rewinds, search, signals, snapshots};
 use super::Answer;
-use super::authorization::Caller;
+use super::authorization::{Caller, Export};
 use super::cluster::ClusterService;
 use crate::runtime::threads::run_blocking;
 
@@ -93,6 +93,7 @@ impl v1::applications_server::Applications for AppsService {
         let mut spec = manifest::revision(&self.cluster, &caller, request).await?;
         interface::attach(&self.cluster, &mut spec, schemas)?;
         let app = spec.app.clone();
+        let warnings = spec.schedules.iter().filter_map(schedules::warning).collect();
         // Validate before proposing: a rejected entry stays in the log, and an invalid environment may contain a secret's value.
         let commit = |spec: RevisionSpec| async {
             spec.check()?;
@@ -100,7 +101,9 @@ impl v1::applications_server::Applications for AppsService {
             self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec))).await
         };
         match values::commit_revision(&self.cluster, spec, commit).await? {
-            AppReply::Deployed { revision, created } => Ok(Response::new(v1::DeployReply { app, revision, created })),
+            AppReply::Deployed { revision, created } => {
+                Ok(Response::new(v1::DeployReply { app, revision, created, warnings }))
+            }
             other => Err(Status::internal(format!("unexpected reply to a deployment: {other:?}"))),
         }
     }
@@ -188,6 +191,9 @@ impl v1::applications_server::Applications for AppsService {
         };
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
+        if let AppReply::Late { session, signal } = reply {
+            signals::confirm(self, caller, (id, session), signal).await?;
+        }
         Ok(Response::new(started(reply)))
     }
 
@@ -237,7 +243,7 @@ impl v1::applications_server::Applications for AppsService {
             |payload| SignalRequest { id: id.clone(), role: request.role, label: request.label, payload, question };
         let commit = |payload| self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal(payload))));
         let reply = values::commit_with(&self.cluster, (&id, "the signal"), payload, commit).await?;
-        Ok(Response::new(v1::AppSignalReply { buffered: reply == AppReply::Buffered }))
+        Ok(Response::new(v1::AppSignalReply { buffered: reply == AppReply::Buffered, duplicate: false }))
     }
 
     async fn send(&self, request: Request<v1::AppSendRequest>) -> Answer<v1::AppSignalReply> {
@@ -257,8 +263,13 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn callback(&self, request: Request<v1::AppCallbackRequest>) -> Answer<v1::AppSignalReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
-        signals::call_back(self, &caller, request).await?;
-        Ok(Response::new(v1::AppSignalReply::default()))
+        let commit = |id, command| self.commit(&caller, Some(id), command);
+        Ok(Response::new(callbacks::deliver(&self.cluster, &caller, request, commit).await?))
+    }
+
+    async fn inspect_callback(&self, request: Request<v1::AppCallbackInfoRequest>) -> Answer<v1::AppCallbackInfo> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(callbacks::inspect(&self.cluster, &SessionId(request.id), &request.token).await?))
     }
 
     async fn control(&self, request: Request<v1::AppControlRequest>) -> Answer<v1::AppControlReply> {
@@ -289,7 +300,7 @@ impl v1::applications_server::Applications for AppsService {
     }
 
     async fn snapshot(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSnapshot> {
-        let (_, request) = self.cluster.admission.admit(request).await?;
+        let (_, Export(request)) = self.cluster.admission.admit(request.map(Export)).await?;
         Ok(Response::new(snapshots::take(&self.cluster, &SessionId(request.id)).await?))
     }
 

@@ -25,7 +25,7 @@ use tokio::time::sleep;
 use self::children::SizedChild;
 use self::placement::Placement;
 use super::archive;
-use super::schedules::{Times, session_id};
+use super::schedules::{Times, blocker, session_id};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::services::cluster::ClusterService;
 use crate::state::app_hub::Offer;
@@ -145,6 +145,15 @@ impl Scheduler {
                 let next = cached.unwrap_or_else(|| Times::parse(schedule).ok()?.next(last, now));
                 self.ticks.insert((id, number), (last, next));
                 if let Some(at) = next.filter(|at| *at <= now) {
+                    if let Some(earlier) = blocker(apps, app, schedule) {
+                        let (schedule, session) = (&schedule.name, &earlier.id.0);
+                        tracing::warn!(
+                            app = name,
+                            schedule,
+                            session,
+                            "skipping a tick: an earlier session is unfinished"
+                        );
+                    }
                     let (app, id) = (name.clone(), session_id(name, &schedule.name, at));
                     let tick = Tick { app, schedule: schedule.name.clone(), at, id, seed: rand::random() };
                     commands.push(AppCommand::Tick(Box::new(tick)));

@@ -8,7 +8,9 @@ mod zones;
 
 use chrono::{DateTime, SecondsFormat};
 use croner::Cron;
-use rekindle_statemachine::apps::revision::Schedule;
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::revision::{App, Schedule};
+use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use self::zones::Zone;
@@ -88,6 +90,27 @@ impl Times {
         let offset = self.zone.offset(from);
         bisect(from, to, |time| self.zone.offset(time) != offset)
     }
+}
+
+/// A warning if Vixie cron would tick on other days. It requires both day fields to match if one of them begins with `*`.
+pub(super) fn warning(schedule: &Schedule) -> Option<String> {
+    let Schedule { name, cron, .. } = schedule;
+    let fields: Vec<&str> = cron.split_whitespace().collect();
+    let [_, _, day, _, weekday, ..] = fields[usize::from(fields.len() > 5)..] else { return None };
+    let is_either = [day, weekday].iter().all(|field| !matches!(*field, "*" | "?")) && !weekday.starts_with('+');
+    (is_either && (day.starts_with('*') || weekday.starts_with('*'))).then(|| {
+        format!(
+            "schedule `{name}`: `{cron}` ticks when the day of the month or the weekday matches, but Vixie cron requires both\n\
+             hint: write the weekday as `+{weekday}` to require both, or replace `*` by a range to keep this meaning"
+        )
+    })
+}
+
+/// The unfinished session because of which a schedule skips its ticks, unless it may well finish before the next one.
+pub(super) fn blocker<'a>(apps: &'a Apps, app: &App, schedule: &Schedule) -> Option<&'a AppSession> {
+    let last = app.ticks.get(&schedule.name).filter(|last| !last.is_paused() && !schedule.overlap)?;
+    let session = apps.session(last.session?)?;
+    (session.lifecycle.phase == Phase::Paused || session.lifecycle.started < last.at).then_some(session)
 }
 
 fn expression(text: &str) -> &str {

@@ -1,10 +1,12 @@
 //! Lists apps with their revisions, schedules and queues.
 
+use rekindle_proto::convert::apps as convert;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::revision::{App, Schedule};
+use rekindle_statemachine::apps::summary::Summary;
 
-use crate::services::apps::schedules::Times;
+use crate::services::apps::schedules::{Times, blocker};
 use crate::state::replica::Replica;
 
 pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
@@ -23,8 +25,20 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
         let schedule = |schedule: &Schedule| {
             let last = app.ticks.get(&schedule.name).filter(|last| !last.is_paused());
             let next = last.and_then(|last| Times::parse(schedule).ok()?.next(last.at, now));
+            let blocked_by = blocker(apps, app, schedule).and_then(|session| {
+                let revision = apps.revision(session.revision)?.seen_by(session)?;
+                let is_visible = access.covers_app_session(&revision.spec.name(), &session.id.0);
+                is_visible.then(|| convert::summary(Summary::of(session, &revision)))
+            });
             let Schedule { name, cron, timezone, .. } = schedule.clone();
-            v1::AppSchedule { name, cron, timezone, next_ms: next.unwrap_or_default().0, paused: last.is_none() }
+            v1::AppSchedule {
+                name,
+                cron,
+                timezone,
+                next_ms: next.unwrap_or_default().0,
+                paused: last.is_none(),
+                blocked_by,
+            }
         };
         let next = index.queue(name).and_then(|queue| apps.session(*queue.first()?));
         v1::AppInfo {

@@ -25,3 +25,15 @@ pub(crate) fn postpone_all(apps: &mut Apps, index: &mut AppIndex, lag_ms: u64) {
     apps.history.postpone(lag_ms);
     *index = AppIndex::of(apps);
 }
+
+/// Removes the timeouts of all unfinished sessions.
+pub(crate) fn remove_timeouts(apps: &mut Apps, index: &mut AppIndex) {
+    let limited = apps.sessions.iter().filter(|(_, session)| session.lifecycle.deadline.is_some());
+    let keys: Vec<_> = limited.map(|(key, _)| *key).collect();
+    for key in &keys {
+        if let Some(session) = apps.sessions.get_mut(key) {
+            session.to_mut().lifecycle.deadline = None;
+        }
+    }
+    *index = AppIndex::of(apps);
+}
