@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Generator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic
 
 from . import codecs, flow
 from .durations import Duration, milliseconds
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
 from .errors import printable
+from .signatures import Result
 from .worker.transport.introspection import Answer
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ _ERRORS: dict[str, tuple[type[SessionError], str]] = {
 }
 
 
-class Child:
+class Child(Generic[Result]):
     """A session that `ctx.start` has started. Awaiting it is the same as awaiting `result()`.
 
     Attributes:
@@ -35,7 +36,7 @@ class Child:
         self.id = id
         self._run, self._end, self._type = run, end, type
 
-    async def result(self) -> Any:
+    async def result(self) -> Result:
         """Waits for the session and returns its result.
 
         Raises:
@@ -52,9 +53,10 @@ class Child:
             except asyncio.CancelledError:
                 self._run.tasks.note_cancelled_call()
                 raise
-        return decode(end.result(), self._type)
+        result: Result = decode(end.result(), self._type)
+        return result
 
-    def __await__(self) -> Generator[Any, None, Any]:
+    def __await__(self) -> Generator[Any, None, Result]:
         return self.result().__await__()
 
     def __repr__(self) -> str:

@@ -174,7 +174,7 @@ class Map:
         apply = self._apply_async if inspect.iscoroutinefunction(self.function) else self._apply
         options: dict[str, Any] = {"retry": retry, "timeout": self.timeout, flow.DECORATED: (self.limit, None)}
         # A test's crash runs reuse outcomes by their keys, and so cannot follow a batch that is halved differently.
-        if (run := current_run.get()) is not None and not run.resources.is_test:
+        if (run := current_run.get()) is not None and run.resources.mocks is None:
             options["unknown"] = _record_crash
         for _ in range(1 + _CRASHES_PER_ITEM):
             try:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
 from . import flow
@@ -12,6 +13,7 @@ from .durations import Duration
 from .errors import UsageError
 from .retry import Retry
 from .worker.scope import role_context
+from .worker.steps import DirectCall, current_attempt, direct_call
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -48,7 +50,8 @@ def step(
 def step(function: Callable[..., Any] | None = None, /, *, name: str | None = None, **options: Any) -> Any:
     """Makes each call of a function in a role a step. Await it there, also if it is not `async`.
 
-    Outside a session, and inside another step, the function is called as it is.
+    Outside a session, and inside another step, the function is called as it is. Outside a session, each call has a
+    new `idempotency_key()`.
 
     Args:
         function: A coroutine function, or a function, which runs in a thread.
@@ -83,13 +86,17 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
         def call(*args: Any, **kwargs: Any) -> Any:
             if (ctx := role_context()) is None:
-                return function(*args, **kwargs)
+                with _plain_call(function, key):
+                    return function(*args, **kwargs)
             # The function's own `timeout` is not that of the step.
             bound = {keyword: kwargs.pop(keyword) for keyword in known if keyword in kwargs}
             target = functools.partial(function, **bound) if bound else function
             return ctx.step(key, target, *args, **options, **kwargs)
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
+            if role_context() is None:
+                with _plain_call(function, key):
+                    return await function(*args, **kwargs)
             return await call(*args, **kwargs)
 
         wrapper = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
@@ -97,6 +104,23 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
         return wrapper
 
     return decorate if function is None else decorate(function)
+
+
+@contextlib.contextmanager
+def _plain_call(function: Callable[..., Any], name: str) -> Iterator[None]:
+    attempt = current_attempt.get()
+    if attempt is not None and (mocks := attempt.call.run.resources.mocks) is not None:
+        mocks.check_nested(attempt.call, function, name)
+    if attempt is not None or direct_call.get() is not None:
+        yield
+        return
+    from uuid import uuid4
+
+    token = direct_call.set(DirectCall(str(uuid4())))
+    try:
+        yield
+    finally:
+        direct_call.reset(token)
 
 
 def step_name(function: object) -> str | None:

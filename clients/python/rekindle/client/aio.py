@@ -7,19 +7,23 @@ import asyncio
 import uuid
 from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Generic, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 import grpc
 
 from ..app import App
 from ..durations import Duration, seconds
 from ..errors import ClientError, Timeout
+from ..signatures import Input, MapFunction, Result, StartOptions, WithInput, WithoutInput
 from ..workflows import Workflow
 from . import apps_pb2 as pb
 from . import feeds, inputs, messages, rollbacks, settings
 from .models import LogLine, Question, SessionInfo, StreamEvent
 from .routing import Attempts, Router
 from .settings import File
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -62,6 +66,18 @@ class AsyncClient:
     ) -> None:
         self._router = Router(settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir), grpc.aio)
 
+    @overload
+    async def start(
+        self, app: App | str | MapFunction[..., Any], input: Any = None, **options: Unpack[StartOptions]
+    ) -> AsyncHandle[Any]: ...
+    @overload
+    async def start(
+        self, app: WithInput[Input, T], input: Input, **options: Unpack[StartOptions]
+    ) -> AsyncHandle[T]: ...
+    @overload
+    async def start(
+        self, app: WithoutInput[T], input: None = None, **options: Unpack[StartOptions]
+    ) -> AsyncHandle[T]: ...
     async def start(
         self,
         app: App | Workflow | str,
@@ -121,7 +137,7 @@ class AsyncClient:
         await self.close()
 
 
-class AsyncHandle:
+class AsyncHandle(Generic[Result]):
     """`Handle` for asyncio, with the same attributes and methods."""
 
     def __init__(self, router: Router, id: str, annotation: Any, created: bool) -> None:
@@ -130,6 +146,8 @@ class AsyncHandle:
         self.id = id
         self.created = created
 
+    @overload
+    async def result(self, timeout: Duration | None = None, *, type: None = None, or_paused: bool = False) -> Result: ...
     @overload
     async def result(self, timeout: Duration | None = None, *, type: type[T], or_paused: bool = False) -> T: ...
     @overload

@@ -7,19 +7,23 @@ import time
 import uuid
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 import grpc
 
 from ..app import App
 from ..durations import Duration, seconds
 from ..errors import ClientError, Timeout
+from ..signatures import Input, MapFunction, Result, StartOptions, WithInput, WithoutInput
 from ..workflows import Workflow
 from . import apps_pb2 as pb
 from . import feeds, inputs, messages, rollbacks, settings
 from .models import LogLine, Question, SessionInfo, StreamEvent
 from .routing import Attempts, Router
 from .settings import File
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -48,6 +52,18 @@ class Client:
     ) -> None:
         self._router = Router(settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir), grpc)
 
+    @overload
+    def start(
+        self, app: App | str | MapFunction[..., Any], input: Any = None, **options: Unpack[StartOptions]
+    ) -> Handle[Any]: ...
+    @overload
+    def start(
+        self, app: WithInput[Input, T], input: Input, **options: Unpack[StartOptions]
+    ) -> Handle[T]: ...
+    @overload
+    def start(
+        self, app: WithoutInput[T], input: None = None, **options: Unpack[StartOptions]
+    ) -> Handle[T]: ...
     def start(
         self,
         app: App | Workflow | str,
@@ -129,7 +145,7 @@ class Client:
         self.close()
 
 
-class Handle:
+class Handle(Generic[Result]):
     """A session. Calls raise `UnknownSession` if it does not exist.
 
     Attributes:
@@ -143,6 +159,8 @@ class Handle:
         self.id = id
         self.created = created
 
+    @overload
+    def result(self, timeout: Duration | None = None, *, type: None = None, or_paused: bool = False) -> Result: ...
     @overload
     def result(self, timeout: Duration | None = None, *, type: type[T], or_paused: bool = False) -> T: ...
     @overload

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .. import children, workflows
 from ..app import App
 from ..durations import Duration
 from ..errors import UsageError
+from ..signatures import CallOptions, ChildOptions, Input, MapFunction, WithInput, WithoutInput
 from .base import Base
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+T = TypeVar("T")
 
 
 class Children(Base):
@@ -18,6 +24,22 @@ class Children(Base):
 
     __slots__ = ()
 
+    @overload
+    async def call(
+        self, app: App | str | MapFunction[..., Any], input: Any = None, **options: Unpack[CallOptions]
+    ) -> Any: ...
+    @overload
+    async def call(
+        self, app: WithInput[Input, T], input: Input, **options: Unpack[CallOptions]
+    ) -> T: ...
+    @overload
+    async def call(
+        self, app: WithoutInput[T], input: None = None, **options: Unpack[CallOptions]
+    ) -> T: ...
+    @overload
+    async def call(
+        self, app: App | workflows.Workflow | str, input: Any = None, *, type: Any, **options: Unpack[CallOptions]
+    ) -> Any: ...
     async def call(
         self,
         app: App | workflows.Workflow | str,
@@ -56,6 +78,22 @@ class Children(Base):
             self._run.tasks.note_cancelled_call()
             raise
 
+    @overload
+    async def start(
+        self, app: App | str | MapFunction[..., Any], input: Any = None, **options: Unpack[ChildOptions]
+    ) -> children.Child[Any]: ...
+    @overload
+    async def start(
+        self, app: WithInput[Input, T], input: Input, **options: Unpack[ChildOptions]
+    ) -> children.Child[T]: ...
+    @overload
+    async def start(
+        self, app: WithoutInput[T], input: None = None, **options: Unpack[ChildOptions]
+    ) -> children.Child[T]: ...
+    @overload
+    async def start(
+        self, app: App | workflows.Workflow | str, input: Any = None, *, type: Any, **options: Unpack[ChildOptions]
+    ) -> children.Child[Any]: ...
     async def start(
         self,
         app: App | workflows.Workflow | str,

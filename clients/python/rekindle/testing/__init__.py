@@ -2,8 +2,23 @@
 
 from __future__ import annotations
 
+from .direct import step_context
 from .errors import Deadlock, Nondeterminism, ProtocolViolation
+from .mocks import REAL, MockWarning, UnmockedStep
 from .plan import Send, Signal
 from .runner import Report, run, simulate
 
-__all__ = ["Deadlock", "Nondeterminism", "ProtocolViolation", "Report", "Send", "Signal", "run", "simulate"]
+__all__ = [
+    "REAL",
+    "Deadlock",
+    "MockWarning",
+    "Nondeterminism",
+    "ProtocolViolation",
+    "Report",
+    "Send",
+    "Signal",
+    "UnmockedStep",
+    "run",
+    "simulate",
+    "step_context",
+]

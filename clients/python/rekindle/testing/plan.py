@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -11,6 +10,7 @@ from ..durations import Duration
 from ..errors import SessionError
 from ..worker.transport import Header
 from .cluster import Cluster
+from .mocks import Mocks
 
 Payload = tuple[str, bytes]
 Steps = dict[tuple[str, str], tuple[Header, bytes]]
@@ -88,8 +88,7 @@ class Plan:
     start_ms: int
     command_line: bool
     """Hints name flags instead of keyword arguments."""
-    replacements: tuple[tuple[object, Callable[..., Any]], ...] = ()
-    """A step's name or function, and what runs in its place."""
+    mocks: Mocks
 
     @property
     def may_roll_back(self) -> bool:

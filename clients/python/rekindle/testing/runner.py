@@ -18,11 +18,11 @@ from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
 from ..errors import RekindleError, UsageError
-from ..steps import step_name
 from ..workflows import Workflow
 from .cluster import Cluster
 from .deployment import deploy
 from .errors import Nondeterminism
+from .mocks import Mocks
 from .plan import Crash, Outcome, Payload, Plan, ScriptedSignal, Send, Signal
 from .session import Session
 
@@ -80,6 +80,7 @@ def run(
     apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
     steps: Replacements = None,
+    strict_mocks: bool = False,
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
@@ -103,12 +104,15 @@ def run(
         apps: The apps of child sessions. Their roles are crashed too.
         kill: `(role, n)` kills the role's worker after its n-th event, which counts as a failure. With a list of roles,
             all die at the n-th event of the first. It excludes `crash`.
-        steps: Functions that run in place of steps, by the step's function or name.
+        steps: Functions that run in place of steps, compensations and lookups, by function or name. A `MockWarning`
+            reports a mock that matches nothing, and the real compensation or lookup of a mocked step.
+        strict_mocks: Refuses to run any of those that `steps` does not name. `testing.REAL` there allows the real one.
 
     Raises:
         SessionError: The session failed, paused, timed out or was cancelled. The cause is the role's exception.
         ProtocolViolation: A role broke the protocol.
         Nondeterminism: A replay differed, or a crash changed the outcome.
+        UnmockedStep: `strict_mocks` has refused a function.
         Deadlock: No role could continue.
         UsageError: The protocol does not have the role or the label of a signal.
     """
@@ -125,6 +129,7 @@ def run(
         apps=apps,
         kill=kill,
         steps=steps,
+        strict_mocks=strict_mocks,
     ).result
 
 
@@ -142,12 +147,25 @@ def simulate(
     apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
     steps: Replacements = None,
+    strict_mocks: bool = False,
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
     plan = prepare(
-        app, input, signals=signals, cancel_after=cancel_after, strict=strict, id=id, sizes=sizes, apps=apps, steps=steps
+        app,
+        input,
+        signals=signals,
+        cancel_after=cancel_after,
+        strict=strict,
+        id=id,
+        sizes=sizes,
+        apps=apps,
+        steps=steps,
+        strict_mocks=strict_mocks,
     )
-    return execute(plan, crash, max_crashes, kill)
+    try:
+        return execute(plan, crash, max_crashes, kill)
+    finally:
+        plan.mocks.warn()
 
 
 def prepare(
@@ -161,6 +179,7 @@ def prepare(
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App | Workflow] = (),
     steps: Replacements = None,
+    strict_mocks: bool = False,
     command_line: bool = False,
 ) -> Plan:
     """Encodes what the session starts with."""
@@ -168,7 +187,7 @@ def prepare(
     return Plan(
         app=app,
         children=tuple(child for child in map(_definition, apps) if child is not app),
-        replacements=_replacements(steps or {}),
+        mocks=Mocks(steps or {}, strict_mocks),
         sizes=dict(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
         signals=_signals(signals, app.is_plain),
@@ -339,13 +358,6 @@ def _compare(baseline: Outcome, outcome: Outcome, may_differ: bool) -> None:
 
 def _decoded(payloads: dict[str, list[Payload]]) -> dict[str, list[Any]]:
     return {role: [codecs.decode(*payload) for payload in values] for role, values in payloads.items()}
-
-
-def _replacements(steps: Mapping[Any, Callable[..., Any]]) -> tuple[tuple[object, Callable[..., Any]], ...]:
-    for step, replacement in steps.items():
-        if not callable(replacement) or not (isinstance(step, str) or callable(step)):
-            raise UsageError(f"`steps` must map steps to functions, but maps {step!r} to {replacement!r}")
-    return (*steps.items(), *((step_name(step), function) for step, function in steps.items() if step_name(step)))
 
 
 def _signals(signals: Signals, is_plain: bool) -> list[ScriptedSignal]:

@@ -80,7 +80,7 @@ class Session:
                     outcome.streams.setdefault(role, [])
                     outcome.events.setdefault(role, [])
             polls = 0
-            while not self._is_over:
+            while not self._is_over and plan.mocks.refusal is None:
                 if await self._take_turns() or self._end_step() or self._report_idle() or self._skip_time(polls):
                     polls = 0
                 else:
@@ -91,6 +91,8 @@ class Session:
                 for id in list(host.instances):
                     await self._abort(host, id)
                 host.resources.close()
+        if plan.mocks.refusal is not None:
+            raise plan.mocks.refusal
         outcome.steps, outcome.elapsed_ms = self._attempts.outcomes, self._now_ms - plan.start_ms
         return outcome
 
@@ -99,8 +101,7 @@ class Session:
     def _create_host(self, app: App) -> Host:
         host = Host(app, self._loop, self._on_write)
         host.on_exception = self._on_exception
-        host.resources.is_test = True
-        host.resources.replacements = self._plan.replacements
+        host.resources.mocks = self._plan.mocks
         return host
 
     def _on_write(self, id: int, header: str, parts: Sequence[Part]) -> None:

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from functools import cached_property
-from typing import Any
+from typing import Any, Protocol
 
 _MAX_THREADS = 1024
+
+
+class Mocks(Protocol):
+    """What steps ask of `rekindle.testing`."""
+
+    def replace(self, call: Any, function: Callable[..., Any]) -> Callable[..., Any]: ...
+    def check_nested(self, call: Any, function: Callable[..., Any], name: str) -> None: ...
 
 
 class Resources:
@@ -16,9 +23,8 @@ class Resources:
     def __init__(self, settings: Mapping[str, Any], source: str | None) -> None:
         self.settings = settings
         self.source = source
-        self.is_test = False
-        self.replacements: Sequence[tuple[object, Callable[..., object]]] = ()
-        """In a test: a step's name or function, and what runs in its place."""
+        self.mocks: Mocks | None = None
+        """Is set in a test."""
 
     @cached_property
     def threads(self) -> Executor:

@@ -6,7 +6,7 @@ Stored values may name the public functions by this module's path, so they canno
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import UsageError
 
@@ -14,6 +14,26 @@ if TYPE_CHECKING:
     from .attempt import Attempt
 
 current_attempt: ContextVar[Attempt | None] = ContextVar("rekindle_attempt", default=None)
+
+
+class DirectCall(NamedTuple):
+    """Stands for the attempt of a step that is called outside a session."""
+
+    key: str
+    attempt: int = 1
+    may_repeat: bool = False
+
+
+direct_call: ContextVar[DirectCall | None] = ContextVar("rekindle_direct_call", default=None)
+
+
+def _direct_call(function: str) -> DirectCall:
+    if (call := direct_call.get()) is None:
+        raise UsageError(
+            f"`rekindle.{function}()` is only available inside a function that `ctx.step` runs; "
+            "a test can use `with rekindle.testing.step_context():`"
+        )
+    return call
 
 
 def idempotency_key() -> str:
@@ -26,7 +46,7 @@ def idempotency_key() -> str:
         UsageError: No step is running.
     """
     if (attempt := current_attempt.get()) is None:
-        raise UsageError("`rekindle.idempotency_key()` is only available inside a function that `ctx.step` runs")
+        return _direct_call("idempotency_key").key
     call = attempt.call
     return str(call.run.progress.derive_uuid(f"step/{call.origin or call.key}{call.execution and '@'}{call.execution}"))
 
@@ -40,5 +60,14 @@ def step_attempt() -> int:
         UsageError: No step is running.
     """
     if (attempt := current_attempt.get()) is None:
-        raise UsageError("`rekindle.step_attempt()` is only available inside a function that `ctx.step` runs")
+        return _direct_call("step_attempt").attempt
     return attempt.number
+
+
+def step_cancelled() -> bool:
+    """Returns whether the running step should end, because its session is stopping or its attempt has timed out.
+
+    Nothing can interrupt a plain function, so a long one should ask regularly, and then raise. Outside a step, as in a
+    test that calls the function directly, the answer is False.
+    """
+    return (attempt := current_attempt.get()) is not None and attempt.is_cancelled()

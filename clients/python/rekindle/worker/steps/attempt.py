@@ -39,6 +39,24 @@ class Attempts:
         self.grace_ms = grace_ms
         self.open: set[Attempt] = set()
         self.stragglers: set[Straggler] = set()
+        self.is_stopping = False
+        self.running: set[Attempt] = set()
+        """Open or not, their code has not ended."""
+        self._is_reported = False
+
+    def report_running(self) -> None:
+        """Makes the agent keep the session's key and the permits of the running attempts until their code has ended."""
+        if self.running and (run := next(iter(self.running)).call.run).is_extended:
+            self._is_reported = True
+            requests = sorted(attempt.request for attempt in self.running)
+            run.link.write(f'{{"type":"straggling","requests":{requests}}}', always=True)
+
+    def note_end(self, attempt: Attempt) -> None:
+        """Notes that an attempt's code has ended."""
+        self.running.discard(attempt)
+        if self._is_reported and not self.running:
+            self._is_reported = False
+            attempt.call.run.link.write('{"type":"straggling","requests":[]}', always=True)
 
 
 class Attempt:
@@ -59,6 +77,7 @@ class Attempt:
         self._watch: mutations.Watch | mutations.SmallWatch | None = None
         self._is_shared = False
         self._value: Any = None
+        self._knows_timeout = False
 
     def start(self, in_doubt: bool, timed_out: bool) -> None:
         """With `timed_out`, the attempt blocked the event loop of an earlier process beyond its timeout."""
@@ -77,6 +96,16 @@ class Attempt:
                 process_state = mutations.process_state(run.role.function, function, run.loaded)
                 self._watch, self._is_shared = mutations.watch(roots, process_state), bool(run.tasks.running)
             self._invoke(function)
+
+    def is_cancelled(self) -> bool:
+        """Whether the code should end. Compensations and the steps of a role's cleanup outlast a stop."""
+        call, phase = self.call, self._phase
+        if phase == "overdue":
+            self._knows_timeout = True
+        if phase != "running":
+            return phase != "new"
+        is_cleanup = call.run.link.is_cancelled or call.compensates is not None or bool(call.settles)
+        return call.run.link.is_aborted or call.grace is not None or (self._attempts.is_stopping and not is_cleanup)
 
     def interrupt_after(self, grace: float) -> None:
         """Lets the code run for `grace` more seconds at most."""
@@ -110,10 +139,8 @@ class Attempt:
 
     def _invoke(self, function: Callable[..., Any]) -> None:
         call = self.call
-        if replacements := call.run.resources.replacements:
-            names = (function, call.name) if function is call.function and call.compensates is None else (function,)
-            if fake := next((fake for step, fake in replacements if step in names), None):
-                function = partial(fake, *function.args, **function.keywords) if isinstance(function, partial) else fake
+        if (mocks := call.run.resources.mocks) is not None:
+            function = mocks.replace(call, function)
         context = call.context.copy()
         context.run(self._launch, partial(function, *call.arguments, **call.keywords), context)
 
@@ -121,6 +148,7 @@ class Attempt:
         run = self.call.run
         current_run.set(None)
         current_attempt.set(self)
+        self._attempts.running.add(self)
         if run.span is not None and self._span is not None:
             run.span.enter_attempt(self._span)
         if self.call.timeout is not None:
@@ -207,12 +235,18 @@ class Attempt:
         """Ends the attempt, although its code has not ended."""
         if self.task is not None and self._phase == "running":
             self.task.cancel()
+        if self.call.grace is not None:
+            self._attempts.report_running()
         if not self._looks_up:
             self._straggler = self._straggle(has_failed=True)
         self._fail(error, is_cut_short=True, may_retry=may_retry)
 
     def _finish(self, value: Any, error: BaseException | None) -> None:
         """Takes what the code returned or raised."""
+        self._attempts.note_end(self)
+        if self._knows_timeout and error is None and self._phase == "overdue":
+            # The code has stopped early, so what it returns is not the step's result.
+            error = self.call.timeout_error()
         if self._deadline is not None and self.task is not None and self._phase == "running":
             self._check_deadline(self._deadline)
         if self._phase not in _OPEN:
@@ -309,7 +343,7 @@ class Attempt:
                         f"runtime, because its compensation cannot be saved: {refusal}"
                     )
         line = "" if error is None else f',"error":{quote(summary(error))}'
-        if error is None and encoded[0] not in ("", codecs.JSON):
-            line = f',"preview":{quote(previews.value(self._value))}'
+        if error is None and (preview := previews.outcome(call.function, self._value, encoded[0] in ("", codecs.JSON))):
+            line = f',"preview":{quote(preview)}'
         fields = f'"request":{self.request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}'
         run.link.write(f'{{"type":"complete",{fields}}}', encoded[1])

@@ -44,7 +44,10 @@ class Straggler:
             self._settle()
             return
         run.link.warn(f"{text}; its compensation runs now")
-        self._task = asyncio.Task(self._compensate(call.compensation.bind(value)), loop=run.loop)
+        undo = call.compensation.bind(value)
+        if run.resources.mocks is not None:
+            undo = run.resources.mocks.replace(call, undo)
+        self._task = asyncio.Task(self._compensate(undo), loop=run.loop)
 
     async def _compensate(self, undo: Callable[[], Any]) -> None:
         call, run = self.call, self.call.run

@@ -85,8 +85,44 @@ def test_a_state_cannot_be_used_twice(project):
     )
 
 
+# In strict mode, an `ignore` that suppresses nothing is an error.
+CALLERS = """
+from typing import Any, assert_type
+import rekindle
+
+app = rekindle.App("callers")
+
+@app.workflow
+async def length(ctx: rekindle.Context, text: str) -> int:
+    return len(text)
+
+@app.map(load=dict)
+async def double(item: int, model: object) -> int:
+    return 2 * item
+
+@app.workflow(timeout=5)
+async def parent(ctx: rekindle.Context) -> None:
+    assert_type(await ctx.call(length, "a", key=1), int)
+    assert_type(await (await ctx.start(length, "a")), int)
+    assert_type(await ctx.call(length, "a", type=float), Any)
+    await ctx.call(double, [1])
+    await ctx.call(length, 1)  # type: ignore
+    await ctx.start(length)  # type: ignore
+
+async def serve(client: rekindle.Client, aio: rekindle.AsyncClient) -> rekindle.Handle:
+    assert_type(client.start(length, "a", id=1).result(5), int)
+    assert_type(await (await aio.start(length, "a")).result(), int)
+    assert_type(client.start("callers.length", 1).result(type=str), str)
+    client.start(length, 1)  # type: ignore
+    client.start(length, "a", priorty=1)  # type: ignore
+    await aio.start(parent, 1)  # type: ignore
+    return client.start(parent)
+"""
+
+
 @pytest.mark.slow
 def test_mypy_rejects_exactly_the_faulty_programs(project):
+    (project / "callers.py").write_text(CALLERS)
     for name, (right, wrong) in FAULTS.items():
         (project / f"{name}.py").write_text(APP.replace(right, wrong))
     output = python(project, "-m", "mypy", "--strict", "--follow-imports=silent", ".").stdout

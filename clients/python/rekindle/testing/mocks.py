@@ -1,0 +1,120 @@
+"""Replaces steps in a test, and notices when real code runs by mistake."""
+
+from __future__ import annotations
+
+import difflib
+import inspect
+import warnings
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, NoReturn
+from weakref import WeakSet
+
+from ..errors import RekindleError, UsageError
+from ..steps import step_name
+from ..worker.steps.call import Call
+
+Function = Callable[..., Any]
+
+
+class UnmockedStep(RekindleError, AssertionError):
+    """With `strict_mocks=True`, a function that `steps=` does not name was about to run."""
+
+    code = "UNMOCKED_STEP"
+
+
+class MockWarning(UserWarning):
+    """Real code ran where the test probably meant a mock to run."""
+
+
+def REAL(*_args: Any, **_kwargs: Any) -> NoReturn:  # noqa: N802 - It is a constant, with the type of a mock.
+    """In `steps=`, lets the real function run."""
+    raise UsageError("`testing.REAL` is a value for `steps=`, and cannot be called")
+
+
+class Mocks:
+    """All runs of a test share it."""
+
+    def __init__(self, steps: Mapping[Any, Function], is_strict: bool) -> None:
+        for step, mock in steps.items():
+            if not callable(mock) or not (isinstance(step, str) or callable(step)):
+                raise UsageError(f"`steps` must map steps to functions, but maps {step!r} to {mock!r}")
+        self._steps, self._is_strict = steps, is_strict
+        self._seen: set[object] = set()
+        self._real: dict[str, None] = {}
+        self._mistakes: dict[str, None] = {}
+        self._mocked_steps: set[str] = set()
+        self._mocked_calls: WeakSet[Call] = WeakSet()
+        self.refusal: UnmockedStep | None = None
+        """Ends the test, even if the role would catch it."""
+
+    def replace(self, call: Call, function: Function) -> Function:
+        """Returns what runs for a step's function, lookup or compensation."""
+        inner = function.func if isinstance(function, partial) else function
+        if call.is_marker or str(getattr(inner, "__module__", "")).startswith("rekindle.tables."):
+            return function
+        step = call.name if call.compensates is None else call.name.removeprefix("compensate ")
+        is_step = function is call.function and call.compensates is None
+        kind = "lookup" if function is call.unknown else "compensation"
+        # A mock for the failure path is no mistake in a run that does not fail.
+        for companion, its_kind in ((call.unknown, "lookup"), (call.compensation and call.compensation.function, "")):
+            if companion:
+                self._find(companion, _names(companion, step, its_kind))
+        names = [step] if is_step else _names(function, step, kind)
+        mock = self._find(function, names)
+        if mock is REAL:
+            return function
+        if mock is not None:
+            self._mocked_calls.add(call)
+            self._mocked_steps.update([step] * is_step)
+            return partial(mock, *function.args, **function.keywords) if isinstance(function, partial) else mock
+        remedy = f'add "{names[0]}" to `steps=`, with a mock or `testing.REAL`'
+        if self._is_strict:
+            subject = f"step `{step}`" if is_step else f"the {kind} of step `{step}`"
+            unused = difflib.get_close_matches(names[0], self._unused(), 1)
+            hint = f"; is the mock `{unused[0]}` misspelt?" if unused else ""
+            return partial(self._refuse, f"{subject} has no mock: {remedy}{hint}")
+        self._real[names[0]] = None
+        if not is_step and step in self._mocked_steps:
+            self._mistakes[f"step `{step}` is mocked, but its real {kind} ran: {remedy}"] = None
+        return function
+
+    def check_nested(self, call: Call, function: Function, name: str) -> None:
+        """A decorated step that another step calls is a plain call, to which no mock applies."""
+        if call in self._mocked_calls or self._find(function, [name]) in (None, REAL):
+            return
+        mistake = f"step `{name}` is mocked, but `{call.name}` calls the real one directly: mock that too"
+        if self._is_strict:
+            self._refuse(mistake)
+        self._mistakes[mistake] = None
+
+    def warn(self) -> None:
+        """Reports the mistakes of a test that has ended."""
+        for name in self._unused() if self._real else ():
+            real = ", ".join(f"`{step}`" for step in difflib.get_close_matches(name, self._real, 1) or self._real)
+            self._mistakes[f"the mock `{name}` matched no step, and the real {real} ran"] = None
+        for mistake in self._mistakes:
+            warnings.warn(f"{mistake}; `strict_mocks=True` prevents that", MockWarning, stacklevel=4)
+
+    def _find(self, function: Function, names: list[str]) -> Function | None:
+        candidates = [function, function.func if isinstance(function, partial) else function, *names]
+        steps = [step for step in self._steps if step in candidates]
+        steps += [step for step in self._steps if step_name(step) in names]
+        self._seen.update(steps)
+        return self._steps[steps[0]] if steps else None
+
+    def _unused(self) -> list[str]:
+        """A decorated function is certainly a step, on a path that this test does not take."""
+        unused = (step for step in self._steps if step not in self._seen and step_name(step) is None)
+        return [getattr(step, "__name__", str(step)) for step in unused]
+
+    def _refuse(self, message: str, /, *_args: Any, **_kwargs: Any) -> NoReturn:
+        self.refusal = self.refusal or UnmockedStep(message)
+        raise UnmockedStep(message)
+
+
+def _names(function: Function, step: str, kind: str) -> list[str]:
+    """The names of a lookup or compensation. A lambda has only the last."""
+    inner = function.func if isinstance(function, partial) else function
+    own = step_name(inner) or (inner.__name__ if inspect.isroutine(inner) else "<")
+    return [own] * ("<" not in own and own != step) + [f"look up {step}" if kind == "lookup" else f"compensate {step}"]

@@ -1,0 +1,87 @@
+"""A test runs no real code by mistake."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+import rekindle
+from rekindle import testing
+
+pytestmark = pytest.mark.filterwarnings("error::rekindle.testing.MockWarning")
+
+app = rekindle.App("mocks")
+real = []
+
+
+@pytest.fixture(autouse=True)
+def nothing_has_run():
+    real.clear()
+
+
+def refund(receipt):
+    real.append("refund")
+
+
+def find():
+    real.append("find")
+
+
+@rekindle.step(compensate=refund, unknown=find)
+def charge():
+    real.append("charge")
+
+
+def mock(*_):
+    pass
+
+
+@app.workflow
+async def order(ctx, fails=False):
+    with contextlib.suppress(Exception):
+        await charge()
+    if fails:
+        raise rekindle.TerminalError("sold out")
+
+
+@app.workflow
+async def nested(ctx):
+    await ctx.step("outer", lambda: charge())
+
+
+@pytest.mark.parametrize(
+    ("workflow", "options", "warning", "refusal"),
+    [
+        (order, {"steps": {"chrage": mock}}, "`chrage` matched no step, and the real `charge`", "`chrage` misspelt"),
+        (order, {"steps": {charge: mock}, "input": True}, "its real compensation ran", 'add "refund"'),
+        (order, {"steps": {charge: mock}, "crash": "everywhere"}, "its real lookup ran", 'add "find"'),
+        (nested, {"steps": {charge: mock, "outer": testing.REAL}}, "calls the real one", "calls the real one"),
+    ],
+)
+def test_a_mistake_is_refused_in_strict_mode_and_reported_otherwise(workflow, options, warning, refusal):
+    with pytest.raises(testing.UnmockedStep, match=refusal):
+        testing.run(workflow, **options, strict_mocks=True)
+    assert real == []
+    with pytest.warns(testing.MockWarning, match=warning), contextlib.suppress(rekindle.SessionFailed):
+        testing.run(workflow, **options)
+
+
+@pytest.mark.parametrize("name", [refund, "refund", "compensate charge"])
+def test_a_compensation_is_mocked_by_function_or_name(name):
+    refunds = []
+    testing.run(order, steps={name: refunds.append})
+    with pytest.raises(rekindle.SessionFailed):
+        testing.run(order, True, steps={charge: testing.REAL, name: refunds.append}, strict_mocks=True)
+    assert (real, refunds) == (["charge", "charge"], [None])
+
+
+def test_a_step_that_reads_its_key_can_be_called_directly():
+    @rekindle.step
+    async def identify():
+        return rekindle.idempotency_key(), rekindle.step_attempt()
+
+    assert asyncio.run(identify()) != asyncio.run(identify())
+    with testing.step_context("key", attempt=2):
+        assert (asyncio.run(identify()), rekindle.idempotency_key()) == (("key", 2), "key")
+    with pytest.raises(rekindle.UsageError, match="step_context"):
+        rekindle.idempotency_key()
