@@ -1,0 +1,56 @@
+"""The row of a transactional step: inserted before its work, and completed with its result.
+
+Two executions of a step meet at the row's primary key. The second waits for the first, and then finds its result.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import sqlalchemy as sa
+
+from .. import codecs
+from ..codecs import exact
+from ..errors import PayloadError, StepError, UsageError
+from . import database
+from .schema import steps
+
+
+class Key(NamedTuple):
+    """Identifies a step, and the incarnation of the role that executes it."""
+
+    key: str
+    name: str
+    session: str
+    incarnation: int
+
+    def claim(self, connection: sa.Connection) -> tuple[Any] | None:
+        """Locks the row and returns None, or returns the result of an execution that has committed.
+
+        Raises:
+            StepError: A later incarnation has reported that the step failed.
+        """
+        database.require_transaction(connection)
+        written = {"incarnation": self.incarnation, "written_ms": database.now_ms()}
+        is_free = steps.c.content_type.is_(None) & (steps.c.incarnation <= self.incarnation)
+        insert = database.upsert(connection, steps).values(self._asdict() | written)
+        insert = insert.on_conflict_do_update(index_elements=["key", "name"], set_=written, where=is_free)
+        if connection.execute(insert.returning(steps.c.key)).first():
+            return None
+        row = connection.execute(sa.select(steps).where(self._is_row())).one()
+        if row.content_type is None:
+            raise StepError(f"transaction `{self.name}` did not run: it has failed in a later incarnation of its role")
+        return (exact.decode(row.content_type, row.result),)
+
+    def store(self, connection: sa.Connection, result: Any) -> None:
+        """Completes the claimed row."""
+        try:
+            content_type, body = codecs.join(codecs.check_size(exact.encode(result), "it", codecs.LOGGED_BYTES))
+        except PayloadError as error:
+            raise type(error)(f"transaction `{self.name}` is rolled back: its result cannot be saved: {error}") from None
+        update = steps.update().where(self._is_row()).values(content_type=content_type, result=body)
+        if not connection.execute(update).rowcount:
+            raise UsageError(f"transaction `{self.name}` rolled itself back; raise an exception instead")
+
+    def _is_row(self) -> sa.ColumnElement[bool]:
+        return (steps.c.key == self.key) & (steps.c.name == self.name)

@@ -1,0 +1,132 @@
+"""`@sql.transaction`: a step whose changes to the database commit exactly once."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextvars import ContextVar
+from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
+from weakref import WeakKeyDictionary
+
+from ..errors import OutcomeUnknown, UsageError, summary
+from ..retry import Retry
+from ..steps import step
+from ..worker.steps import current_attempt, direct_call, idempotency_key
+from . import database
+from .execution import Execution
+from .keys import Key
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_TRANSIENT_ATTEMPTS = 30
+
+_enclosing: ContextVar[str | None] = ContextVar("rekindle_transaction", default=None)
+_names_by_attempt: WeakKeyDictionary[object, set[str]] = WeakKeyDictionary()
+
+
+class TransactionDecorator(Protocol):
+    """What `sql.transaction(...)` returns. The decorated function loses its first parameter."""
+
+    @overload
+    def __call__(self, function: Callable[Concatenate[Any, P], Awaitable[T]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    @overload
+    def __call__(self, function: Callable[Concatenate[Any, P], T], /) -> Callable[P, Awaitable[T]]: ...
+
+
+class _Policy(Retry):
+    """Retries what the app asks for, and always the errors after which only a repeat finds the outcome."""
+
+    def __init__(self, own: Retry | int | None) -> None:
+        if not isinstance(own, Retry):
+            own = Retry() if own is True else Retry(attempts=own or 1)
+        super().__init__(own.on, own.attempts, own.initial, own.max, own.factor)
+
+    def allows(self, error: BaseException, attempt: int) -> bool:
+        return (database.is_transient(error) and attempt < _TRANSIENT_ATTEMPTS) or super().allows(error, attempt)
+
+
+def transaction(
+    engine: Any = None, /, *, name: str | None = None, retry: Retry | int | None = None, **options: Any
+) -> TransactionDecorator:
+    """Makes `function(connection, ...)` a step that runs in one transaction, and commits once whatever crashes.
+
+    Callers omit the first argument. The transaction commits when the function returns, and is rolled back if it raises.
+    A repeat returns the stored result. Outside a session, the function runs in an ordinary transaction.
+
+    Args:
+        engine: An engine, for a connection; a `sessionmaker`, for an ORM session; or a function without arguments that
+            returns either. An async function needs the async kind. Default: `ctx.loaded`.
+        name: Identifies the step. Default: the function's name.
+        retry: For further errors. Lost connections, deadlocks and serialization failures get 30 attempts anyway.
+        options: `timeout`, `compensate`, `limit` and `limit_key`, as for `rekindle.step`.
+
+    Raises:
+        OutcomeUnknown: From the step, if the database was still unavailable at the last attempt.
+    """
+    if inspect.isfunction(engine) and inspect.signature(engine).parameters:
+        raise UsageError("`sql.transaction` needs parentheses: write `@sql.transaction(engine)`")
+    if needless := options.keys() & {"idempotent", "unknown", "readonly"}:
+        raise UsageError(f"`sql.transaction` has no option `{min(needless)}`: its key makes a repeat harmless")
+
+    def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
+        label, signature = name or function.__name__, inspect.signature(function)
+        if not signature.parameters:
+            raise UsageError(f"transaction `{label}` needs a first parameter for its connection or session")
+
+        def call(*args: Any, **kwargs: Any) -> Any:
+            with _execution(label, engine, lambda handle: function(handle, *args, **kwargs)) as execution:
+                return execution.run()
+
+        async def call_async(*args: Any, **kwargs: Any) -> Any:
+            with _execution(label, engine, lambda handle: function(handle, *args, **kwargs)) as execution:
+                return await execution.run_async()
+
+        body: Any = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
+        body.__signature__ = inspect.signature(functools.partial(function, None))
+        decorated: Callable[..., Any] = step(name=label, retry=_Policy(retry), idempotent=True, **options)(body)
+        return decorated
+
+    return decorate
+
+
+@contextlib.contextmanager
+def _execution(name: str, engine: Any, function: Callable[[Any], Any]) -> Iterator[Execution]:
+    attempt = current_attempt.get()
+    if outer := _enclosing.get():
+        raise UsageError(f"transaction `{outer}` calls transaction `{name}`; pass the connection to a plain function")
+    names = set() if attempt is None else _names_by_attempt.setdefault(attempt, set())
+    if name in names:
+        raise UsageError(f"one step calls transaction `{name}` twice, which looks like a repeat; call it from the role")
+    names.add(name)
+    token = _enclosing.set(name)
+    try:
+        yield Execution(name, _source(name, engine), _key(name), function)
+    except Exception as error:
+        names.discard(name)
+        if attempt is not None and database.is_transient(error):
+            policy = attempt.call.retry
+            if policy is not None and not policy.allows(error, attempt.number):
+                raise OutcomeUnknown(f"transaction `{name}` may have committed: {summary(error)}") from error
+        raise
+    finally:
+        _enclosing.reset(token)
+
+
+def _source(name: str, engine: Any) -> Any:
+    if engine is not None:
+        return engine() if callable(engine) and not hasattr(engine, "kw") else engine
+    attempt = current_attempt.get()
+    if attempt is None or attempt.call.run.loaded is None:
+        raise UsageError(f"transaction `{name}` has no engine: pass one to it, or to `app.serve(state=)`")
+    return attempt.call.run.loaded
+
+
+def _key(name: str) -> Key | None:
+    if (attempt := current_attempt.get()) is not None:
+        start = attempt.call.run.start
+        return Key(idempotency_key(), name, start["session"], start["incarnation"])
+    direct = direct_call.get()
+    return Key(direct.key, name, "test", 0) if direct is not None and direct.may_repeat else None
