@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from .aio import run_async, simulate_async
 from .direct import step_context
 from .errors import Deadlock, Nondeterminism, ProtocolViolation
 from .mocks import REAL, MockWarning, UnmockedStep
@@ -19,6 +20,8 @@ __all__ = [
     "Signal",
     "UnmockedStep",
     "run",
+    "run_async",
     "simulate",
+    "simulate_async",
     "step_context",
 ]

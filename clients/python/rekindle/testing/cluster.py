@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import subprocess
 from typing import Any, NamedTuple
 
@@ -30,11 +31,12 @@ class Cluster:
     def __init__(self) -> None:
         self.next_ms: int | None = None
         """When something happens without a frame from a role, as of the last `sync`."""
-        self._binary = find_binary()
+        command = _engine()
+        self._binary = command[0]
         try:
             # In its own session it outlives a Ctrl-C that only interrupts the debugger.
             self._process = subprocess.Popen(
-                [self._binary, "stand-in", "cluster"],
+                [*command, "stand-in", "cluster"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 start_new_session=True,
@@ -90,3 +92,13 @@ class Cluster:
                 "use the binary of the same release as this package"
             )
         return data
+
+
+def _engine() -> list[str]:
+    """The binary, or on macOS and Windows a container with it. That needs no mounts, and exits with its input."""
+    if image := os.environ.get("REKINDLE_TEST_IMAGE"):
+        return ["docker", "run", "--rm", "--interactive", "--network=none", "--log-driver=none", image]
+    try:
+        return [find_binary()]
+    except AppError as error:
+        raise AppError(f"{error}\nhint: on macOS and Windows, set REKINDLE_TEST_IMAGE to Rekindle's image") from None

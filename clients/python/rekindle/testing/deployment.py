@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 from typing import Any
 
+from .. import protocol_sources
 from ..app import App
 from ..errors import AppError, UsageError
 from ..machines import project
@@ -25,9 +27,12 @@ def deploy(cluster: Cluster, plan: Plan) -> None:
             _set_sizes(app, manifest, plan.sizes)
         elif app is plan.app.parent:
             _set_sizes(plan.app, manifest["workflows"][plan.app.name.rpartition(".")[2]], plan.sizes)
-        cluster.request("deploy", json.dumps(manifest).encode(), protocol=app.protocol)
+        is_contained = bool(os.environ.get("REKINDLE_TEST_IMAGE"))
+        sources = protocol_sources.collect(manifest, os.path.dirname(app.protocol)) if is_contained else {}
+        cluster.request("deploy", json.dumps(manifest).encode(), protocol=app.protocol, sources=sources)
         if refusal := cluster.refusal():
-            _check_roles(app)
+            if not is_contained:
+                _check_roles(app)
             raise AppError(f"app `{app.name}` is invalid: {refusal}")
     for signal in (None, *{signal[:2]: signal for signal in plan.signals}.values()):
         plan.start(cluster)

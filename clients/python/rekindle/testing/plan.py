@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from asyncio import AbstractEventLoop
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -15,6 +17,9 @@ from .mocks import Mocks
 Payload = tuple[str, bytes]
 Steps = dict[tuple[str, str], tuple[Header, bytes]]
 """The `complete` frame of each attempt by role and key, in the order in which the attempts ended."""
+
+step_loop: ContextVar[AbstractEventLoop | None] = ContextVar("rekindle_step_loop", default=None)
+"""The loop of an async test."""
 
 
 def family_of(role: str) -> str:
@@ -89,6 +94,7 @@ class Plan:
     command_line: bool
     """Hints name flags instead of keyword arguments."""
     mocks: Mocks
+    state: Any
 
     @property
     def may_roll_back(self) -> bool:

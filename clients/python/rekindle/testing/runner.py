@@ -81,6 +81,7 @@ def run(
     kill: Kill = None,
     steps: Replacements = None,
     strict_mocks: bool = False,
+    state: Any = None,
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
@@ -107,6 +108,7 @@ def run(
         steps: Functions that run in place of steps, compensations and lookups, by function or name. A `MockWarning`
             reports a mock that matches nothing, and the real compensation or lookup of a mocked step.
         strict_mocks: Refuses to run any of those that `steps` does not name. `testing.REAL` there allows the real one.
+        state: Becomes `ctx.loaded`, as in `App.serve`.
 
     Raises:
         SessionError: The session failed, paused, timed out or was cancelled. The cause is the role's exception.
@@ -130,6 +132,7 @@ def run(
         kill=kill,
         steps=steps,
         strict_mocks=strict_mocks,
+        state=state,
     ).result
 
 
@@ -148,6 +151,7 @@ def simulate(
     kill: Kill = None,
     steps: Replacements = None,
     strict_mocks: bool = False,
+    state: Any = None,
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
     plan = prepare(
@@ -161,6 +165,7 @@ def simulate(
         apps=apps,
         steps=steps,
         strict_mocks=strict_mocks,
+        state=state,
     )
     try:
         return execute(plan, crash, max_crashes, kill)
@@ -180,6 +185,7 @@ def prepare(
     apps: Iterable[App | Workflow] = (),
     steps: Replacements = None,
     strict_mocks: bool = False,
+    state: Any = None,
     command_line: bool = False,
 ) -> Plan:
     """Encodes what the session starts with."""
@@ -188,6 +194,7 @@ def prepare(
         app=app,
         children=tuple(child for child in map(_definition, apps) if child is not app),
         mocks=Mocks(steps or {}, strict_mocks),
+        state=state,
         sizes=dict(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
         signals=_signals(signals, app.is_plain),

@@ -8,20 +8,26 @@ them, and every race resolves as in the run without a crash.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import re
 from collections.abc import Sequence
+from functools import partial
+from typing import Any
 
+from .. import hooks
 from ..app import App
 from ..codecs.envelope import Part
 from ..errors import SessionError, UsageError
 from ..worker.host import Host
 from ..worker.instance import Instance
-from ..worker.transport import Header, introspection
+from ..worker.loading import Loader
+from ..worker.transport import Header, introspection, loops
+from ..worker.transport.lease import Lease
 from . import errors
 from .attempts import Attempts
 from .cluster import Cluster, Frame
-from .plan import Crash, Outcome, Plan, family_of
+from .plan import Crash, Outcome, Plan, family_of, step_loop
 from .player import Player
 
 _POLL_INTERVAL = 0.001
@@ -102,7 +108,15 @@ class Session:
         host = Host(app, self._loop, self._on_write)
         host.on_exception = self._on_exception
         host.resources.mocks = self._plan.mocks
+        host.loader = Loader(app.load_hooks, self._loop, host.context, self._plan.state, self._load)
+        if (loop := step_loop.get()) is not None:
+            host.resources.lease = Lease(0, 0, loop)
         return host
+
+    async def _load(self, function: hooks.Hook) -> Any:
+        if (loop := step_loop.get()) is not None and inspect.iscoroutinefunction(function):
+            return await loops.run_on(loop, partial(hooks.call, function))
+        return await hooks.call(function)
 
     def _on_write(self, id: int, header: str, parts: Sequence[Part]) -> None:
         frame = Frame(id, json.loads(header), b"".join(parts))

@@ -85,3 +85,23 @@ def test_a_step_that_reads_its_key_can_be_called_directly():
         assert (asyncio.run(identify()), rekindle.idempotency_key()) == (("key", 2), "key")
     with pytest.raises(rekindle.UsageError, match="step_context"):
         rekindle.idempotency_key()
+
+
+@pytest.mark.parametrize("is_given", [True, False])
+def test_steps_use_the_objects_of_an_async_test(is_given):
+    async def connect():
+        return asyncio.get_running_loop()
+
+    async def query(loop):
+        return await loop.run_in_executor(None, id, loop)
+
+    async def ask(ctx):
+        return await ctx.step("query", query, ctx.loaded, idempotent=True)
+
+    async def test():
+        pooled, loop = rekindle.App("pooled"), await connect()
+        pooled.on_load(pytest.fail if is_given else connect)
+        state = loop if is_given else None
+        assert await testing.run_async(pooled.workflow(ask), state=state, crash="everywhere") == id(loop)
+
+    asyncio.run(test())
