@@ -65,6 +65,7 @@ use crate::services::cluster::identity::{self as introductions, IdentityService}
 use crate::services::cluster::observer::{Observed, Observer};
 use crate::services::reflection;
 use crate::services::relay::Relay;
+use crate::services::replies::Reviewed;
 use crate::services::server::{ServerSecurity, ServerTask, serve};
 use crate::state::history_budget::HistoryBudget;
 use crate::state::hub::Hub;
@@ -386,6 +387,7 @@ fn services(
         admission: admission.clone(),
         observer: Observer::of(observed),
         history_budget: observed.history_budget,
+        embedded_workers: config.embedded_workers,
         archive_after: config.archive_after,
         public_url: config.public_url.clone(),
         stop: stop.clone(),
@@ -425,7 +427,7 @@ fn services(
         // For nodes whose connections lack the marker setting.
         .add_service(InterceptedService::new(engine.service.clone(), gate))
         .add_service(InterceptedService::new(
-            relay.around(ClusterServer::new(cluster).max_decoding_message_size(MESSAGE_LIMIT)),
+            relay.around(Reviewed(ClusterServer::new(cluster).max_decoding_message_size(MESSAGE_LIMIT))),
             move |request: Request<()>| admission.screen(request).map_err(Status::from),
         ))
         .add_service(InterceptedService::new(
@@ -436,14 +438,21 @@ fn services(
 
 /// The services of applications, with the leader's scheduler behind them.
 fn add_applications(routes: Routes, cluster: &ClusterService, relay: &Relay, tasks: &TaskTracker) -> Routes {
-    let ClusterService { consensus, replica, admission, stop, public_url, .. } = cluster.clone();
+    let ClusterService { consensus, replica, admission, stop, .. } = cluster.clone();
     let scheduler = Scheduler::new(cluster.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(scheduler.run()));
-    let hosts = AppHostsServer::new(AppHostsService { consensus, replica, tasks: tasks.clone(), stop, public_url });
-    let apps = ApplicationsServer::new(AppsService { cluster: Arc::new(cluster.clone()) });
+    let cluster = Arc::new(cluster.clone());
+    let hosts = AppHostsServer::new(AppHostsService {
+        consensus,
+        replica,
+        tasks: tasks.clone(),
+        stop,
+        cluster: Arc::clone(&cluster),
+    });
+    let apps = ApplicationsServer::new(AppsService { cluster });
     routes.add_service(InterceptedService::new(relay.around(hosts), admission.guard.clone())).add_service(
         InterceptedService::new(
-            relay.around(apps.max_decoding_message_size(BLOB_BYTES + MESSAGE_LIMIT)),
+            relay.around(Reviewed(apps.max_decoding_message_size(BLOB_BYTES + MESSAGE_LIMIT))),
             move |request: Request<()>| admission.screen(request).map_err(Status::from),
         ),
     )

@@ -17,19 +17,24 @@ pub(crate) mod rules;
 pub(crate) mod state;
 pub(crate) mod views;
 
-pub use self::model::interactions::inbox;
+pub use self::model::interactions::{expectations, inbox};
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload};
 pub use self::rules::lifecycle::reshaping;
 pub use self::state::index::AppIndex;
 pub use self::state::{Apps, SessionRef};
+pub use self::views::attachment;
 pub use self::views::cursors::cursors;
 pub use self::views::directive;
 pub use self::views::forks;
+pub use self::views::quarantine::Quarantine;
+pub use self::views::waiting;
 
 pub mod command {
-    pub use crate::apps::model::{Action, AppCommand, AppEffect, HistoryWrite, SignalRequest, Start, StartChild, Tick};
+    pub use crate::apps::model::{
+        Action, Adoption, AppCommand, AppEffect, HistoryWrite, SignalRequest, Start, StartChild, Tick,
+    };
     pub use crate::cluster::leases::Host;
     pub use crate::reply::{AppReply, Refusal};
 }
@@ -47,8 +52,8 @@ pub mod flow {
 pub mod journal {
     pub use crate::apps::model::{
         Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, ChildRequest, DEADLINE_KEY, Event, Failures, FiredTimer,
-        Journal, LogLine, Message, Progress, Question, Record, Recovery, Release, Report, Retry, Signal, StepOutcome,
-        StoredMessage, Taken, Verdict,
+        Journal, LogLine, Message, Progress, Question, Record, Recovery, Release, Report, Reruns, Retry, Signal,
+        StepOutcome, StoredMessage, Taken, Verdict,
     };
 }
 
@@ -81,6 +86,7 @@ pub mod schedules {
 }
 
 pub mod session {
+    pub use crate::apps::model::session::with_suffix;
     pub use crate::apps::model::{AppSession, Log, Outputs, Phase, Reshape};
 }
 

@@ -44,6 +44,9 @@ pub(crate) struct Dev {
     /// Loopback address of the web UI and the HTTP API
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7180", value_parser = own_address)]
     pub(crate) web: SocketAddr,
+    /// An origin, such as that of your front end, whose pages may read the streams and outputs of sessions; repeatable
+    #[arg(long = "allow-origin", value_name = "ORIGIN", value_parser = rekindle_web::parse_origin)]
+    pub(crate) origins: Vec<String>,
     /// A counted resource for an app's roles, as for `agent start`. Without any, their requests are ignored
     #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
     pub(crate) resources: Vec<(String, u32)>,
@@ -54,6 +57,11 @@ pub(crate) struct Dev {
 pub(crate) enum App {
     /// List the deployed apps with their revisions and schedules
     List,
+    /// List the attached workers, and the versions that have workers or sessions
+    Workers {
+        /// Only those of this app
+        app: Option<String>,
+    },
     /// Stop an app's schedules and reject new sessions; its running sessions continue
     Delete {
         /// Name of the app

@@ -179,6 +179,12 @@ pub(crate) enum TokenCommand {
         /// those may start
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         apps: String,
+        /// Create a worker token, which attaches workers of exactly this app and controls its sessions, but cannot upload code
+        #[arg(long, value_name = "APP", conflicts_with_all = ["right", "sessions", "apps"])]
+        worker: Option<String>,
+        /// Restrict a worker token to serving this role; may be repeated
+        #[arg(long = "role", value_name = "ROLE", requires = "worker", value_delimiter = ',')]
+        roles: Vec<String>,
     },
     /// List tokens and their permissions
     List,

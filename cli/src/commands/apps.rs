@@ -10,9 +10,12 @@ pub(super) mod python;
 pub(super) mod run;
 pub(crate) mod schedules;
 pub(super) mod session;
+pub(crate) mod shared;
 mod text;
 pub(super) mod typescript;
+mod versions;
 mod watch;
+pub(crate) mod worker;
 
 use std::io::Read;
 use std::path::Path;
@@ -37,6 +40,7 @@ pub(crate) fn manage(command: &App, global: &Global, output: &Output) -> Result<
             let apps = block_on(async { Ok(client(global)?.list_apps().await?) })?;
             output.value(&json!({"apps": apps.iter().map(views::app).collect::<Vec<_>>()}), |_| table(&apps))?;
         }
+        App::Workers { app } => block_on(async { versions::list(&client(global)?, app.as_deref(), output).await })?,
         App::Delete { app } => {
             block_on(async { Ok(client(global)?.delete_app(app).await?) })?;
             output.value(&json!({"app": app, "deleted": true}), |_| format!("app {} is deleted", shown(app)))?;

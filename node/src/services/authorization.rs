@@ -1,36 +1,36 @@
-//! Authentication, authorization and the audit log.
+//! Authentication and authorization.
 //!
 //! Invariants
 //! * no request is served without the required permission; a test checks every RPC;
 //! * a token is checked against the current state, so revoking it also ends open streams;
-//! * every requested change is written to the audit log, regardless of the caller.
+//! * every requested change is written to the audit log, regardless of the caller;
+//! * a caller that may only read gets no callback's URL.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rekindle_net::relaying::origin;
-use rekindle_net::secret::{CallCredential, Guard, same};
+use rekindle_net::secret::{CallCredential, Guard, NO_CERTIFICATE, is_uncertified, same};
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::{Access, Permission, TokenDigest};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::summary::Summary;
-use rekindle_statemachine::apps::workflows::qualified;
 use rekindle_statemachine::ids::{SessionId, TokenName};
 use rekindle_statemachine::printable;
 use tokio::time::Instant;
-use tonic::Request;
 use tonic::codegen::http::HeaderMap;
+use tonic::{Code, Request};
 
+use super::audit::AuditEntry;
+use super::redaction::Redactor;
+use super::replies::{Obligation, ObligationSlot};
 use crate::admission::rate_limit::RateLimiter;
 use crate::raft::consensus::Consensus;
 use crate::state::replica::Replica;
 
-/// The log target of audit lines.
-const AUDIT_TARGET: &str = "rekindle_audit";
-/// The log filter directive that enables the audit log.
-pub const AUDIT_LOG: &str = "rekindle_audit=info";
 /// The most characters of client-supplied text that are logged.
 const MAX_LOGGED_CHARS: usize = 100;
 const HINT: &str = "hint: pass a token with --token-file (`rekindle cluster token create` creates one), or the cluster secret with \
@@ -55,9 +55,36 @@ pub(crate) enum Resource<'a> {
     /// A new session, and the name of its app or workflow.
     AppStart(&'a str, &'a str),
     App(&'a str),
+    /// The app of an attached worker. The handler checks access to it and to the roles.
+    Worker(Cow<'a, str>),
     /// A resource that all sessions share. A token that is limited to some sessions may not change it.
     Shared(&'a str),
     Other(Cow<'a, str>),
+}
+
+impl Resource<'_> {
+    fn name(&self) -> &str {
+        match self {
+            Resource::Session(name)
+            | Resource::Deployment(name)
+            | Resource::AppStart(name, _)
+            | Resource::App(name)
+            | Resource::Shared(name) => name,
+            Resource::Other(name) | Resource::Worker(name) => name,
+        }
+    }
+}
+
+/// A request for a session's snapshot. That contains the seed from which the tokens of all its callbacks derive.
+pub(crate) struct Export(pub(crate) v1::AppGetRequest);
+
+impl ClientRequest for Export {
+    const PERMISSION: Permission = Permission::Operate;
+    const CHANGE: Option<&'static str> = Some("export a session");
+
+    fn resource(&self) -> Resource<'_> {
+        Resource::Session(&self.0.id)
+    }
 }
 
 macro_rules! asked {
@@ -78,6 +105,16 @@ macro_rules! asked {
 
 fn named(name: &str) -> Resource<'_> {
     Resource::Other(name.into())
+}
+
+/// The app in a manifest, for the audit log. The handler checks access to it, once the manifest has proved valid.
+fn deployed(request: Option<&v1::DeployRequest>) -> Resource<'static> {
+    #[derive(serde::Deserialize)]
+    struct Manifest {
+        name: String,
+    }
+    let manifest = request.and_then(|request| serde_json::from_str::<Manifest>(&request.manifest).ok());
+    Resource::Other(manifest.map(|manifest| manifest.name).unwrap_or_default().into())
 }
 
 fn numbered(node: u64) -> Resource<'static> {
@@ -119,9 +156,11 @@ asked! {
     Read AppOutputsRequest None, |asked| Resource::Session(&asked.id);
     Read AppStreamRequest None, |asked| Resource::Session(&asked.id);
     Read AppLogsRequest None, |asked| Resource::Session(&asked.id);
-    Operate DeployRequest Some("deploy an app"), |_asked| named("app");
+    Operate DeployRequest Some("deploy an app"), |asked| deployed(Some(asked));
+    Operate RegisterWorkerRequest Some("register a worker"), |asked| Resource::Worker(deployed(asked.revision.as_ref()).name().to_owned().into());
+    Read LocateAgentsRequest None, |asked| Resource::App(&asked.app);
     Operate DeleteAppRequest Some("delete an app"), |asked| Resource::App(&asked.app);
-    Operate DeployCheckRequest Some("check an app's new code"), |_asked| named("app");
+    Operate DeployCheckRequest Some("check an app's new code"), |asked| deployed(asked.revision.as_ref());
     Operate AppScheduleRequest Some("control a schedule"), |asked| Resource::App(&asked.app);
     Operate AppStartRequest Some("start a session"), |asked| Resource::AppStart(&asked.id, &asked.app);
     Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| Resource::AppStart(&asked.id, &asked.app);
@@ -129,6 +168,7 @@ asked! {
     Operate AppSignalRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
     Operate AppSendRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
     Operate AppCallbackRequest Some("use a callback"), |asked| Resource::Session(&asked.id);
+    Read AppCallbackInfoRequest None, |asked| Resource::Session(&asked.id);
     Read AppQueryRequest None, |asked| Resource::Session(&asked.id);
     Operate AppControlRequest Some("control a session"), |asked| Resource::Session(&asked.id);
     Admin LoseAgentRequest Some("declare an agent lost"), |asked| named(&asked.agent);
@@ -162,6 +202,8 @@ pub(crate) struct Caller {
     who: Principal,
     /// The caller's remote address, which identifies its connection.
     from: Arc<str>,
+    /// It uses TLS without a client certificate.
+    is_uncertified: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -182,11 +224,19 @@ impl Admission {
         let caller = self.look(&request)?;
         let caller = caller.known().await?;
         caller.count()?;
+        let slot = request.extensions().get::<ObligationSlot>().cloned().unwrap_or_default();
         let asked = request.into_inner();
         let needs_app = matches!(asked.resource(), Resource::Session(_)) && !caller.access()?.apps.is_empty();
         if needs_app || (T::CHANGE.is_some() && matches!(caller.who, Principal::Bearer(..))) {
             // A new leader may not yet have applied the token's revocation, or the start of the session.
             self.consensus.read_barrier().await?;
+        }
+        if let Some(entry) = caller.audit_entry(&asked) {
+            slot.set(Obligation::Audit(entry));
+        } else if caller.access()?.permission == Permission::Read {
+            let session =
+                if let Resource::Session(id) = asked.resource() { Some(SessionId(id.to_owned())) } else { None };
+            slot.set(Obligation::Redact(Redactor { replica: Arc::clone(&self.replica), session }));
         }
         caller.check_permission(&asked)?;
         Ok((caller, asked))
@@ -196,7 +246,9 @@ impl Admission {
     pub(crate) fn is_authenticated(&self, headers: &HeaderMap) -> bool {
         match self.guard.inspect_headers(headers) {
             CallCredential::NotRequired | CallCredential::Secret => true,
-            CallCredential::Token(token) => self.access_of(&token.name, &token.digest()).is_some(),
+            CallCredential::Token(token) => self
+                .access_of(&token.name, &token.digest())
+                .is_some_and(|access| access.worker.is_some() || !is_uncertified(headers)),
             CallCredential::Invalid(_) => false,
         }
     }
@@ -212,7 +264,7 @@ impl Admission {
         let generation = {
             let state = self.replica.state();
             if let Some(session) = state.apps().find(id) {
-                return !access.covers_app_session(&state.apps().spec_of(session).name(), &id.0);
+                return !access.covers_app_session((&state.apps().spec_of(session).app, &session.workflow), &id.0);
             }
             match self.consensus.history().find(state.apps(), id) {
                 Ok(Some(finished)) if finished.kind.is_of_app() => finished.generation,
@@ -223,7 +275,7 @@ impl Admission {
         // The index has only a hash of a finished session's app.
         let record = self.consensus.history().get(&history::summary_key(generation)).ok().flatten();
         let summary = record.and_then(|record| history::decode::<Summary>(&record).ok());
-        summary.is_none_or(|summary| !access.covers_app_session(&qualified(&summary.app, &summary.workflow), &id.0))
+        summary.is_none_or(|summary| !access.covers_app_session((&summary.app, &summary.workflow), &id.0))
     }
 
     /// Rejects a call with a missing or invalid credential before waiting for its message.
@@ -246,7 +298,12 @@ impl Admission {
                 return Err(unauthenticated(shown));
             }
         };
-        Ok(Caller { admission: Arc::clone(self), who, from })
+        Ok(Caller {
+            admission: Arc::clone(self),
+            who,
+            from,
+            is_uncertified: is_uncertified(request.metadata().as_ref()),
+        })
     }
 }
 
@@ -276,10 +333,14 @@ impl Caller {
     pub(crate) fn access(&self) -> Result<Access, RequestError> {
         match &self.who {
             Principal::Anonymous | Principal::SecretHolder => {
-                Ok(Access { permission: Permission::Admin, sessions: String::new(), apps: String::new() })
+                Ok(Access { permission: Permission::Admin, sessions: String::new(), apps: String::new(), worker: None })
             }
             Principal::Bearer(name, digest) => {
-                self.admission.access_of(name, digest).ok_or_else(|| unauthenticated(UNKNOWN_TOKEN))
+                let access = self.admission.access_of(name, digest).ok_or_else(|| unauthenticated(UNKNOWN_TOKEN))?;
+                if self.is_uncertified && access.worker.is_none() {
+                    return Err(unauthenticated(NO_CERTIFICATE));
+                }
+                Ok(access)
             }
         }
     }
@@ -298,12 +359,22 @@ impl Caller {
         matches!(self.who, Principal::Anonymous)
     }
 
-    /// Rejects a request that the caller may not make. An allowed change is written to the audit log by the node that
-    /// makes it.
+    /// Rejects a streamed command that the caller may not send. The audit log does not learn the outcome of an allowed one.
     pub(crate) fn authorize<T: ClientRequest>(&self, asked: &T) -> Result<(), RequestError> {
         self.access()?;
         self.count()?;
-        self.check_permission(asked)
+        let verdict = self.check_permission(asked);
+        if let Some(entry) = self.audit_entry(asked) {
+            entry.log(verdict.as_ref().map_or_else(RequestError::code, |()| Code::Unknown));
+        }
+        verdict
+    }
+
+    /// `None` for a read, and on a node that cannot make the change.
+    fn audit_entry<T: ClientRequest>(&self, asked: &T) -> Option<AuditEntry> {
+        let change = T::CHANGE.filter(|_| self.admission.consensus.leading().is_ok())?;
+        let what = printable::excerpt(asked.resource().name(), MAX_LOGGED_CHARS);
+        Some(AuditEntry { change, who: self.to_string(), from: Arc::clone(&self.from), what, code: Code::Unknown })
     }
 
     /// Applies the token's rate limit.
@@ -314,48 +385,36 @@ impl Caller {
 
     fn check_permission<T: ClientRequest>(&self, asked: &T) -> Result<(), RequestError> {
         let access = self.access()?;
+        if let Some(change) = T::CHANGE
+            && !matches!(asked.resource(), Resource::Session(_) | Resource::AppStart(..) | Resource::Worker(_))
+        {
+            self.refuse_worker(change)?;
+        }
         if access.permission < T::PERMISSION {
             let (has, takes) = (access.permission.word(), T::PERMISSION.word());
             let what = T::CHANGE.map_or_else(String::new, |change| format!(" to {change}"));
             let message = format!("{self} has the permission `{has}`, but{what} it needs `{takes}`\n{HINT}");
             return Err(RequestError::Forbidden { message });
         }
-        let resource = match asked.resource() {
-            Resource::Session(session) => {
-                self.check_session_access(session)?;
-                Cow::Borrowed(session)
-            }
-            Resource::Deployment(session) => {
-                self.require(&access, access.covers(session), session)?;
-                Cow::Borrowed(session)
-            }
+        match asked.resource() {
+            Resource::Session(session) => self.check_session_access(session),
+            Resource::Deployment(session) => self.require(&access, access.covers(session), session),
             Resource::AppStart(session, app) => {
                 self.require(&access, session.starts_with(&access.sessions), session)?;
-                self.require(&access, app.starts_with(&access.apps), app)?;
-                Cow::Borrowed(session)
+                let name = self.admission.replica.state().apps().split_name(app);
+                self.require(&access, access.covers_app_session(name, session), app)
             }
-            Resource::App(app) => {
-                self.check_app_access(app)?;
-                Cow::Borrowed(app)
-            }
+            Resource::App(app) => self.check_app_access(app),
             Resource::Shared(_) if access.is_limited() => {
                 let (scope, change) = (scope(&access), T::CHANGE.unwrap_or("do this"));
                 let message = format!(
                     "{self} is limited to {scope}, and may not {change}: other sessions may need it\n\
                      hint: use a token that was created without --sessions and --apps"
                 );
-                return Err(RequestError::Forbidden { message });
+                Err(RequestError::Forbidden { message })
             }
-            Resource::Shared(what) => Cow::Borrowed(what),
-            Resource::Other(what) => what,
-        };
-        if let Some(change) = T::CHANGE
-            && self.admission.consensus.leading().is_ok()
-        {
-            let (who, from, what) = (self.to_string(), &*self.from, printable::excerpt(&resource, MAX_LOGGED_CHARS));
-            tracing::info!(target: AUDIT_TARGET, who, from, what, "{change}");
+            Resource::Shared(_) | Resource::Worker(_) | Resource::Other(_) => Ok(()),
         }
-        Ok(())
     }
 
     /// Checks that the caller may access a session at this moment.
@@ -371,6 +430,14 @@ impl Caller {
         self.require(&access, access.manages(app), app)
     }
 
+    /// Fails if the caller has a worker token.
+    pub(crate) fn refuse_worker(&self, change: &str) -> Result<(), RequestError> {
+        if self.access()?.worker.is_none() {
+            return Ok(());
+        }
+        Err(RequestError::Forbidden { message: format!("{self} is a worker token, and may not {change}\n{HINT}") })
+    }
+
     /// Fails unless `is_covered`. `name` identifies the session or app in the error.
     fn require(&self, access: &Access, is_covered: bool, name: &str) -> Result<(), RequestError> {
         if is_covered {
@@ -381,7 +448,27 @@ impl Caller {
     }
 }
 
+/// The error message if a token may not attach a worker for these roles of an app.
+pub(crate) fn serving_refusal(access: &Access, app: &str, roles: &BTreeSet<String>) -> Option<String> {
+    (!access.may_serve(app, roles)).then(|| {
+        let wanted = printable::excerpt(&worker_scope(app, roles), 2 * MAX_LOGGED_CHARS);
+        let own = if access.is_limited() { scope(access) } else { "reading".to_owned() };
+        format!(
+            "the token is for {own}, and may not serve {wanted}\n\
+             hint: `rekindle cluster token create NAME FILE --worker APP [--role ROLE]` creates a worker token"
+        )
+    })
+}
+
+fn worker_scope(app: &str, roles: &BTreeSet<String>) -> String {
+    let names: Vec<_> = roles.iter().map(String::as_str).collect();
+    if names.is_empty() { format!("all of app `{app}`") } else { format!("`{}` of app `{app}`", names.join("`, `")) }
+}
+
 fn scope(access: &Access) -> String {
+    if let Some(roles) = &access.worker {
+        return worker_scope(&access.apps, roles);
+    }
     let prefixes = [("sessions", &access.sessions), ("apps", &access.apps)];
     let limited = prefixes.iter().filter(|(_, prefix)| !prefix.is_empty());
     limited.map(|(kind, prefix)| format!("{kind} whose names begin with `{prefix}`")).collect::<Vec<_>>().join(", of ")

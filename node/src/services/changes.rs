@@ -106,13 +106,15 @@ impl Watch {
 
     fn to_changes(&self, events: &[IndexedEvent]) -> Result<v1::Changes, RequestError> {
         let (access, state) = (self.caller.access()?, self.service.replica.view());
+        let apps = self.service.replica.state().apps().clone();
         let change = |(revision, event): &IndexedEvent| {
             let of = |id: &SessionId| v1::Change { revision: *revision, session: id.0.clone(), ..<_>::default() };
             match event {
                 Event::Deployment(it) => (it.session.0.starts_with(&self.prefix) && access.covers(&it.session.0))
                     .then(|| v1::Change { event: Some(view::emitted(&state, it)), ..of(&it.session) }),
-                Event::App(it) => (it.id.0.starts_with(&self.prefix) && access.covers_app_session(&it.app, &it.id.0))
-                    .then(|| v1::Change { app_event: Some(apps::event(it)), ..of(&it.id) }),
+                Event::App(it) => (it.id.0.starts_with(&self.prefix)
+                    && access.covers_app_session(apps.split_name(&it.app), &it.id.0))
+                .then(|| v1::Change { app_event: Some(apps::event(it)), ..of(&it.id) }),
             }
         };
         let changes = events.iter().filter_map(change);

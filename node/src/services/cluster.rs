@@ -72,12 +72,19 @@ pub(crate) struct ClusterService {
     pub(crate) history_budget: HistoryBudget,
     /// The age at which finished sessions move to the blob store.
     pub(crate) archive_after: Option<Duration>,
+    pub(crate) embedded_workers: bool,
     /// The base of callback URLs; empty if it is not known.
     pub(crate) public_url: String,
     pub(crate) stop: CancellationToken,
 }
 
 impl ClusterService {
+    /// The lease of an attached worker; zero if it needs none.
+    pub(crate) fn worker_lease(&self) -> Duration {
+        const LONGEST: Duration = Duration::from_secs(20);
+        if self.embedded_workers { Duration::ZERO } else { self.leases.ttl().saturating_mul(2).min(LONGEST) }
+    }
+
     /// The cluster's identity; empty if it has none.
     pub(super) fn identity(&self) -> Vec<u8> {
         self.members.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default()

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rekindle_statemachine::apps::attachment::{ConnectionId, Service};
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
 use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent};
 use rekindle_statemachine::apps::history;
@@ -16,6 +17,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use super::app_stores::Stores;
 use super::app_streams::StreamBuffers;
 use super::app_trials::Trials;
+use super::app_workers::{Connections, Rollouts, Worker};
 use super::history_buffer::HistoryBuffer;
 
 #[derive(Default)]
@@ -27,6 +29,7 @@ pub(crate) struct AppHub {
     pub(crate) history: HistoryBuffer,
     pub(crate) streams: StreamBuffers,
     pub(crate) stores: Stores,
+    pub(crate) rollouts: Rollouts,
 }
 
 /// The changes for one agent that its stream has not read yet. The size is bounded by the number of the agent's sessions.
@@ -39,6 +42,7 @@ pub(crate) struct Mailbox {
     /// The agent's declared resources, set before `takes_sessions`.
     resources: Mutex<Option<Arc<Resources>>>,
     trials: Mutex<Trials>,
+    connections: Mutex<Connections>,
 }
 
 /// An agent that takes sessions.
@@ -46,6 +50,15 @@ pub(crate) struct Offer {
     pub(crate) host: Host,
     /// The agent's declared resources; `None` if it accepts every demand.
     pub(crate) resources: Option<Arc<Resources>>,
+    /// The services of its attached workers; `None` if it is assumed to have all.
+    pub(crate) services: Option<Arc<[Arc<Service>]>>,
+}
+
+impl Offer {
+    /// Whether the agent has, or can start, a worker for every role of a session that follows `spec`.
+    pub(crate) fn serves(&self, spec: &RevisionSpec) -> bool {
+        self.services.as_ref().is_none_or(|services| spec.is_served_by(services))
+    }
 }
 
 #[derive(Default)]
@@ -62,6 +75,10 @@ impl Mailbox {
 
     pub(crate) fn trials(&self) -> MutexGuard<'_, Trials> {
         lock(&self.trials)
+    }
+
+    pub(crate) fn connections(&self) -> MutexGuard<'_, Connections> {
+        lock(&self.connections)
     }
 
     fn change(&self, change: impl FnOnce(&mut Changes)) {
@@ -178,6 +195,31 @@ impl AppHub {
         self.work.notify_one();
     }
 
+    /// Adds or replaces an agent's attached worker, or with `None` removes it.
+    pub(crate) fn set_worker(&self, mailbox: &Mailbox, id: ConnectionId, worker: Option<Worker>) {
+        let arrived = worker.as_ref().filter(|worker| !worker.is_leaving).map(|worker| Arc::clone(&worker.service));
+        mailbox.connections().set(id, worker);
+        if let Some(service) = arrived {
+            self.rollouts.arrive(&service);
+        }
+        self.rollouts.changes.send_replace(());
+        self.work.notify_one();
+    }
+
+    /// The services that have a worker which takes sessions, once for each agent.
+    pub(crate) fn services(&self) -> Vec<Arc<Service>> {
+        lock(&self.hosts).values().flat_map(|mailbox| mailbox.connections().services().to_vec()).collect()
+    }
+
+    /// Every attached worker, once for each of its agents.
+    pub(crate) fn workers(&self) -> Vec<(Host, Worker)> {
+        let mut workers = Vec::new();
+        for (host, mailbox) in &*lock(&self.hosts) {
+            workers.extend(mailbox.connections().workers().values().map(|worker| (host.clone(), worker.clone())));
+        }
+        workers
+    }
+
     pub(crate) fn detach(&self, host: &Host, mailbox: &Arc<Mailbox>) {
         let mut hosts = lock(&self.hosts);
         if hosts.get(host).is_some_and(|current| Arc::ptr_eq(current, mailbox)) {
@@ -190,7 +232,11 @@ impl AppHub {
         let hosts = lock(&self.hosts);
         let willing = hosts.iter().filter(|(_, mailbox)| mailbox.takes_sessions.load(Ordering::Relaxed));
         willing
-            .map(|(host, mailbox)| Offer { host: host.clone(), resources: lock(&mailbox.resources).clone() })
+            .map(|(host, mailbox)| Offer {
+                host: host.clone(),
+                resources: lock(&mailbox.resources).clone(),
+                services: Some(mailbox.connections().services()),
+            })
             .collect()
     }
 }

@@ -5,6 +5,7 @@ mod app_metrics;
 pub(crate) mod app_stores;
 mod app_streams;
 mod app_trials;
+pub(crate) mod app_workers;
 pub(crate) mod clock_check;
 pub(crate) mod history_budget;
 pub(crate) mod history_buffer;

@@ -14,7 +14,8 @@ pub fn create_token(request: &v1::CreateTokenRequest) -> Result<Command, Request
     let right = Permission::from_wire(request.right).map_err(|error| RequestError::invalid(error.to_string()))?;
     let digest = request.digest.as_slice().try_into().map(TokenDigest);
     let digest = digest.map_err(|_| RequestError::invalid("the digest of a token has 32 bytes"))?;
-    let access = Access { permission: right, sessions: request.sessions.clone(), apps: request.apps.clone() };
+    let worker = request.worker.as_ref().map(|scope| scope.roles.iter().cloned().collect());
+    let access = Access { permission: right, sessions: request.sessions.clone(), apps: request.apps.clone(), worker };
     Ok(Command::CreateToken { token: TokenName(request.name.clone()), digest, access })
 }
 
@@ -30,6 +31,7 @@ pub fn token(name: &TokenName, token: &Token) -> v1::Token {
         right: token.access.permission.to_wire(),
         sessions: token.access.sessions.clone(),
         apps: token.access.apps.clone(),
+        worker: token.access.worker.as_ref().map(|roles| v1::WorkerScope { roles: roles.iter().cloned().collect() }),
         created_at_ms: token.created.0,
     }
 }

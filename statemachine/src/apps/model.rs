@@ -20,8 +20,8 @@ pub use self::blobs::{ARCHIVE_PERIOD_SECONDS, Lifetime, Name, REFERENCE, Referen
 pub use self::clock::AppClock;
 pub(crate) use self::command::Moved;
 pub use self::command::{
-    Action, AppCommand, Archive, Place, RelocationRequest, Restore, RewindRequest, ScheduleAction, ScheduleControl,
-    SignalRequest, Start, StartChild, Tick,
+    Action, Adoption, AppCommand, Archive, Place, RelocationRequest, Restore, RewindRequest, ScheduleAction,
+    ScheduleControl, SignalRequest, Start, StartChild, Tick,
 };
 pub use self::effect::{AppEffect, AppEvent, HistoryWrite, Measurement};
 pub(crate) use self::interactions::children::{Child, Parent};
@@ -54,8 +54,7 @@ pub use self::session::flow::{Debounce, Flow, SessionFlow};
 pub use self::session::lifecycle::{Lifecycle, Phase, Retry, Status};
 pub(crate) use self::session::lifecycle::{Pause, Stop};
 pub use self::session::placement::{Delegation, DelegationId, Layout, OVER_HOSTS, Placement, Relocations, Seat, Share};
-pub(crate) use self::session::steps::Reruns;
-pub use self::session::steps::StepSummary;
+pub use self::session::steps::{Reruns, StepSummary};
 pub use self::session::timeline::{Entry, Timeline};
 pub use self::session::trace::TraceContext;
 pub(crate) use self::session::trace::Traces;

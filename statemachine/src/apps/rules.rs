@@ -13,7 +13,6 @@ mod signals;
 mod timeline;
 
 use self::context::{ApplyContext, unfinished};
-use self::flow::remnants;
 use self::lifecycle::{control, reshaping, revisions, schedules, scheduling, starting};
 use self::placement::relocation;
 use self::recovery::rewind;
@@ -30,6 +29,8 @@ impl ApplyContext<'_> {
     fn dispatch(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
         match command {
             AppCommand::Deploy(spec) => revisions::deploy(self, spec),
+            AppCommand::Promote(revision) => revisions::promote(self, *revision),
+            AppCommand::Adopt(adoption) => reshaping::adopt(self, adoption),
             AppCommand::DeleteApp { app } => revisions::delete_app(self, app),
             AppCommand::Start(start) => starting::start(self, start),
             AppCommand::Restore(restore) => starting::restore(self, restore),
@@ -50,7 +51,7 @@ impl ApplyContext<'_> {
             AppCommand::Report(report) => reports::apply(self, report),
             AppCommand::Place(place) => placement::place(self, place),
             AppCommand::Delegation(id, stage) => placement::advance(self, id, *stage),
-            AppCommand::Vacated(session, host) => remnants::clear(self, *session, host),
+            AppCommand::Vacated(session, host) => scheduling::vacate(self, *session, host),
             AppCommand::Archive(archive) => {
                 self.state.history.archive(archive, self.effects);
                 Ok(AppReply::Done)

@@ -4,6 +4,7 @@ pub(crate) mod admissions;
 pub(crate) mod buckets;
 pub(crate) mod fair_queue;
 pub(crate) mod index;
+pub(crate) mod slots;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -52,6 +53,20 @@ impl Apps {
     /// Oldest first.
     pub fn revisions(&self) -> impl Iterator<Item = (RevisionId, &Revision)> {
         self.revisions.iter().map(|(id, revision)| (*id, revision))
+    }
+
+    /// Oldest first.
+    pub fn revisions_of(&self, app: &str) -> impl Iterator<Item = (RevisionId, &Revision)> {
+        self.revisions().filter(move |(_, revision)| revision.spec.app == app)
+    }
+
+    /// The attached revisions that may become an app's latest, oldest first. Uploaded code always has workers, so no older one replaces it.
+    pub fn promotable(&self, app: &str) -> impl Iterator<Item = (RevisionId, &Revision)> {
+        let latest = self.latest(app);
+        self.revisions_of(app).filter(move |(id, revision)| {
+            revision.spec.is_attached()
+                && latest.is_some_and(|(current, latest)| latest.spec.is_attached() || current < *id)
+        })
     }
 
     /// The revision that new sessions of an app use.

@@ -1,9 +1,12 @@
 //! Read-only derivations from the state, for agents, clients and the leader.
 
+pub mod attachment;
 pub(crate) mod audit;
 pub(crate) mod cursors;
 pub mod directive;
 pub mod forks;
 pub(crate) mod garbage;
 pub(crate) mod lookups;
+pub(crate) mod quarantine;
 pub(crate) mod rewinds;
+pub mod waiting;

@@ -1,5 +1,7 @@
 //! Client permissions.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 /// A client's permission level. Each level includes the ones before it.
@@ -21,6 +23,8 @@ pub struct Access {
     pub sessions: String,
     /// The prefix of the apps that the client may deploy and start, also as children, and whose sessions it may access. Empty for all apps.
     pub apps: String,
+    /// For a worker token, the roles that it may serve; empty for all. `apps` is then the whole name of its app.
+    pub worker: Option<BTreeSet<String>>,
 }
 
 /// A one-way digest of a token.
@@ -37,13 +41,30 @@ impl Access {
         session.starts_with(&self.sessions) && (self.apps.is_empty() || !self.sessions.is_empty())
     }
 
-    /// Whether this covers a session of an app. `app` includes the workflow, as in `shop.etl`.
-    pub fn covers_app_session(&self, app: &str, session: &str) -> bool {
-        app.starts_with(&self.apps) && session.starts_with(&self.sessions)
+    /// Whether this covers a session of an app. A prefix may reach into the workflow's name, as in `shop.etl`.
+    pub fn covers_app_session(&self, (app, workflow): (&str, &str), session: &str) -> bool {
+        if self.worker.is_some() {
+            return app == self.apps;
+        }
+        let rest = self.apps.strip_prefix(app).and_then(|rest| rest.strip_prefix('.'));
+        let covers_workflow = !workflow.is_empty() && rest.is_some_and(|prefix| workflow.starts_with(prefix));
+        (app.starts_with(&self.apps) || covers_workflow) && session.starts_with(&self.sessions)
+    }
+
+    /// Whether the client may attach a worker for these roles or, if there are none, for the whole app.
+    pub fn may_serve(&self, app: &str, roles: &BTreeSet<String>) -> bool {
+        let covers = |own: &BTreeSet<String>| own.is_empty() || (!roles.is_empty() && roles.is_subset(own));
+        self.permission >= Permission::Operate
+            && self.sessions.is_empty()
+            && self.manages(app)
+            && self.worker.as_ref().is_none_or(covers)
     }
 
     /// Whether the client may list, deploy and delete an app. Without an app prefix, the session prefix applies.
     pub fn manages(&self, app: &str) -> bool {
+        if self.worker.is_some() {
+            return app == self.apps;
+        }
         app.starts_with(if self.apps.is_empty() { &self.sessions } else { &self.apps })
     }
 }

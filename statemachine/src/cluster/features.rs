@@ -69,6 +69,18 @@ pub enum Feature {
     SafeForks,
     /// The cluster's time catches up with real time after an outage.
     RealTime,
+    /// Roles can run in the user's own processes: revisions without code, their versions, and worker tokens.
+    AttachedWorkers,
+    /// A start-or-signal that a finishing session has not received starts the next session, or is refused.
+    Successors,
+    /// Roles describe the answers that they expect, and judge the deliveries of web callbacks.
+    Expectations,
+    /// A step that outlives its session holds the session's key and permits.
+    Stragglers,
+    /// Parents that hold the slots for which their children wait are paused.
+    SlotDeadlocks,
+    /// A timeline sums the tokens of model calls.
+    ModelUsage,
 }
 
 impl Feature {
@@ -89,7 +101,16 @@ impl Feature {
             | Feature::DurableMoves
             | Feature::InheritedSteps => Level(5),
             Feature::Extensions => Level(6),
-            Feature::Ledger | Feature::RecoveryTables | Feature::SafeForks | Feature::RealTime => Level(7),
+            Feature::ModelUsage
+            | Feature::Successors
+            | Feature::Expectations
+            | Feature::Stragglers
+            | Feature::SlotDeadlocks => Level(7),
+            Feature::Ledger
+            | Feature::RecoveryTables
+            | Feature::SafeForks
+            | Feature::RealTime
+            | Feature::AttachedWorkers => Level(7),
         }
     }
 }

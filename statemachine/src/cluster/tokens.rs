@@ -4,6 +4,7 @@
 //! * the state holds only digests, from which no token can be recovered;
 //! * revocation is final: a new token with the same name has a different digest.
 
+use rekindle_protocol::MAX_ROLES;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::access::{Access, Permission, TokenDigest};
@@ -45,6 +46,15 @@ pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Res
     }
     if token.access.permission == Permission::Admin && token.access.is_limited() {
         return Err(Rejection::Invalid(InvalidReason::LimitedAdmin));
+    }
+    if let Some(roles) = &token.access.worker {
+        if apps.is_empty() || !sessions.is_empty() || token.access.permission != Permission::Operate {
+            return Err(Rejection::invalid("a worker token names one app, and has no other limit or permission"));
+        }
+        let is_name = |role: &String| (1..=limits::APP_BYTES).contains(&role.len()) && role.bytes().all(fits);
+        if roles.len() > MAX_ROLES || !roles.iter().all(is_name) {
+            return Err(Rejection::invalid("name roles as the protocol declares them, and a family without an index"));
+        }
     }
     if tokens.contains_key(name) {
         return Err(Rejection::TokenExists(name.clone()));

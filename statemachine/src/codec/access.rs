@@ -1,5 +1,7 @@
 //! The stored layout of a token's permissions.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::extension::Head;
@@ -10,17 +12,22 @@ use crate::cluster::access::Access;
 #[serde(default)]
 struct AccessExtension {
     apps: String,
+    /// From level 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    worker: Option<BTreeSet<String>>,
 }
 
 impl Serialize for Access {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        (self.permission, Head::of(self.sessions.as_str(), &AccessExtension { apps: self.apps.clone() })).serialize(to)
+        let extension = AccessExtension { apps: self.apps.clone(), worker: self.worker.clone() };
+        (self.permission, Head::of(self.sessions.as_str(), &extension)).serialize(to)
     }
 }
 
 impl<'de> Deserialize<'de> for Access {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let (permission, Head::<String, AccessExtension>(sessions, extension)) = Deserialize::deserialize(from)?;
-        Ok(Access { permission, sessions, apps: extension.unwrap_or_default().apps })
+        let AccessExtension { apps, worker } = extension.unwrap_or_default();
+        Ok(Access { permission, sessions, apps, worker })
     }
 }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::extension::layout;
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::{
-    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Event, Lifecycle, Placement, Record,
-    RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
+    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Event, Lifecycle, Note, Placement,
+    Record, RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -20,13 +20,15 @@ layout! {
         schedules;
     extension: schemas if is_set, stall_timeout_ms, policies, workflows, scheduled, has_prompts, workflow, is_plain,
         pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps,
-        pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set, recovery_table if is_set;
+        pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set, recovery_table if is_set,
+        attached if is_set, confines_children if is_set,
+        is_pipelined if is_set;
 }
 
 layout! {
     RoleSettings: name, hosting, checkpoint_interval_ms, standby, replicas, restart_every_ms, restart_every_sessions,
         restart_above_bytes, relies_on, command, image, resources, labels;
-    extension: limits, secrets;
+    extension: limits, secrets, accepts_rollback if is_set;
 }
 
 layout! {
@@ -42,7 +44,7 @@ layout! {
 layout! {
     Assignment: id, generation, epoch, revision, network, seed, started, input, journals, children, steps, sequence,
         recoveries, loss, notices;
-    extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace;
+    extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set;
 }
 
 layout! {
@@ -58,7 +60,7 @@ layout! {
 
 layout! {
     Details: input, result, result_role, roles, steps, branches, recoveries, log;
-    extension: rollbacks, orphaned, published, waits, exchanges, timeline;
+    extension: rollbacks, orphaned, published, waits, exchanges, timeline, unread if is_set, used_callbacks if is_set;
 }
 
 layout! {
@@ -66,14 +68,14 @@ layout! {
         deadline, phase, layout, admitted, epoch, sequence, version, stop, pause, roles, timers, signals, signalled,
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
-        traces, flow if is_set, relocations if is_set, earlier if is_set;
+        traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
         rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations },
-        signals: Signals { buffered: signals, count: signalled, inbox },
+        signals: Signals { buffered: signals, count: signalled, inbox, successor },
         children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
         activity: Activity { past_steps, reruns, branches, recoveries, recovered, log, timeline },
     }
@@ -95,6 +97,13 @@ impl<'de> Deserialize<'de> for Workflow {
 impl AppCommand {
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
+        let needs_workers = match self {
+            AppCommand::Deploy(spec) => spec.is_attached() || spec.roles.iter().any(|role| role.accepts_rollback),
+            command => matches!(command, AppCommand::Promote(_) | AppCommand::Adopt(_)),
+        };
+        if needs_workers {
+            return Feature::AttachedWorkers;
+        }
         if matches!(self, AppCommand::Deploy(spec) if spec.recovery_table.is_some()) {
             return Feature::RecoveryTables;
         }
@@ -113,9 +122,9 @@ impl AppCommand {
         }
 
         if let AppCommand::Report(report) = self
-            && report.records.iter().any(|record| matches!(record, Record::SetTimerAt { .. }))
+            && let Some(feature) = report.records.iter().find_map(Record::own_feature)
         {
-            return Feature::RealTime;
+            return feature;
         }
 
         let is_extended = match self {
@@ -143,6 +152,7 @@ impl RevisionSpec {
         let settings = [
             ("on_orphan", self.pauses_on_orphan),
             ("claim_timeout", self.claim_timeout_ms.is_some()),
+            ("commit", self.is_pipelined),
             ("keep_checkpoints", self.kept_checkpoints > 0),
         ];
         let own = settings.into_iter().find_map(|(name, is_set)| is_set.then_some(name));
@@ -159,12 +169,26 @@ impl Saved {
     /// Whether it needs [`Feature::Ledger`].
     pub fn uses_ledger(&self) -> bool {
         self.rollbacks.as_ref().is_some_and(|it| it.uses_ledger())
-            || self.inbox.as_ref().is_some_and(|it| !it.overwritten.is_empty())
+            || self.inbox.as_ref().is_some_and(|it| !it.overwritten.is_empty() || !it.expectations.is_empty())
             || self.journals().any(|journal| journal.events.contains(&Event::Shown))
     }
 }
 
 impl Record {
+    /// The feature that has introduced this kind of record, from level 7 on.
+    fn own_feature(&self) -> Option<Feature> {
+        match self {
+            Record::SetTimerAt { .. } => Some(Feature::RealTime),
+            Record::Straggling => Some(Feature::Stragglers),
+            Record::Note { note, .. } => match **note {
+                Note::Expect { .. } => Some(Feature::Expectations),
+                Note::Unread(_) => Some(Feature::Successors),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// Whether it needs [`Feature::Ledger`].
     fn uses_ledger(&self) -> bool {
         match self {

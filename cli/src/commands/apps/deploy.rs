@@ -54,8 +54,16 @@ async fn check(client: &Client, request: v1::DeployRequest) -> Result<v1::Deploy
 }
 
 fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitCode> {
-    let v1::DeployCheckReply { app, compatible, incompatible, unchecked, incompatible_sessions, unchecked_sessions } =
-        checked;
+    let v1::DeployCheckReply {
+        app,
+        compatible,
+        incompatible,
+        unchecked,
+        incompatible_sessions,
+        unchecked_sessions,
+        affected_roles,
+        unaffected_roles,
+    } = checked;
     let listed = |sessions: &[v1::CheckedSession]| -> Vec<_> {
         sessions.iter().map(|it| json!({"session": it.id, "reason": it.reason})).collect()
     };
@@ -66,6 +74,8 @@ fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitC
         "unchecked": unchecked,
         "incompatible_sessions": listed(incompatible_sessions),
         "unchecked_sessions": listed(unchecked_sessions),
+        "affected_roles": affected_roles,
+        "unaffected_roles": unaffected_roles,
     });
     output.value(&value, |_| {
         let total = text::sessions(compatible + incompatible + unchecked);
@@ -84,6 +94,12 @@ fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitC
                     .checked_sub(sessions.len() as u64)
                     .filter(|more| *more > 0)
                     .map(|more| format!("  and {more} more")),
+            );
+        }
+        for (roles, verdict) in [(affected_roles, "must be redeployed"), (unaffected_roles, "are unaffected")] {
+            lines.extend(
+                (!roles.is_empty())
+                    .then(|| format!("the services of these roles {verdict}: {}", shown(&roles.join(", ")))),
             );
         }
         lines.push("nothing was deployed".to_owned());

@@ -19,8 +19,14 @@ use crate::commands::{block_on, client};
 
 pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {
-        TokenCommand::Create { name, file, right, sessions, apps } => {
-            create(name, file, (*right).into(), (sessions, apps), global, output)
+        TokenCommand::Create { name, file, right, sessions, apps, worker, roles } => {
+            let access = access::Access {
+                permission: if worker.is_some() { access::Permission::Operate } else { (*right).into() },
+                sessions: sessions.clone(),
+                apps: worker.as_ref().unwrap_or(apps).clone(),
+                worker: worker.as_ref().map(|_| roles.iter().cloned().collect()),
+            };
+            create(name, file, &access, global, output)
         }
         TokenCommand::List => list(global, output),
         TokenCommand::Revoke { name } => revoke(name, global, output),
@@ -46,14 +52,9 @@ struct Created<'a> {
     apps: &'a str,
 }
 
-fn create(
-    name: &str,
-    file: &Path,
-    right: access::Permission,
-    (sessions, apps): (&str, &str),
-    global: &Global,
-    output: &Output,
-) -> Result<ExitCode> {
+fn create(name: &str, file: &Path, access: &access::Access, global: &Global, output: &Output) -> Result<ExitCode> {
+    let (right, sessions, apps) = (access.permission, access.sessions.as_str(), access.apps.as_str());
+    let worker = access.worker.as_ref().map(|roles| v1::WorkerScope { roles: roles.iter().cloned().collect() });
     let connection = client(global)?;
     let token = Token::generate(TokenName(name.to_owned()));
     // Write the file first: a registered token that was never saved would be useless.
@@ -64,6 +65,7 @@ fn create(
         right: right.to_wire(),
         sessions: sessions.to_owned(),
         apps: apps.to_owned(),
+        worker: worker.clone(),
         ..Default::default()
     };
     let made = block_on(async { Ok(connection.create_token(request).await) })?;
@@ -75,12 +77,13 @@ fn create(
         return Err(error.into());
     }
     // A leader of an earlier release ignores the prefix.
-    let lacks_prefix = |token: &v1::Token| token.name == name && token.apps != apps;
+    let lacks_prefix = |token: &v1::Token| token.name == name && (token.apps != apps || token.worker != worker);
     if !apps.is_empty() && block_on(async { Ok(client(global)?.list_tokens().await?) })?.iter().any(lacks_prefix) {
         fs::remove_file(file)?;
         let request = v1::RevokeTokenRequest { name: name.to_owned(), ..Default::default() };
         block_on(async { Ok(client(global)?.revoke_token(request).await?) })?;
-        bail!("the cluster's release does not support --apps\nhint: upgrade its nodes first");
+        let flag = if worker.is_some() { "--worker" } else { "--apps" };
+        bail!("the cluster's release does not support {flag}\nhint: upgrade its nodes first");
     }
     let made = Created { token: name, token_file: file, right: right.word(), sessions, apps };
     output.value(&made, |made| {
@@ -96,14 +99,25 @@ struct Row {
     sessions: String,
     apps: String,
     created_at_ms: u64,
+    /// The roles of a worker token; empty for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    worker_roles: Option<Vec<String>>,
 }
 
 impl TryFrom<v1::Token> for Row {
     type Error = EnumError;
 
     fn try_from(token: v1::Token) -> Result<Self, EnumError> {
-        let v1::Token { name, right, sessions, apps, created_at_ms } = token;
-        Ok(Row { token: name, right: access::Permission::from_wire(right)?.word(), sessions, apps, created_at_ms })
+        let v1::Token { name, right, sessions, apps, created_at_ms, worker } = token;
+        let worker_roles = worker.map(|scope| scope.roles);
+        Ok(Row {
+            token: name,
+            right: access::Permission::from_wire(right)?.word(),
+            sessions,
+            apps,
+            created_at_ms,
+            worker_roles,
+        })
     }
 }
 
@@ -118,7 +132,12 @@ fn list(global: &Global, output: &Output) -> Result<ExitCode> {
     output.value(&tokens, |tokens| {
         let rows = tokens.tokens.iter().map(|token| {
             let scope = |prefix: &str| if prefix.is_empty() { "all".to_owned() } else { format!("{prefix}…") };
-            vec![token.token.clone(), token.right.to_owned(), scope(&token.sessions), scope(&token.apps)]
+            let (right, apps) = match &token.worker_roles {
+                None => (token.right, scope(&token.apps)),
+                Some(roles) if roles.is_empty() => ("worker", token.apps.clone()),
+                Some(roles) => ("worker", format!("{} ({})", token.apps, roles.join(", "))),
+            };
+            vec![token.token.clone(), right.to_owned(), scope(&token.sessions), apps]
         });
         tabulate(&["TOKEN", "RIGHT", "SESSIONS", "APPS"], rows)
     })?;

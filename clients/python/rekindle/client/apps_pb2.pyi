@@ -143,14 +143,60 @@ class DeployRequest(_message.Message):
     def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ..., include: _Optional[_Iterable[str]] = ..., schemas: _Optional[str] = ...) -> None: ...
 
 class DeployReply(_message.Message):
-    __slots__ = ("app", "revision", "created")
+    __slots__ = ("app", "revision", "created", "warnings")
     APP_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     app: str
     revision: int
     created: bool
-    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class RegisterWorkerRequest(_message.Message):
+    __slots__ = ("revision", "version", "roles")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    revision: DeployRequest
+    version: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., version: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class RegisterWorkerReply(_message.Message):
+    __slots__ = ("app", "revision", "created", "registration", "warnings")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    REGISTRATION_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    revision: int
+    created: bool
+    registration: str
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ..., registration: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class LocateAgentsRequest(_message.Message):
+    __slots__ = ("app",)
+    APP_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    def __init__(self, app: _Optional[str] = ...) -> None: ...
+
+class LocateAgentsReply(_message.Message):
+    __slots__ = ("agents",)
+    AGENTS_FIELD_NUMBER: _ClassVar[int]
+    agents: _containers.RepeatedCompositeFieldContainer[WorkerAgent]
+    def __init__(self, agents: _Optional[_Iterable[_Union[WorkerAgent, _Mapping]]] = ...) -> None: ...
+
+class WorkerAgent(_message.Message):
+    __slots__ = ("name", "address")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    address: str
+    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
 
 class DeployCheckRequest(_message.Message):
     __slots__ = ("revision",)
@@ -159,20 +205,24 @@ class DeployCheckRequest(_message.Message):
     def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ...) -> None: ...
 
 class DeployCheckReply(_message.Message):
-    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions")
+    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions", "affected_roles", "unaffected_roles")
     APP_FIELD_NUMBER: _ClassVar[int]
     COMPATIBLE_FIELD_NUMBER: _ClassVar[int]
     INCOMPATIBLE_FIELD_NUMBER: _ClassVar[int]
     UNCHECKED_FIELD_NUMBER: _ClassVar[int]
     INCOMPATIBLE_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     UNCHECKED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    AFFECTED_ROLES_FIELD_NUMBER: _ClassVar[int]
+    UNAFFECTED_ROLES_FIELD_NUMBER: _ClassVar[int]
     app: str
     compatible: int
     incompatible: int
     unchecked: int
     incompatible_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
     unchecked_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
-    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ...) -> None: ...
+    affected_roles: _containers.RepeatedScalarFieldContainer[str]
+    unaffected_roles: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., affected_roles: _Optional[_Iterable[str]] = ..., unaffected_roles: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CheckedSession(_message.Message):
     __slots__ = ("id", "reason")
@@ -193,7 +243,7 @@ class ListAppsReply(_message.Message):
     def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
 
 class AppInfo(_message.Message):
-    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions")
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workers")
     class SessionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -210,6 +260,7 @@ class AppInfo(_message.Message):
     MAX_CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     QUEUED_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    WORKERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     revisions: _containers.RepeatedCompositeFieldContainer[AppRevision]
     active: int
@@ -219,37 +270,64 @@ class AppInfo(_message.Message):
     max_concurrent: int
     queued_since_ms: int
     sessions: _containers.ScalarMap[str, int]
-    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    workers: _containers.RepeatedCompositeFieldContainer[AppWorker]
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ...) -> None: ...
+
+class AppWorker(_message.Message):
+    __slots__ = ("name", "version", "roles", "agents", "revisions", "token", "leaving")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    AGENTS_FIELD_NUMBER: _ClassVar[int]
+    REVISIONS_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LEAVING_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    version: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    agents: _containers.RepeatedScalarFieldContainer[str]
+    revisions: _containers.RepeatedScalarFieldContainer[int]
+    token: str
+    leaving: bool
+    def __init__(self, name: _Optional[str] = ..., version: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., agents: _Optional[_Iterable[str]] = ..., revisions: _Optional[_Iterable[int]] = ..., token: _Optional[str] = ..., leaving: _Optional[bool] = ...) -> None: ...
 
 class AppRevision(_message.Message):
-    __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles", "workflows")
+    __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles", "workflows", "version", "absent_roles", "stranded")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     DEPLOYED_MS_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     WORKFLOWS_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_ROLES_FIELD_NUMBER: _ClassVar[int]
+    STRANDED_FIELD_NUMBER: _ClassVar[int]
     number: int
     deployed_ms: int
     sessions: int
     protocol: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     workflows: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, number: _Optional[int] = ..., deployed_ms: _Optional[int] = ..., sessions: _Optional[int] = ..., protocol: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., workflows: _Optional[_Iterable[str]] = ...) -> None: ...
+    version: str
+    absent_roles: _containers.RepeatedScalarFieldContainer[str]
+    stranded: int
+    def __init__(self, number: _Optional[int] = ..., deployed_ms: _Optional[int] = ..., sessions: _Optional[int] = ..., protocol: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., workflows: _Optional[_Iterable[str]] = ..., version: _Optional[str] = ..., absent_roles: _Optional[_Iterable[str]] = ..., stranded: _Optional[int] = ...) -> None: ...
 
 class AppSchedule(_message.Message):
-    __slots__ = ("name", "cron", "timezone", "next_ms", "paused")
+    __slots__ = ("name", "cron", "timezone", "next_ms", "paused", "blocked_by")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CRON_FIELD_NUMBER: _ClassVar[int]
     TIMEZONE_FIELD_NUMBER: _ClassVar[int]
     NEXT_MS_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    BLOCKED_BY_FIELD_NUMBER: _ClassVar[int]
     name: str
     cron: str
     timezone: str
     next_ms: int
     paused: bool
-    def __init__(self, name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., next_ms: _Optional[int] = ..., paused: _Optional[bool] = ...) -> None: ...
+    blocked_by: AppSession
+    def __init__(self, name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., next_ms: _Optional[int] = ..., paused: _Optional[bool] = ..., blocked_by: _Optional[_Union[AppSession, _Mapping]] = ...) -> None: ...
 
 class AppScheduleRequest(_message.Message):
     __slots__ = ("request_id", "app", "schedule", "action", "from_ms", "to_ms", "dry_run")
@@ -861,10 +939,12 @@ class AppSignalRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., question: _Optional[int] = ...) -> None: ...
 
 class AppSignalReply(_message.Message):
-    __slots__ = ("buffered",)
+    __slots__ = ("buffered", "duplicate")
     BUFFERED_FIELD_NUMBER: _ClassVar[int]
+    DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     buffered: bool
-    def __init__(self, buffered: _Optional[bool] = ...) -> None: ...
+    duplicate: bool
+    def __init__(self, buffered: _Optional[bool] = ..., duplicate: _Optional[bool] = ...) -> None: ...
 
 class AppSendRequest(_message.Message):
     __slots__ = ("request_id", "id", "name", "payload", "question", "role", "idempotency_key")
@@ -913,6 +993,26 @@ class AppCallbackRequest(_message.Message):
     token: str
     payload: Payload
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., token: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ...) -> None: ...
+
+class AppCallbackInfoRequest(_message.Message):
+    __slots__ = ("id", "token")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    token: str
+    def __init__(self, id: _Optional[str] = ..., token: _Optional[str] = ...) -> None: ...
+
+class AppCallbackInfo(_message.Message):
+    __slots__ = ("form", "web", "used", "awaited")
+    FORM_FIELD_NUMBER: _ClassVar[int]
+    WEB_FIELD_NUMBER: _ClassVar[int]
+    USED_FIELD_NUMBER: _ClassVar[int]
+    AWAITED_FIELD_NUMBER: _ClassVar[int]
+    form: str
+    web: bool
+    used: bool
+    awaited: bool
+    def __init__(self, form: _Optional[str] = ..., web: _Optional[bool] = ..., used: _Optional[bool] = ..., awaited: _Optional[bool] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
     __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force")

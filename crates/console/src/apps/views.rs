@@ -36,7 +36,14 @@ pub fn app(app: &v1::AppInfo) -> Json {
     let revisions = app.revisions.iter().map(|it| {
         json!({
             "number": it.number, "deployed_ms": it.deployed_ms, "sessions": it.sessions, "protocol": it.protocol,
-            "roles": it.roles, "workflows": it.workflows,
+            "roles": it.roles, "workflows": it.workflows, "version": Some(&it.version).filter(|version| !version.is_empty()),
+            "absent_roles": it.absent_roles, "stranded": it.stranded,
+        })
+    });
+    let workers = app.workers.iter().map(|it| {
+        json!({
+            "name": it.name, "version": it.version, "roles": it.roles, "agents": it.agents, "revisions": it.revisions,
+            "token": Some(&it.token).filter(|name| !name.is_empty()), "leaving": it.leaving,
         })
     });
     let schedules = app.schedules.iter();
@@ -46,11 +53,25 @@ pub fn app(app: &v1::AppInfo) -> Json {
             "blocked_by": it.blocked_by.as_ref().map(Summary::of),
         })
     });
+    let workflows = app.workflows.iter().map(|it| {
+        json!({
+            "name": it.name, "sessions": it.sessions.iter().collect::<BTreeMap<_, _>>(),
+            "max_concurrent": it.max_concurrent, "max_concurrent_per_key": it.max_concurrent_per_key,
+        })
+    });
+    let limits = app.limits.iter().map(|it| {
+        json!({
+            "name": it.name, "concurrent": it.concurrent, "rate": it.rate, "period_ms": it.period_ms,
+            "held": it.held, "waiting": it.waiting,
+        })
+    });
     json!({
+        "workflows": workflows.collect::<Vec<_>>(), "limits": limits.collect::<Vec<_>>(),
         "name": app.name, "active": app.active, "queued": app.queued, "deleted": app.deleted,
         "max_concurrent": app.max_concurrent, "queued_since_ms": app.queued_since_ms,
         "sessions": app.sessions.iter().collect::<BTreeMap<_, _>>(),
         "revisions": revisions.collect::<Vec<_>>(), "schedules": schedules.collect::<Vec<_>>(),
+        "workers": workers.collect::<Vec<_>>(),
     })
 }
 
@@ -70,6 +91,9 @@ pub struct Summary<'a> {
     key: Option<&'a str>,
     priority: i32,
     orphaned_step_count: u64,
+    waiting_for: &'a [String],
+    wakes_ms: Option<u64>,
+    held_by: &'a [String],
 }
 
 impl<'a> Summary<'a> {
@@ -88,6 +112,9 @@ impl<'a> Summary<'a> {
             key: Some(session.key.as_str()).filter(|key| !key.is_empty()),
             priority: session.priority,
             orphaned_step_count: session.orphaned_step_count,
+            waiting_for: &session.waiting_for,
+            wakes_ms: Some(session.wakes_ms).filter(|ms| *ms > 0),
+            held_by: &session.held_by,
         }
     }
 }
@@ -165,7 +192,9 @@ fn with_payload(fields: Json, payload: Option<&v1::Payload>) -> WithPayload {
 }
 
 pub fn question(role: &str, it: &v1::AppQuestion) -> WithPayload {
+    let form: Json = serde_json::from_str(&it.form).unwrap_or_default();
     let fields = json!({
+        "schema": form["schema"], "prompt": form["prompt"], "answer_types": it.answer_types.iter().collect::<BTreeMap<_, _>>(),
         "role": role, "number": it.number, "sender": it.sender, "label": it.label, "answers": it.answers,
         "expires_ms": Some(it.expires_ms).filter(|ms| *ms > 0),
         "type": Some(&it.type_name).filter(|name| !name.is_empty()), "exclusive": it.exclusive,

@@ -6,17 +6,20 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesUnordered};
 use rekindle_proto::batches::{self, Assembler};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::{self, BatchPiece};
+use rekindle_statemachine::apps::attachment::{ConnectionId, WorkerClaim, WorkerGrant};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -24,7 +27,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::directives::Directives;
 use super::stores::StoreStream;
+use super::workers::claims;
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::services::cluster::ClusterService;
 use crate::state::app_hub::{Changes, Mailbox};
 use crate::state::replica::Replica;
 
@@ -32,6 +37,8 @@ use crate::state::replica::Replica;
 const OUTGOING_CAPACITY: usize = 16;
 /// Sessions in one batch of directives.
 const BATCH: usize = 64;
+/// How often the tokens of attached workers are checked for revocation.
+const TOKEN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(crate) struct AppHostsService {
@@ -39,7 +46,7 @@ pub(crate) struct AppHostsService {
     pub(crate) replica: Arc<Replica>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
-    pub(crate) public_url: String,
+    pub(crate) cluster: Arc<ClusterService>,
 }
 
 #[tonic::async_trait]
@@ -62,7 +69,7 @@ impl v1::app_hosts_server::AppHosts for AppHostsService {
         let mailbox = self.replica.apps().attach(host.clone());
         let stream = AgentStream {
             service: self.clone(),
-            directives: Directives::new(host.clone()).with_public_url(self.public_url.clone()),
+            directives: Directives::new(host.clone()).with_public_url(self.cluster.public_url.clone()),
             host: host.clone(),
             mailbox,
             outgoing,
@@ -117,9 +124,13 @@ impl AgentStream {
         self.direct(Changes { sessions, revisions: false, trials: Vec::new() }).await?;
         let (mut assembler, mut proposals, mailbox) =
             (Assembler::default(), FuturesUnordered::new(), Arc::clone(&self.mailbox));
+        let mut token_checks = interval(TOKEN_CHECK_INTERVAL);
+        token_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let has_workers = !mailbox.connections().workers().is_empty();
             tokio::select! {
                 biased;
+                _ = token_checks.tick(), if has_workers => self.dismiss_revoked().await?,
                 Ok(()) = clock_checks.changed() => self.send_time().await?,
                 Some(answers) = proposals.next() => {
                     let answers: Option<Vec<ToAgent>> = answers;
@@ -128,7 +139,10 @@ impl AgentStream {
                 changes = mailbox.next() => self.direct(changes).await?,
                 piece = incoming.message() => {
                     let Some(messages) = assembler.add(&piece.ok()??).ok()? else { continue };
-                    let commands = self.sort(messages);
+                    let (commands, answers) = self.sort(messages);
+                    if !answers.is_empty() {
+                        self.send(&answers).await?;
+                    }
                     if !commands.is_empty() {
                         // Proposals that waited separately could enter the log in another order.
                         self.service.consensus.await_clock().await.ok()?;
@@ -139,8 +153,9 @@ impl AgentStream {
         }
     }
 
-    /// Handles the messages that need no log entry, such as stream items, and returns commands for the others.
-    fn sort(&self, messages: Vec<ToLeader>) -> Vec<AppCommand> {
+    /// Handles the messages that need no log entry, such as stream items, and returns commands for the others with the answers so far.
+    fn sort(&self, messages: Vec<ToLeader>) -> (Vec<AppCommand>, Vec<ToAgent>) {
+        let mut answers = Vec::new();
         let (replica, mut commands) = (&self.service.replica, Vec::new());
         for message in messages {
             match message {
@@ -156,10 +171,37 @@ impl AgentStream {
                 ToLeader::Finding { revision, session, finding } => {
                     self.mailbox.trials().answer(revision, session, finding.as_ref());
                 }
+                ToLeader::Worker(id, Some(claim)) => answers.push(self.admit(id, *claim)),
+                ToLeader::Worker(id, None) => replica.apps().set_worker(&self.mailbox, id, None),
                 ToLeader::Stream(..) | ToLeader::Hello(_) => {}
             }
         }
-        commands
+        (commands, answers)
+    }
+
+    fn admit(&self, id: ConnectionId, claim: WorkerClaim) -> ToAgent {
+        let AppHostsService { replica, cluster, .. } = &self.service;
+        let admitted = claims::admit(&replica.state(), claim);
+        replica.apps().set_worker(&self.mailbox, id, admitted.clone().ok());
+        let lease_ms = cluster.worker_lease().as_millis().try_into().unwrap_or(u64::MAX);
+        ToAgent::Worker(
+            id,
+            admitted.map(|worker| WorkerGrant { service: Arc::unwrap_or_clone(worker.service), lease_ms }),
+        )
+    }
+
+    async fn dismiss_revoked(&self) -> Option<()> {
+        let replica = &self.service.replica;
+        let workers = self.mailbox.connections().workers().clone();
+        for (id, worker) in workers {
+            let verdict =
+                claims::authorize(&replica.state(), &worker.bearer, &worker.service.app, &worker.service.roles);
+            if let Err(refusal) = verdict {
+                replica.apps().set_worker(&self.mailbox, id, None);
+                self.send(&[ToAgent::Worker(id, Err(refusal))]).await?;
+            }
+        }
+        Some(())
     }
 
     async fn direct(&mut self, changes: Changes) -> Option<()> {

@@ -10,6 +10,7 @@ mod schedules;
 pub(super) mod sessions;
 mod stores;
 mod values;
+mod workers;
 
 use std::sync::Arc;
 
@@ -29,9 +30,11 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status};
 
+use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
 use self::scheduler::placement::Placement;
-use self::sessions::{callbacks, follow, interface, lookup, rewinds, search, signals, snapshots};
+use self::sessions::{callbacks, follow, interface, lookup, rewinds, search, signals, snapshots, waiting};
+use self::workers::{registration, status};
 use super::Answer;
 use super::authorization::{Caller, Export};
 use super::cluster::ClusterService;
@@ -90,7 +93,7 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.leading()?;
         let schemas = request.schemas.clone();
-        let mut spec = manifest::revision(&self.cluster, &caller, request).await?;
+        let mut spec = manifest::revision(&self.cluster, &caller, request, Coverage::Whole).await?;
         interface::attach(&self.cluster, &mut spec, schemas)?;
         let app = spec.app.clone();
         let warnings = spec.schedules.iter().filter_map(schedules::warning).collect();
@@ -111,10 +114,23 @@ impl v1::applications_server::Applications for AppsService {
     async fn check_deploy(&self, request: Request<v1::DeployCheckRequest>) -> Answer<v1::DeployCheckReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.leading()?;
-        let spec = manifest::revision(&self.cluster, &caller, request.revision.unwrap_or_default()).await?;
+        let spec = manifest::for_check(&self.cluster, &caller, request.revision.unwrap_or_default()).await?;
         let check =
             |spec| compatibility::check_revision(&self.cluster, &caller, recovery_table::attach(&self.cluster, spec));
         Ok(Response::new(values::commit_revision(&self.cluster, spec, check).await?))
+    }
+
+    async fn register_worker(&self, request: Request<v1::RegisterWorkerRequest>) -> Answer<v1::RegisterWorkerReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.leading()?;
+        let commit = |command| self.commit(&caller, None, command);
+        Ok(Response::new(registration::register(&self.cluster, &caller, request, commit).await?))
+    }
+
+    async fn locate_agents(&self, request: Request<v1::LocateAgentsRequest>) -> Answer<v1::LocateAgentsReply> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.leading()?;
+        Ok(Response::new(registration::agents(&self.cluster, &request.app)))
     }
 
     async fn control_schedule(&self, request: Request<v1::AppScheduleRequest>) -> Answer<v1::AppScheduleReply> {
@@ -162,7 +178,11 @@ impl v1::applications_server::Applications for AppsService {
         let network = sizes::for_start(&self.cluster, (&request.app, request.revision), &request.sizes).await?;
         let host = {
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
-            Placement::new(&state, hosts).choose(&id)
+            state
+                .apps()
+                .resolve(&request.app)
+                .ok()
+                .and_then(|(_, spec)| Placement::new(&state, hosts).choose(&id, spec))
         };
         // During a rolling upgrade, drop a trace context that the cluster cannot store rather than reject the start.
         let trace = TraceContext::parse(&request.traceparent, &request.tracestate)
@@ -198,10 +218,12 @@ impl v1::applications_server::Applications for AppsService {
     }
 
     async fn get(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSession> {
-        let (_, request) = self.cluster.admission.admit(request).await?;
+        let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
         let found = lookup::find(&self.cluster, &SessionId(request.id), None).await?;
         let mut session = convert::session(found.summary(), found.into_details());
+        status::explain(&self.cluster.replica, &mut session);
+        waiting::describe(&self.cluster.replica, &caller.access()?, &mut session);
         // Ignore errors, so that a large value does not make the status depend on the blob store.
         drop(values::resolve(&self.cluster, session.result.as_mut()).await);
         drop(values::resolve(&self.cluster, session.input.as_mut()).await);
@@ -231,7 +253,13 @@ impl v1::applications_server::Applications for AppsService {
     async fn list(&self, request: Request<v1::AppListRequest>) -> Answer<v1::AppListReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
-        Ok(Response::new(search::sessions(&self.cluster, caller.access()?, request).await?))
+        let mut page = search::sessions(&self.cluster, caller.access()?, request).await?;
+        let access = caller.access()?;
+        for session in &mut page.sessions {
+            waiting::describe(&self.cluster.replica, &access, session);
+            status::explain(&self.cluster.replica, session);
+        }
+        Ok(Response::new(page))
     }
 
     async fn signal(&self, request: Request<v1::AppSignalRequest>) -> Answer<v1::AppSignalReply> {
@@ -308,6 +336,7 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         // Agents trust journals as they trust code, so this takes the permission to deploy the app.
         caller.check_app_access(&request.app)?;
+        caller.refuse_worker("start a session from a snapshot")?;
         self.cluster.check_history_budget(&request.id)?;
         let apps = caller.access()?.apps;
         let commit = |mut restore: Restore| {

@@ -2,6 +2,7 @@
 
 pub(super) mod compatibility;
 pub(super) mod listing;
+pub(super) mod machines;
 pub(crate) mod manifest;
 pub(super) mod recovery_table;
 pub(crate) mod sizes;

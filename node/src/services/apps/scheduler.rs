@@ -1,6 +1,6 @@
 //! The leader's scheduler for applications. It proposes the commands for timers, timeouts, admission from queues,
 //! assignment to agents, schedules and history expiry, and sleeps until the next one is due or the state changes.
-//! It also runs the [`archive`].
+//! It also runs the [`archive`], and the [`promotion`] and [`adoption`] for attached workers.
 //!
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
@@ -15,18 +15,21 @@ use std::time::Duration;
 use futures::StreamExt;
 use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::Quarantine;
 use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::children::SizedChild;
 use self::placement::Placement;
 use super::archive;
 use super::schedules::{Times, blocker, session_id};
+use super::workers::{adoption, promotion};
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::runtime::clock::millis;
 use crate::services::cluster::ClusterService;
 use crate::state::app_hub::Offer;
 
@@ -34,6 +37,8 @@ use crate::state::app_hub::Offer;
 const BATCH: usize = 256;
 /// Waiting sessions that a round tries to place per revision with placement constraints. Small, because such a backlog can last for days.
 const BACKLOG_BATCH: usize = 64;
+/// Waiting sessions of one revision that a round passes over because their workflow lacks an attached worker.
+const MAX_UNSERVED: usize = 16_384;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_SLEEP_MS: u64 = 3_600_000;
@@ -45,11 +50,21 @@ pub(crate) struct Scheduler {
     ticks: BTreeMap<(RevisionId, usize), (EntryTime, Option<EntryTime>)>,
     /// When `ticks` is computed again, because the zone files may have been updated.
     ticks_expire: EntryTime,
+    quarantine: Quarantine,
+    /// The origin of the quarantine's clock, which must not jump like the time of applications.
+    started: Instant,
 }
 
 impl Scheduler {
     pub(crate) fn new(cluster: ClusterService) -> Self {
-        Scheduler { cluster, is_history_full: false, ticks: BTreeMap::new(), ticks_expire: EntryTime(0) }
+        Scheduler {
+            cluster,
+            is_history_full: false,
+            ticks: BTreeMap::new(),
+            ticks_expire: EntryTime(0),
+            quarantine: Quarantine::default(),
+            started: Instant::now(),
+        }
     }
 
     pub(crate) async fn run(mut self) {
@@ -61,6 +76,8 @@ impl Scheduler {
                 _ = leadership.wait_for(|now| !leads(now)) => {}
                 () = self.lead() => {}
                 () = archive::run(&cluster) => {}
+                () = promotion::run(&cluster) => {}
+                () = adoption::run(&cluster) => {}
             }
         }
     }
@@ -109,8 +126,8 @@ impl Scheduler {
         now: EntryTime,
     ) -> (Vec<AppCommand>, Option<EntryTime>) {
         let mut commands = wakes_on(state, hosts, now);
-        let lost = state.apps().remnants().filter(|(_, host)| !state.holds_lease(host));
-        commands.extend(lost.map(|(session, host)| AppCommand::Vacated(session, host.clone())).take(BATCH));
+        commands.extend(self.plan_vacated(state));
+        let next_vacated = self.quarantine.remaining_ms().map(|rest| EntryTime(now.0.saturating_add(rest)));
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
         let is_full = state.apps().history().bytes() >= self.cluster.history_budget.bytes(state.apps().history());
@@ -121,7 +138,24 @@ impl Scheduler {
         // While the history is full, schedules do not fire, and their ticks count as missed.
         let next_tick = if is_full { None } else { self.plan_ticks(state, now, &mut commands) };
         let next_timer = state.app_index().next_due();
-        (commands, [next_timer, next_expiry, next_tick].into_iter().flatten().min())
+        (commands, [next_timer, next_expiry, next_tick, next_vacated].into_iter().flatten().min())
+    }
+
+    /// The commands for the remnants and the attached sessions of lost agents, once no worker of theirs can have a lease.
+    fn plan_vacated(&mut self, state: &StateMachine) -> Vec<AppCommand> {
+        let (apps, index) = (state.apps(), state.app_index());
+        let remnants = || apps.remnants().filter(|(_, host)| !state.holds_lease(host));
+        let lost = || index.hosts().filter(|host| !state.holds_lease(host));
+        let hosts = lost().chain(remnants().map(|(_, host)| host));
+        self.quarantine.observe(hosts, millis(self.started.elapsed()), millis(self.cluster.worker_lease()));
+        let ended = lost().filter(|host| !self.quarantine.covers(host));
+        let sessions = ended.flat_map(|host| index.hosted(host).map(move |session| (session, host)));
+        remnants()
+            .filter(|(_, host)| !self.quarantine.holds_remnants(apps, host))
+            .chain(sessions.filter(|(session, _)| is_attached(state, *session)))
+            .map(|(session, host)| AppCommand::Vacated(session, host.clone()))
+            .take(BATCH)
+            .collect()
     }
 
     fn plan_ticks(
@@ -185,7 +219,11 @@ async fn start_children(cluster: ClusterService, children: Vec<SizedChild>) {
 ///
 /// The agents in `hosts` are assumed to satisfy every resource demand.
 pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
-    wakes_on(state, hosts.into_iter().map(|host| Offer { host, resources: None }).collect(), now)
+    wakes_on(state, hosts.into_iter().map(|host| Offer { host, resources: None, services: None }).collect(), now)
+}
+
+fn is_attached(state: &StateMachine, session: Generation) -> bool {
+    state.apps().session(session).is_some_and(|session| state.apps().spec_of(session).is_attached())
 }
 
 fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppCommand> {
@@ -193,7 +231,7 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
     let mut due: BTreeSet<Generation> =
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
     let lost = index.hosts().filter(|host| !state.holds_lease(host));
-    due.extend(lost.flat_map(|host| index.involving(host)).take(BATCH));
+    due.extend(lost.flat_map(|host| index.involving(host)).filter(|it| !is_attached(state, *it)).take(BATCH));
     // The state machine rejects queued sessions that are admitted out of order, so preserve their order.
     let mut woken: Vec<Generation> = due.iter().copied().collect();
     woken.extend(index.admissible(apps, now, BATCH).into_iter().filter(|session| due.insert(*session)));
@@ -203,8 +241,19 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
         Some(revision) if revision.spec.constrains_placement() => BACKLOG_BATCH,
         _ => 4 * BATCH,
     };
-    let waiting = index.ready().filter(|_| placement.has_capacity());
-    let ready: BTreeSet<Generation> = waiting.flat_map(|(id, ready)| ready.iter().take(front(id))).copied().collect();
+    let mut ready: BTreeSet<Generation> = BTreeSet::new();
+    for (id, waiting) in index.ready().filter(|_| placement.has_capacity()) {
+        let Some(revision) = apps.revision(id).filter(|revision| revision.spec.is_attached()) else {
+            ready.extend(waiting.iter().take(front(id)));
+            continue;
+        };
+        let served: BTreeSet<_> =
+            revision.spec.protocols().filter(|spec| placement.serves(spec)).map(|spec| &spec.workflow).collect();
+        let is_served = |session: &&Generation| apps.session(**session).is_some_and(|it| served.contains(&it.workflow));
+        if !served.is_empty() {
+            ready.extend(waiting.iter().take(MAX_UNSERVED).filter(is_served).take(front(id)));
+        }
+    }
     // Running sessions with unplaced seats take priority over waiting sessions.
     let incomplete = index.unplaced().take(BACKLOG_BATCH).filter_map(|session| apps.session(session));
     let mut commands: Vec<_> = incomplete.filter_map(|session| placement.spread(session)).collect();

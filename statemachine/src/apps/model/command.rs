@@ -75,6 +75,10 @@ pub enum AppCommand {
     Relocate(#[serde(with = "crate::encoding::named")] Box<RelocationRequest>),
     /// From the leader, once it has uploaded a segment of the history.
     Archive(Box<Archive>),
+    /// From the leader: new sessions use this attached revision, because it is the newest that has workers.
+    Promote(RevisionId),
+    /// From the leader, after a trial replay.
+    Adopt(Box<Adoption>),
 }
 
 impl AppCommand {
@@ -99,6 +103,8 @@ impl AppCommand {
             | AppCommand::DeleteApp { .. }
             | AppCommand::Expire
             | AppCommand::Archive(_)
+            | AppCommand::Promote(_)
+            | AppCommand::Adopt(_)
             | AppCommand::Report(_)
             | AppCommand::Place(_)
             | AppCommand::Delegation(..)
@@ -249,4 +255,14 @@ pub struct Place {
     pub planned_for: (Epoch, RevisionId),
     pub home: Host,
     pub shares: Vec<Share>,
+}
+
+/// Moves a session whose workers are gone to another revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Adoption {
+    pub session: Generation,
+    /// The session's epoch and revision at its trial.
+    pub tried_at: (Epoch, RevisionId),
+    pub revision: RevisionId,
+    pub network: Shared<Network>,
 }

@@ -16,6 +16,10 @@ pub const MESSAGE_BYTES: usize = 256 << 20;
 /// A revision's compressed code in the log. Larger code needs the blob store.
 pub const BUNDLE_BYTES: usize = 6 << 20;
 pub const REVISIONS: usize = 1_024;
+/// Attached revisions of one app that are kept without sessions, so that a worker of an old version is recognized as old.
+pub const IDLE_VERSIONS: usize = 32;
+/// Length of an attached worker's version, in bytes.
+pub const VERSION_BYTES: usize = 128;
 /// Roles of a session, counting each member of a family.
 pub const ROLES: usize = 4_096;
 /// Bytes of a compiled protocol.
@@ -45,6 +49,12 @@ pub const SIGNALS: usize = 1_024;
 pub const SIGNALS_BYTES: usize = 8 << 20;
 /// Open callbacks of one session.
 pub const CALLBACKS: usize = 1_024;
+/// Deliveries of one web callback that its role has yet to judge.
+pub const CALLBACK_DELIVERIES: usize = 16;
+/// The schema and prompt of a signal or callback.
+pub const FORM_BYTES: usize = 8 << 10;
+/// The forms of signals and the used web callbacks that a session remembers.
+pub const EXPECTATIONS: usize = 256;
 /// Requests of one session whose retries get the same reply. Their replies have at most [`SIGNALS_BYTES`].
 pub const REPLIES: usize = 2_048;
 /// Events of one role since its last checkpoint.
@@ -70,6 +80,8 @@ pub const TIMELINE_ENTRIES: usize = 2_048;
 pub const TIMELINE_BYTES: usize = 256 << 10;
 /// The arguments, result or error of a step in the timeline, or the value of a signal or child.
 pub const PREVIEW_BYTES: usize = 1_024;
+/// The prompt or the reply of a model call in the timeline.
+pub const MODEL_PREVIEW_BYTES: usize = 4_096;
 pub const MESSAGE_PREVIEW_BYTES: usize = 256;
 /// The length of a chain of forks.
 pub const FORK_DEPTH: usize = 256;

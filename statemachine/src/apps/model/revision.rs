@@ -1,11 +1,13 @@
 //! Apps and their immutable revisions.
 
+pub mod attached;
+mod outline;
 pub mod recovery_table;
 pub mod resources;
 pub mod roles;
 pub mod workflows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ::bytes::Bytes;
@@ -124,8 +126,14 @@ pub struct RevisionSpec {
     pub claim_timeout_ms: Option<u64>,
     /// The number of superseded checkpoints that a session keeps for forks.
     pub kept_checkpoints: u32,
+    /// A role may see a step's outcome before it is durable.
+    pub is_pipelined: bool,
     /// The table of `network`. `None` if the revision was deployed below feature level 7.
     pub recovery_table: Option<RecoveryTable>,
+    /// Set if its roles run in [`attached`] workers. `code` and `command` then have no meaning.
+    pub attached: Option<Attached>,
+    /// Its sessions can start children only of its own app.
+    pub confines_children: bool,
 }
 
 impl RevisionSpec {
@@ -230,6 +238,21 @@ pub struct Schedule {
     pub input: Payload,
     /// Whether a tick starts a session while that of the previous tick is unfinished.
     pub overlap: bool,
+}
+
+/// What a revision requires of attached workers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attached {
+    pub version: String,
+    /// The roles of the leading service; empty if it has all.
+    pub roles: BTreeSet<String>,
+    /// A digest of that service's version, roles and manifest.
+    pub manifest: u64,
+    /// For each role or family with code, a digest of its workflow, name and state machine.
+    pub machines: BTreeMap<String, u64>,
+    /// For each role, those whose failure may roll it back.
+    pub rolled_back_by: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// How a role recovers.

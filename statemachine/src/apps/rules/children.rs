@@ -118,7 +118,11 @@ fn start_child(
     let prefixes = || deployer.into_iter().chain([&parent.apps]);
     // If the child's app has both prefixes, the longer one implies the other.
     start.apps = prefixes().max_by_key(|prefix| prefix.len()).cloned().unwrap_or_default();
-    let started = if let Some(prefix) = prefixes().find(|prefix| !start.app.starts_with(*prefix)) {
+    let confined =
+        context.state.revision(parent.revision).map(|revision| &revision.spec).filter(|spec| spec.confines_children);
+    let started = if let Some(spec) = confined.filter(|spec| context.state.split_name(&start.app).0 != spec.app) {
+        Err(Refusal::Invalid(format!("the workers of its parent are limited to app `{}`", spec.app)))
+    } else if let Some(prefix) = prefixes().find(|prefix| !start.app.starts_with(*prefix)) {
         Err(Refusal::Invalid(format!(
             "the token that deployed or started its parent is limited to apps whose names begin with `{prefix}`"
         )))

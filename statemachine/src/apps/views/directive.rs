@@ -9,11 +9,12 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use super::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
 use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
-    AppSession, Cut, DelegationId, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations, Report, Reshape,
-    Resources, RevisionId, RevisionSpec, Rollbacks, Signal, TraceContext,
+    AppSession, Cut, DelegationId, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations, Report, Reruns,
+    Reshape, Resources, RevisionId, RevisionSpec, Rollbacks, Signal, TraceContext,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
@@ -63,6 +64,8 @@ pub enum ToAgent {
     },
     /// From level 7. The time of applications when this was sent.
     Time(EntryTime),
+    /// From level 7. Answers [`ToLeader::Worker`]. A refusal may also follow a grant, if the token is revoked.
+    Worker(ConnectionId, Result<WorkerGrant, WorkerRefusal>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +87,8 @@ pub enum ToLeader {
     },
     /// Answers [`ToAgent::Vacate`] once no code of the session runs.
     Vacated(Generation),
+    /// From level 7. An attached worker has connected or changed, or with `None` is gone. A new stream repeats all claims.
+    Worker(ConnectionId, Option<Box<WorkerClaim>>),
 }
 
 /// The result of a trial replay, which tests whether a session could move to another revision.
@@ -143,6 +148,8 @@ pub struct Assignment {
     /// Where callbacks reach the HTTP API; empty if the cluster does not know.
     pub public_url: String,
     pub trace: Option<TraceContext>,
+    /// Set from [`Feature::Ledger`] on.
+    pub reruns: Reruns,
 }
 
 impl From<&AppSession> for Assignment {
@@ -176,6 +183,11 @@ impl From<&AppSession> for Assignment {
             workflow: session.workflow.clone(),
             public_url: session.signals.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
             trace: session.traces.parent().cloned(),
+            reruns: if session.placement.level.has(Feature::Ledger) {
+                session.activity.reruns.clone()
+            } else {
+                Reruns::default()
+            },
         }
     }
 }

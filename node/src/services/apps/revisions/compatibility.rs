@@ -19,7 +19,7 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use rekindle_statemachine::shared::Shared;
 
-use super::sizes;
+use super::{machines, sizes};
 use crate::services::apps::scheduler::placement::Placement;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
@@ -44,11 +44,14 @@ pub(crate) async fn check_revision(
     let target = (RevisionId(rand::random::<u64>() | (1 << 63)), Arc::new(spec));
     let is_own = |session: &&AppSession| {
         let spec = apps.spec_of(session);
-        spec.app == target.1.app && access.covers_app_session(&spec.name(), &session.id.0)
+        spec.app == target.1.app && access.covers_app_session((&spec.app, &spec.workflow), &session.id.0)
     };
     let checks = apps.sessions_from(Generation(u64::MAX)).filter(is_own).map(|it| check(cluster, &apps, it, &target));
     let mut findings = stream::iter(checks.collect::<Vec<_>>()).buffered(CONCURRENT_TRIALS);
     let mut reply = v1::DeployCheckReply { app: target.1.app.clone(), ..Default::default() };
+    if let Some((_, latest)) = apps.latest(&reply.app).filter(|(_, latest)| latest.spec.is_attached()) {
+        (reply.affected_roles, reply.unaffected_roles) = machines::changes(cluster, &latest.spec, &target.1).await?;
+    }
     while let Some((id, finding)) = findings.next().await.transpose()? {
         let (count, listed, reason) = match finding {
             Finding::Compatible => {
@@ -79,6 +82,9 @@ async fn check(
         Ok::<_, RequestError>(plan(session.host().is_none()).or_else(|_| plan(true))?)
     };
     let finding = match plan.await {
+        Ok(_) if spec.has_several_services() => {
+            Finding::Unchecked("other services have the code of some of its roles".to_owned())
+        }
         Ok(Plan { at_once: true, network }) => replay(cluster, (session, &[]), (*revision, target), network).await?,
         Ok(Plan { at_once: false, .. }) => Finding::Compatible,
         Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_))) => Finding::Differs(error.to_string()),
@@ -134,7 +140,7 @@ pub(crate) async fn check_move(
     }
 }
 
-async fn replay(
+pub(crate) async fn replay(
     cluster: &ClusterService,
     (session, cuts): (&AppSession, &[Cut]),
     (revision, target): (RevisionId, &Arc<RevisionSpec>),
@@ -152,6 +158,7 @@ async fn replay(
     if workflow.policies.values().any(|policy| *policy == Policy::Checkpoint) {
         return unchecked("it has a role with `deterministic=False`, which cannot be replayed");
     }
+    let services = cluster.replica.apps().services();
     let host = {
         let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
         if !state.level().has(Feature::Extensions) {
@@ -160,7 +167,10 @@ async fn replay(
         if state.agents().next().is_none() {
             return unchecked("the cluster has no agent to replay it");
         }
-        Placement::new(&state, hosts).choose(&session.id)
+        if !workflow.is_served_by(&services) {
+            return unchecked("the revision has no attached workers to replay it");
+        }
+        Placement::new(&state, hosts).choose(&session.id, workflow)
     };
     let mut assignment = Assignment { revision, network: Some(network), ..session.into() };
     assignment.cut(cuts);

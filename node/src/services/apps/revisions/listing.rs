@@ -3,18 +3,31 @@
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
-use rekindle_statemachine::apps::revision::{App, Schedule};
+use rekindle_statemachine::apps::AppIndex;
+use rekindle_statemachine::apps::revision::{App, Revision, Schedule};
 use rekindle_statemachine::apps::summary::Summary;
 
 use crate::services::apps::schedules::{Times, blocker};
+use crate::services::apps::workers::status;
 use crate::state::replica::Replica;
 
 pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
+    let (hub, services) = (replica.apps(), replica.apps().services());
     let (state, now) = (replica.state(), replica.now());
     let (apps, index) = (state.apps(), state.app_index());
     let info = |(name, app): (&String, &App)| {
-        let own = apps.revisions().filter(|(_, revision)| revision.spec.app == *name);
-        let revisions = own.map(|(id, revision)| v1::AppRevision {
+        let mut own: Vec<_> = apps.revisions_of(name).collect();
+        own.retain(|(id, revision)| {
+            app.latest == Some(*id)
+                || index.sessions_of(*id) > 0
+                || services.iter().any(|service| service.leads(&revision.spec))
+        });
+        own.sort_by_key(|(id, _)| app.latest == Some(*id));
+        let workers = status::workers(hub, name, &own.iter().map(|(_, revision)| *revision).collect::<Vec<_>>());
+        let revisions = own.into_iter().map(|(id, revision)| v1::AppRevision {
+            version: revision.spec.attached.as_ref().map(|attached| attached.version.clone()).unwrap_or_default(),
+            absent_roles: status::absent_roles(&revision.spec, &services),
+            stranded: hub.rollouts.stranded().values().filter(|stranded| stranded.tried_at.1 == id).count() as u64,
             number: revision.number,
             deployed_ms: revision.deployed.0,
             sessions: index.sessions_of(id),
@@ -27,7 +40,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             let next = last.and_then(|last| Times::parse(schedule).ok()?.next(last.at, now));
             let blocked_by = blocker(apps, app, schedule).and_then(|session| {
                 let revision = apps.revision(session.revision)?.seen_by(session)?;
-                let is_visible = access.covers_app_session(&revision.spec.name(), &session.id.0);
+                let is_visible = access.covers_app_session((name, &session.workflow), &session.id.0);
                 is_visible.then(|| convert::summary(Summary::of(session, &revision)))
             });
             let Schedule { name, cron, timezone, .. } = schedule.clone();
@@ -44,14 +57,41 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
         v1::AppInfo {
             name: name.clone(),
             revisions: revisions.collect(),
+            workers,
             active: index.active(name),
             queued: index.queue(name).map_or(0, |queue| queue.len() as u64),
             schedules: apps.latest(name).iter().flat_map(|(_, latest)| &latest.spec.schedules).map(schedule).collect(),
             sessions: index.statuses(name).map(|(status, count)| (status.name().to_owned(), count)).collect(),
+            workflows: apps.latest(name).map(|(_, latest)| workflows(latest, index)).unwrap_or_default(),
+            limits: apps.latest(name).map(|(_, latest)| limits(latest, index)).unwrap_or_default(),
             deleted: app.latest.is_none(),
             max_concurrent: app.max_concurrent.unwrap_or(0),
             queued_since_ms: next.map_or(0, |session| session.lifecycle.not_before.0),
         }
     };
     v1::ListAppsReply { apps: apps.apps().filter(|(name, _)| access.manages(name)).map(info).collect() }
+}
+
+fn workflows(revision: &Revision, index: &AppIndex) -> Vec<v1::AppWorkflow> {
+    let names = revision.spec.workflows.keys().map(String::as_str).filter(|name| !name.is_empty());
+    let specs = std::iter::once("").chain(names).filter_map(|name| revision.spec.workflow(name));
+    let described = specs.map(|spec| v1::AppWorkflow {
+        name: spec.name(),
+        sessions: index
+            .workflow_statuses(&spec.app, &spec.workflow)
+            .map(|(it, count)| (it.name().to_owned(), count))
+            .collect(),
+        max_concurrent: spec.max_concurrent,
+        max_concurrent_per_key: spec.max_concurrent_per_key,
+    });
+    described.collect()
+}
+
+fn limits(revision: &Revision, index: &AppIndex) -> Vec<v1::AppLimit> {
+    let described = revision.spec.limits.iter().map(|(name, limit)| {
+        let (held, waiting) = index.permits(&revision.spec.app, name);
+        let (rate, period_ms) = limit.rate.map(|rate| (rate.count, rate.period_ms)).unzip();
+        v1::AppLimit { name: name.clone(), concurrent: limit.concurrent, rate, period_ms, held, waiting }
+    });
+    described.collect()
 }

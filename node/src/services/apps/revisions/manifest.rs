@@ -41,6 +41,7 @@ struct Manifest {
     /// The text of `protocol`, if that is a source file of the app.
     protocol_text: Option<String>,
     global_protocol: Option<String>,
+    #[serde(default)]
     command: Vec<String>,
     #[serde(default)]
     environment: BTreeMap<String, String>,
@@ -64,6 +65,7 @@ struct Manifest {
     on_orphan: Option<OnOrphan>,
     claim_timeout_ms: Option<u64>,
     keep_checkpoints: Option<u32>,
+    commit: Option<Commit>,
     #[serde(default)]
     env_files: Vec<String>,
     #[serde(default)]
@@ -93,6 +95,7 @@ struct RoleManifest {
     labels: BTreeSet<String>,
     deterministic: Option<bool>,
     on_divergence: OnDivergence,
+    accept_rollback: bool,
     memory_bytes: Option<u64>,
     cpu_thousandths: Option<u64>,
     max_processes: Option<u64>,
@@ -123,6 +126,13 @@ enum OnDivergence {
     #[default]
     Pause,
     Rollback,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Commit {
+    Sync,
+    Pipelined,
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
@@ -160,10 +170,18 @@ enum Overlap {
     Allow,
 }
 
+/// The roles that a manifest has to define. The others belong to other services, and get the default settings.
+#[derive(Clone, Copy)]
+pub(crate) enum Coverage<'a> {
+    Whole,
+    Roles(&'a BTreeSet<String>),
+}
+
 pub(crate) async fn revision(
     cluster: &ClusterService,
     caller: &Caller,
     request: v1::DeployRequest,
+    coverage: Coverage<'_>,
 ) -> Result<RevisionSpec, RequestError> {
     let parts = Parts::parse(&request.manifest).map_err(RequestError::invalid)?;
     caller.check_app_access(&parts.app.name)?;
@@ -180,7 +198,7 @@ pub(crate) async fn revision(
     }
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
-    let mut spec = parts.into_spec(protocols, code).map_err(RequestError::invalid)?;
+    let mut spec = parts.into_spec(protocols, code, coverage).map_err(RequestError::invalid)?;
     spec.apps = caller.access()?.apps;
     let level = cluster.replica.state().level();
     if let Some(setting) = spec.ledger_setting().filter(|_| !level.has(Feature::Ledger)) {
@@ -192,6 +210,19 @@ pub(crate) async fn revision(
         return Err(RequestError::Unfit { reason: "LEVEL", message });
     }
     Ok(spec)
+}
+
+/// Like [`revision`]. If several services share the app, the manifest may be that of any one.
+pub(crate) async fn for_check(
+    cluster: &ClusterService,
+    caller: &Caller,
+    request: v1::DeployRequest,
+) -> Result<RevisionSpec, RequestError> {
+    let app = Parts::parse(&request.manifest).map_err(RequestError::invalid)?.app.name;
+    let is_shared =
+        cluster.replica.state().apps().latest(&app).is_some_and(|(_, latest)| latest.spec.has_several_services());
+    let required = BTreeSet::new();
+    revision(cluster, caller, request, if is_shared { Coverage::Roles(&required) } else { Coverage::Whole }).await
 }
 
 /// A manifest, and a complete one for each of its workflows.
@@ -241,6 +272,7 @@ impl Parts {
         self,
         protocols: Vec<Option<(ProtocolSource, CompiledNetwork)>>,
         code: Code,
+        coverage: Coverage<'_>,
     ) -> Result<RevisionSpec, String> {
         let without_protocol = |name: &str, roles: &[&str]| {
             let network = Shared::new(Network::without_messages(name, roles));
@@ -250,12 +282,12 @@ impl Parts {
         let scheduled = self.app.schedules.iter().filter_map(|it| Some((it.name.clone(), it.workflow.clone()?)));
         let scheduled = scheduled.collect();
         let (source, compiled) = protocols.next().flatten().unwrap_or_else(|| without_protocol("", &[]));
-        let mut app = self.app.into_spec(source, compiled, code)?;
+        let mut app = self.app.into_spec(source, compiled, code, coverage)?;
         (app.scheduled, app.has_prompts) = (scheduled, app.network.has_prompts());
         for ((name, manifest), protocol) in self.workflows.into_iter().zip(protocols) {
             let is_plain = protocol.is_none();
             let (source, compiled) = protocol.unwrap_or_else(|| without_protocol(&name, &[&name]));
-            let mut spec = manifest.into_spec(source, compiled, Code::Directory("/".to_owned()))?;
+            let mut spec = manifest.into_spec(source, compiled, Code::Directory("/".to_owned()), coverage)?;
             (spec.is_plain, spec.has_prompts) = (is_plain, spec.network.has_prompts());
             if name.is_empty() {
                 app.max_concurrent = app.max_concurrent.into_iter().chain(spec.max_concurrent).min();
@@ -293,6 +325,7 @@ impl RoleManifest {
             restart_every_sessions: self.restart_every_sessions,
             restart_above_bytes: self.restart_above_bytes,
             relies_on: self.relies_on,
+            accepts_rollback: self.accept_rollback,
             command: self.command,
             image: self.image,
             resources: self.resources,
@@ -319,7 +352,7 @@ pub fn local_revision(manifest: &str, read: impl Fn(&str) -> Option<String>) -> 
         sizes::compile(&program, source.global_protocol.as_deref(), &manifest.sizes()).map(|it| Some((source, it)))
     };
     let protocols = parts.manifests().map(compile).collect::<Result<_, _>>().map_err(|report| report.to_string())?;
-    parts.into_spec(protocols, Code::Directory("/".to_owned()))
+    parts.into_spec(protocols, Code::Directory("/".to_owned()), Coverage::Whole)
 }
 
 impl Manifest {
@@ -338,7 +371,13 @@ impl Manifest {
         self.roles.iter().flatten().filter_map(|(name, role)| Some((name.clone(), role.count?))).collect()
     }
 
-    fn into_spec(self, source: ProtocolSource, compiled: CompiledNetwork, code: Code) -> Result<RevisionSpec, String> {
+    fn into_spec(
+        self,
+        source: ProtocolSource,
+        compiled: CompiledNetwork,
+        code: Code,
+        coverage: Coverage<'_>,
+    ) -> Result<RevisionSpec, String> {
         if self.claim_timeout_ms > Some(MAX_CLAIM_TIMEOUT_MS) {
             return Err("`claim_timeout` must be at most one day".to_owned());
         }
@@ -356,6 +395,9 @@ impl Manifest {
         let policies = declared.iter().map(|(name, role)| (name.clone(), role.policy()));
         let policies = policies.filter(|(_, policy)| *policy != Policy::Replay).collect();
         let settings = |name: &&str| match declared.remove(*name) {
+            None if matches!(coverage, Coverage::Roles(own) if !own.contains(*name)) => {
+                Ok(RoleManifest::default().into_settings(name))
+            }
             None => Err(format!(
                 "the app does not define role `{name}` of protocol `{}`\n\
                  hint: give it code, or declare it as external if clients send its messages",
@@ -402,6 +444,7 @@ impl Manifest {
             omits_arguments: self.record_arguments == Some(false),
             pauses_on_orphan: self.on_orphan == Some(OnOrphan::Pause),
             claim_timeout_ms: self.claim_timeout_ms,
+            is_pipelined: self.commit == Some(Commit::Pipelined),
             kept_checkpoints: self.keep_checkpoints.unwrap_or(0),
             ..RevisionSpec::default()
         })

@@ -9,6 +9,7 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::limits::SESSIONS_PER_AGENT;
 use rekindle_statemachine::apps::resources::{self, Resources};
+use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
@@ -87,15 +88,22 @@ impl<'a> Placement<'a> {
         !self.agents.is_empty()
     }
 
-    /// The least loaded agent that accepts a session without resources.
-    pub(crate) fn choose(&mut self, session: &SessionId) -> Option<Host> {
-        self.choose_for(session, &[], None)
+    /// Whether some agent has the workers for a session that follows `spec`.
+    pub(crate) fn serves(&self, spec: &RevisionSpec) -> bool {
+        self.agents.iter().any(|agent| agent.offer.serves(spec))
     }
 
-    fn choose_for(&mut self, session: &SessionId, roles: &[RoleSettings], wanted: Option<&AgentId>) -> Option<Host> {
+    /// The least loaded agent that accepts a session without resources.
+    pub(crate) fn choose(&mut self, session: &SessionId, spec: &RevisionSpec) -> Option<Host> {
+        self.choose_for(session, spec, None)
+    }
+
+    fn choose_for(&mut self, session: &SessionId, spec: &RevisionSpec, wanted: Option<&AgentId>) -> Option<Host> {
         let state = self.state;
         let able = self.agents.iter_mut().filter(|it| it.load < SESSIONS_PER_AGENT);
-        let able = able.filter(|it| state.accepts(&it.offer.host, session) && it.has_labels(state, roles));
+        let able = able.filter(|it| {
+            state.accepts(&it.offer.host, session) && it.has_labels(state, &spec.roles) && it.offer.serves(spec)
+        });
         let agent = able.min_by_key(|agent| (!agent.is(wanted), agent.load))?;
         agent.load += 1;
         Some(agent.offer.host.clone())
@@ -115,7 +123,7 @@ impl<'a> Placement<'a> {
         };
         self.agents.retain_mut(|it| {
             let accepts = is_allowed(&it.offer.host) && state.accepts(&it.offer.host, &session.id);
-            accepts && it.has_labels(state, roles) && it.fits(state, &demand)
+            accepts && it.offer.serves(spec) && it.has_labels(state, roles) && it.fits(state, &demand)
         });
         let load = |agent: &Candidate| agent.load + state.app_index().delegations(&agent.offer.host);
         self.agents.into_iter().min_by_key(load).map(|agent| agent.offer.host)
@@ -126,10 +134,10 @@ impl<'a> Placement<'a> {
     /// can still run the session.
     pub(crate) fn place(&mut self, session: &AppSession) -> Option<Host> {
         let (state, demand) = (self.state, demand_of(self.state, session));
-        let roles = &state.apps().spec_of(session).roles;
+        let spec = state.apps().spec_of(session);
         let wanted = session.placement.destinations().next().map(|(_, agent)| agent);
         if demand.is_empty() {
-            return self.choose_for(&session.id, roles, wanted);
+            return self.choose_for(&session.id, spec, wanted);
         }
         if self.unmet.contains(&demand) {
             return None;
@@ -145,7 +153,7 @@ impl<'a> Placement<'a> {
         };
         let able =
             fitting.into_iter().filter(|it| it.load < SESSIONS_PER_AGENT && state.accepts(&it.offer.host, &session.id));
-        let able = able.filter(|it| it.has_labels(state, roles));
+        let able = able.filter(|it| it.has_labels(state, &spec.roles));
         let agent = able.min_by_key(|agent| (!agent.is(wanted), spare(agent), agent.load))?;
         agent.load += 1;
         if let Some(free) = &mut agent.free {

@@ -17,8 +17,10 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::lookup::{self, Found};
+use super::waiting;
 use crate::raft::consensus::Leadership;
 use crate::runtime::threads::run_blocking;
+use crate::services::apps::workers::status;
 use crate::services::authorization::Caller;
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
@@ -41,7 +43,7 @@ impl Follower {
         id: String,
         fresh: bool,
     ) -> Result<Self, RequestError> {
-        let (id, leadership) = (SessionId(id), cluster.consensus.leadership());
+        let id = SessionId(id);
         cluster.consensus.leading()?;
         let known = cluster.replica.state().apps().find(&id).map(|session| session.generation).filter(|_| !fresh);
         let generation = if let Some(generation) = known {
@@ -50,8 +52,13 @@ impl Follower {
             cluster.consensus.read_barrier().await?;
             lookup::generation(&cluster, &id, None)?
         };
+        Ok(Follower::of(cluster, caller, id, generation))
+    }
+
+    pub(super) fn of(cluster: Arc<ClusterService>, caller: Caller, id: SessionId, generation: Generation) -> Self {
+        let leadership = cluster.consensus.leadership();
         let changes = cluster.replica.apps().subscribe(generation);
-        Ok(Follower { cluster, caller, id, generation, changes, leadership })
+        Follower { cluster, caller, id, generation, changes, leadership }
     }
 
     pub(crate) async fn look(&self) -> Result<Found, RequestError> {
@@ -110,6 +117,11 @@ pub(crate) async fn wait(
     let mut follower = Follower::new(cluster, caller, request.id, false).await?;
     loop {
         let found = follower.look().await?;
+        if matches!(&found, Found::Finished(record) if record.0.id != follower.id) {
+            // The caller's signal may be among those that the next session has taken over.
+            follower = Follower::new(follower.cluster, follower.caller, follower.id.0, false).await?;
+            continue;
+        }
         if found.unfinished().is_none_or(|session| request.or_paused && session.lifecycle.phase == Phase::Paused) {
             let (summary, details) = (found.summary(), found.into_details());
             return Ok(if request.details {
@@ -128,12 +140,15 @@ pub(crate) async fn changes(
     caller: Caller,
     request: v1::AppGetRequest,
 ) -> Result<BoxStream<'static, Result<v1::AppSession, Status>>, RequestError> {
+    let access = caller.access()?;
     let (follower, mut last) = (Follower::new(cluster, caller, request.id, true).await?, None);
-    Ok(follower.stream(true, move |_, found| {
-        let session =
+    Ok(follower.stream(true, move |cluster, found| {
+        let mut session =
             v1::AppSession { input: None, result: None, ..convert::session(found.summary(), found.details()) };
+        status::explain(&cluster.replica, &mut session);
         let questions: Vec<_> = session.roles.iter().map(|role| (role.question.clone(), role.waits.clone())).collect();
         let now = Some((session.status, session.reason.clone(), questions, session.recoveries.clone()));
+        waiting::describe(&cluster.replica, &access, &mut session);
         Ok(if std::mem::replace(&mut last, now) == last { Vec::new() } else { vec![session] })
     }))
 }

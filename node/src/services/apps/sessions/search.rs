@@ -11,7 +11,6 @@ use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
 use rekindle_statemachine::apps::summary::{Status, Summary};
-use rekindle_statemachine::apps::workflows::qualified;
 use rekindle_statemachine::ids::{Generation, SessionId};
 
 use crate::raft::history::HistoryStore;
@@ -109,7 +108,7 @@ impl Search {
             && (self.workflow.is_empty() || self.workflow == workflow)
             && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
             && (request.search.is_empty() || id.0.to_ascii_lowercase().contains(&request.search))
-            && self.access.covers_app_session(&qualified(app, workflow), &id.0)
+            && self.access.covers_app_session((app, workflow), &id.0)
     }
 
     fn unfinished(&self, newest: Generation) -> Matches {

@@ -40,6 +40,8 @@ pub struct RoleSettings {
     pub limits: ProcessLimits,
     /// For each environment variable, where an agent finds the secret's value.
     pub secrets: BTreeMap<String, Secret>,
+    /// Whether the failure of a role in another service may roll it back.
+    pub accepts_rollback: bool,
 }
 
 impl RoleSettings {

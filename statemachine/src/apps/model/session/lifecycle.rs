@@ -22,6 +22,10 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
+    pub fn is_stopping(&self) -> bool {
+        self.stop.is_some()
+    }
+
     pub(crate) fn resume(&mut self) {
         if self.phase == Phase::Paused {
             self.phase = if self.admitted { Phase::Ready } else { Phase::Delayed };

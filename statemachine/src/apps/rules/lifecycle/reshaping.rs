@@ -10,7 +10,7 @@ use rekindle_protocol::network::{Cursor, Network};
 
 use super::{renumbering, revisions, validation};
 use crate::apps::model::{
-    AppSession, Checkpoint, Hosting, Journal, Payload, Progress, Reshape, RevisionId, RevisionSpec, RoleState,
+    Adoption, AppSession, Checkpoint, Hosting, Journal, Payload, Progress, Reshape, RevisionId, RevisionSpec, RoleState,
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::dismiss_survivors;
@@ -60,6 +60,16 @@ pub(crate) fn request(
     })?;
     before.into_iter().flatten().for_each(|old| revisions::collect(context, old));
     Ok(AppReply::Done)
+}
+
+/// Moves a session, unless it has run or changed since its trial.
+pub(crate) fn adopt(context: &mut ApplyContext<'_>, adoption: &Adoption) -> Result<AppReply, Refusal> {
+    let session = context.state.session(adoption.session).ok_or(Refusal::Stale)?;
+    let is_as_tried = (session.placement.epoch, session.revision) == adoption.tried_at;
+    if !is_as_tried || session.host().is_some() || session.reshape.is_some() {
+        return Err(Refusal::Stale);
+    }
+    request(context, adoption.session, adoption.revision, &adoption.network)
 }
 
 /// `may_switch` is false while an agent runs the session with other code than the target's.

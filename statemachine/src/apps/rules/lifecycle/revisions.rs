@@ -1,4 +1,6 @@
 //! Deploys and deletes revisions.
+//!
+//! An uploaded revision becomes the latest at once. An attached one waits until the leader promotes it, and outlasts its sessions.
 
 use std::sync::Arc;
 
@@ -9,9 +11,21 @@ use crate::reply::{AppReply, Refusal};
 
 pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -> Result<AppReply, Refusal> {
     spec.check()?;
-    let previous = context.state.latest(&spec.app);
-    if let Some((_, latest)) = previous.filter(|(_, latest)| latest.spec == *spec) {
-        return Ok(AppReply::Deployed { revision: latest.number, created: false });
+    let latest = context.state.app(&spec.app).and_then(|app| app.latest);
+    let mut candidates =
+        context.state.revisions_of(&spec.app).filter(|(id, _)| spec.is_attached() || latest == Some(*id));
+    let known = candidates.find(|(_, known)| known.spec == *spec).map(|(id, known)| (id, known.number));
+    drop(candidates);
+    if let Some((id, number)) = known {
+        if latest.is_none() {
+            make_latest(context, id, spec);
+        }
+        return Ok(AppReply::Deployed { revision: number, created: false });
+    }
+    if context.state.revisions.len() >= limits::REVISIONS
+        && let Some(oldest) = idle_versions(context, None).first()
+    {
+        context.state.revisions.remove(oldest);
     }
     if context.state.revisions.len() >= limits::REVISIONS {
         return Err(Refusal::Limit(format!(
@@ -19,6 +33,44 @@ pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
             limits::REVISIONS
         )));
     }
+    let mut app = context.state.app(&spec.app).cloned().unwrap_or_default();
+    app.deployed += 1;
+    let (id, number) = (RevisionId(context.entry), app.deployed);
+    context.state.apps.insert(spec.app.clone(), app);
+    context.state.revisions.insert(id, Revision { number, deployed: context.now, spec: Arc::clone(spec) });
+    if spec.is_attached() && latest.is_some() {
+        for old in idle_versions(context, Some(&spec.app)).iter().rev().skip(limits::IDLE_VERSIONS) {
+            context.state.revisions.remove(old);
+        }
+        context.effects.push(AppEffect::RevisionsChanged);
+    } else {
+        make_latest(context, id, spec);
+    }
+    Ok(AppReply::Deployed { revision: number, created: true })
+}
+
+pub(crate) fn promote(context: &mut ApplyContext<'_>, id: RevisionId) -> Result<AppReply, Refusal> {
+    let spec = Arc::clone(&context.state.revision(id).ok_or(Refusal::Stale)?.spec);
+    if !context.state.promotable(&spec.app).any(|(candidate, _)| candidate == id) {
+        return Err(Refusal::Stale);
+    }
+    make_latest(context, id, &spec);
+    Ok(AppReply::Done)
+}
+
+/// The attached revisions, of one app or of all, that are neither the latest nor in use. Oldest first.
+fn idle_versions(context: &ApplyContext<'_>, app: Option<&str>) -> Vec<RevisionId> {
+    let is_idle = |(id, Revision { spec, .. }): &(RevisionId, &Revision)| {
+        spec.is_attached()
+            && app.is_none_or(|app| app == spec.app)
+            && context.index.sessions_of(*id) == 0
+            && context.state.latest(&spec.app).is_none_or(|(latest, _)| latest != *id)
+    };
+    context.state.revisions().filter(is_idle).map(|(id, _)| id).collect()
+}
+
+fn make_latest(context: &mut ApplyContext<'_>, id: RevisionId, spec: &RevisionSpec) {
+    let previous = context.state.latest(&spec.app);
     let before = context.state.app(&spec.app).cloned().unwrap_or_default();
     // A schedule whose times change starts counting now, so that it does not catch up on ticks from before the change.
     let last_tick = |schedule: &Schedule| {
@@ -30,15 +82,12 @@ pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
         (schedule.name.clone(), last.unwrap_or(LastTick { at: context.now, session: None }))
     };
     let ticks = spec.schedules.iter().map(last_tick).collect();
-    let (id, number) = (RevisionId(context.entry), before.deployed + 1);
-    let app = App { latest: Some(id), deployed: number, max_concurrent: spec.max_concurrent, ticks };
+    let app = App { latest: Some(id), deployed: before.deployed, max_concurrent: spec.max_concurrent, ticks };
     context.state.apps.insert(spec.app.clone(), app);
-    context.state.revisions.insert(id, Revision { number, deployed: context.now, spec: Arc::clone(spec) });
     context.effects.push(AppEffect::RevisionsChanged);
     if let Some(old) = before.latest {
         collect(context, old);
     }
-    Ok(AppReply::Deployed { revision: number, created: true })
 }
 
 pub(crate) fn delete_app(context: &mut ApplyContext<'_>, name: &str) -> Result<AppReply, Refusal> {
@@ -47,6 +96,9 @@ pub(crate) fn delete_app(context: &mut ApplyContext<'_>, name: &str) -> Result<A
     app.ticks.clear();
     context.effects.push(AppEffect::RevisionsChanged);
     collect(context, latest);
+    for version in idle_versions(context, Some(name)) {
+        collect(context, version);
+    }
     Ok(AppReply::Done)
 }
 
@@ -55,7 +107,7 @@ pub(crate) fn collect(context: &mut ApplyContext<'_>, id: RevisionId) {
     let Some(revision) = context.state.revision(id).filter(|_| context.index.sessions_of(id) == 0) else { return };
     let name = revision.spec.app.clone();
     let latest = context.state.app(&name).and_then(|app| app.latest);
-    if latest == Some(id) {
+    if latest == Some(id) || (latest.is_some() && revision.spec.is_attached()) {
         return;
     }
     context.state.revisions.remove(&id);

@@ -18,6 +18,7 @@ impl RevisionSpec {
         check_name("an app", &self.app)?;
         let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
         let has_workflows = !self.workflows.is_empty();
+        check_attached(self)?;
         if has_workflows {
             self.check_workflows()?;
         } else if !self.scheduled.is_empty() {
@@ -36,7 +37,7 @@ impl RevisionSpec {
         if !has_workflows && self.settings(&self.result_role).is_none() {
             return Err(unknown_role(&self.result_role, &self.network.declared()));
         }
-        if self.command.is_empty() {
+        if self.command.is_empty() && !self.is_attached() {
             return invalid("`command` is empty");
         }
         let has_no_process = |role: &RoleSettings| role.hosting == Hosting::Shared { processes: Some(0) };
@@ -106,6 +107,46 @@ impl RevisionSpec {
         }
         Ok(())
     }
+}
+
+/// Rejects the options that only an agent's keeper can provide.
+fn check_attached(revision: &RevisionSpec) -> Result<(), Refusal> {
+    let Some(attached) = &revision.attached else { return Ok(()) };
+    if attached.version.len() > limits::VERSION_BYTES || attached.version.chars().any(char::is_control) {
+        return Err(Refusal::Invalid(format!(
+            "a version has at most {} bytes, without control characters",
+            limits::VERSION_BYTES
+        )));
+    }
+    for (spec, role) in revision.protocols().flat_map(|spec| spec.roles.iter().map(move |role| (spec, role))) {
+        let options = [
+            ("resources", !role.resources.is_empty()),
+            ("hosting=\"process\"", role.hosting == Hosting::Process && role.resources.is_empty()),
+            ("memory", role.limits.memory_bytes.is_some()),
+            ("cpu", role.limits.cpu_thousandths.is_some()),
+            ("max_processes", role.limits.processes.is_some()),
+            ("open_files", role.limits.open_files.is_some()),
+            ("image", role.image.is_some()),
+            ("command", !role.command.is_empty()),
+            ("standby", role.standby > 0),
+            ("replicas", role.replicas.is_some()),
+            ("restart_every", role.restart_every_ms.or(role.restart_every_sessions).is_some()),
+            ("restart_above", role.restart_above_bytes.is_some()),
+            ("secrets", !role.secrets.is_empty()),
+            ("labels", !role.labels.is_empty()),
+            ("spread", spec.spread.is_some()),
+        ];
+        let used: Vec<_> = options.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
+        if !used.is_empty() {
+            return Err(Refusal::Invalid(format!(
+                "`{}` cannot run in an attached worker with `{}`: that needs a process which an agent has started\n\
+                 hint: remove the option, or upload the app with `rekindle deploy`",
+                role.name,
+                used.join("`, `")
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn check_name(of: &str, name: &str) -> Result<(), Refusal> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
-use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest, Start, StartChild, Tick};
+use rekindle_statemachine::apps::command::{Action, Adoption, AppCommand, SignalRequest, Start, StartChild, Tick};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::inbox::{Delivery, callback_name};
 use rekindle_statemachine::apps::journal::Report;
@@ -86,6 +86,11 @@ impl Script {
                     spec.with_recovery_tables()
                 }))
             }
+            "register" => {
+                let version = required(arguments, "as");
+                AppCommand::Deploy(Arc::new(revision(input, arguments).into_attached(&version, &<_>::default())))
+            }
+            "promote" => AppCommand::Promote(self.numbered_revision(arguments)),
             "delete-app" => AppCommand::DeleteApp { app: app(arguments) },
             "start" => AppCommand::Start(Box::new(Start {
                 app: app(arguments),
@@ -160,6 +165,12 @@ impl Script {
                 let (revision, network) = self.compile_latest(&spec.app, arguments);
                 AppCommand::Reshape { id: id.clone(), revision, network }
             }
+            "adopt" => AppCommand::Adopt(Box::new(Adoption {
+                session: generation,
+                tried_at: (arguments.number("epoch").map_or(session.placement.epoch, Epoch), session.revision),
+                revision: self.numbered_revision(arguments),
+                network: spec.network.clone(),
+            })),
             "start-child" => {
                 let child = session.children.sized().next().expect("a requested child");
                 let network = Ok(self.compile_latest(&child.app, arguments));
@@ -200,6 +211,11 @@ impl Script {
             }
             other => panic!("unknown directive `{other}`"),
         }
+    }
+
+    fn numbered_revision(&self, arguments: &mut Arguments<'_>) -> RevisionId {
+        let number = arguments.number("revision").expect("revision=");
+        self.fixture.machine.apps().revisions().find(|(_, it)| it.number == number).expect("a revision").0
     }
 
     fn compile_latest(&self, app: &str, arguments: &mut Arguments<'_>) -> (RevisionId, Shared<Network>) {

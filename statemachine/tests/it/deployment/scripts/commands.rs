@@ -114,6 +114,7 @@ impl Script {
                     permission: right,
                     sessions: arguments.word("sessions").unwrap_or_default(),
                     apps: String::new(),
+                    worker: None,
                 };
                 let token = TokenName(arguments.word("name").expect("name="));
                 Command::CreateToken { token, digest: TokenDigest([7; 32]), access }

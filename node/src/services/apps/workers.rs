@@ -1,0 +1,7 @@
+//! The leader's side of attached workers: their registration and admission, and the rollout of their versions.
+
+pub(super) mod adoption;
+pub(super) mod claims;
+pub(super) mod promotion;
+pub(super) mod registration;
+pub(super) mod status;

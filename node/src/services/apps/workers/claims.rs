@@ -1,0 +1,59 @@
+//! Decides whether a worker that has connected to an agent may run what it claims.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rekindle_net::secret::same;
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::attachment::{Bearer, Service, WorkerClaim, WorkerRefusal};
+use rekindle_statemachine::apps::limits::{LABEL_BYTES, VERSION_BYTES};
+use rekindle_statemachine::printable::excerpt;
+use serde::{Deserialize, Serialize};
+
+use crate::services::authorization::serving_refusal;
+use crate::state::app_workers::Worker;
+
+/// What a worker carries from `RegisterWorker` to its agents. It is not signed: a forged one gets only roles that its token may serve.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Registration {
+    pub(super) service: Service,
+    /// The number of the revision that it has registered, or 0.
+    pub(super) revision: u64,
+}
+
+pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim) -> Result<Worker, WorkerRefusal> {
+    authorize(state, &claim.bearer, &claim.app, &claim.roles)?;
+    let is_worker_token = |name| state.token(name).is_some_and(|token| token.access.worker.is_some());
+    if claim.is_uncertified && !matches!(&claim.bearer, Bearer::Token(name, _) if is_worker_token(name)) {
+        return Err(WorkerRefusal::Unauthenticated(
+            "a worker without a client certificate needs a worker token".to_owned(),
+        ));
+    }
+    let fits = |Registration { service, .. }: &Registration| {
+        service.app == claim.app && service.roles == claim.roles && service.version.len() <= VERSION_BYTES
+    };
+    let Registration { service, revision } =
+        serde_json::from_str(&claim.registration).ok().filter(fits).ok_or_else(|| {
+            WorkerRefusal::Unregistered("the worker's registration is not one for its app and roles".to_owned())
+        })?;
+    // The app was deleted, or the cluster was restored from an earlier backup.
+    if !claim.is_leaving && state.apps().app(&service.app).map_or(0, |app| app.deployed) < revision {
+        return Err(WorkerRefusal::Unregistered("the cluster no longer has the worker's revision".to_owned()));
+    }
+    let name = excerpt(&claim.name, LABEL_BYTES);
+    Ok(Worker { name, bearer: claim.bearer, service: Arc::new(service), is_leaving: claim.is_leaving })
+}
+
+/// Checks a worker's token against the current state.
+pub(crate) fn authorize(
+    state: &StateMachine,
+    bearer: &Bearer,
+    app: &str,
+    roles: &BTreeSet<String>,
+) -> Result<(), WorkerRefusal> {
+    let Bearer::Token(name, digest) = bearer else { return Ok(()) };
+    let Some(token) = state.token(name).filter(|token| same(&token.digest.0, &digest.0)) else {
+        return Err(WorkerRefusal::Unauthenticated("the worker's token is not known, or was revoked".to_owned()));
+    };
+    serving_refusal(&token.access, app, roles).map_or(Ok(()), |message| Err(WorkerRefusal::Forbidden(message)))
+}

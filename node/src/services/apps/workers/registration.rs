@@ -1,0 +1,186 @@
+//! Registers the manifest of an attached worker, and tells it which agents to connect to.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::attachment::Service;
+use rekindle_statemachine::apps::command::{AppCommand, AppReply};
+use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_role};
+use rekindle_statemachine::command::Duty;
+use rekindle_statemachine::features::Feature;
+use tokio::time::timeout;
+
+use super::claims::Registration;
+use super::promotion;
+use crate::runtime::threads::run_blocking;
+use crate::services::apps::revisions::manifest::{self, Coverage};
+use crate::services::apps::revisions::{machines, sizes};
+use crate::services::apps::schedules;
+use crate::services::apps::sessions::interface;
+use crate::services::authorization::{Caller, serving_refusal};
+use crate::services::cluster::ClusterService;
+
+const DEFAULT_VERSION: &str = "default";
+/// Each worker holds a connection to this many agents at most.
+const MAX_AGENTS: usize = 8;
+/// A registration must fit into a worker's first frame.
+const MAX_REGISTRATION_BYTES: usize = 32 << 10;
+/// A new cluster raises its feature level just after its first election.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>(
+    cluster: &ClusterService,
+    caller: &Caller,
+    request: v1::RegisterWorkerRequest,
+    commit: impl FnOnce(AppCommand) -> F,
+) -> Result<v1::RegisterWorkerReply, RequestError> {
+    await_level(cluster).await?;
+    let own = revision(cluster, caller, request).await?;
+    let service = Service::of(&own);
+    let warnings = own.schedules.iter().filter_map(schedules::warning).collect();
+    let mut reply = v1::RegisterWorkerReply { app: own.app.clone(), warnings, ..Default::default() };
+    encode(&service, u64::MAX)?;
+
+    cluster.consensus.read_barrier().await?;
+    let apps = cluster.replica.state().apps().clone();
+    let latest = apps.latest(&own.app).map(|(_, latest)| &*latest.spec);
+    let leads =
+        service.roles.is_empty() || leading_role(latest.unwrap_or(&own)).is_some_and(|role| service.has_role(role));
+    let is_known = apps.revisions_of(&own.app).any(|(_, revision)| has_machines(&revision.spec, &service));
+    let spec = match latest {
+        _ if leads => Some(own),
+        Some(latest) if !is_known => with_protocols(cluster, latest, &own).await?,
+        _ => None,
+    };
+    if let Some(spec) = spec
+        && let AppReply::Deployed { revision, created } = commit(AppCommand::Deploy(Arc::new(spec))).await?
+    {
+        (reply.revision, reply.created) = (revision, created);
+    }
+    reply.registration = encode(&service, reply.revision)?;
+    cluster.replica.apps().rollouts.expect(service);
+    promotion::update(cluster).await?;
+    Ok(reply)
+}
+
+async fn await_level(cluster: &ClusterService) -> Result<(), RequestError> {
+    let mut applied = cluster.replica.applied();
+    let level = || cluster.replica.state().level();
+    let raised = async { while !level().has(Feature::AttachedWorkers) && applied.changed().await.is_ok() {} };
+    timeout(LEVEL_TIMEOUT, raised).await.map_err(|_| {
+        let message = format!(
+            "attached workers need feature level {}, and the cluster is at {}\n\
+             hint: finish the upgrade; `rekindle cluster level` shows why the level is not raised",
+            Feature::AttachedWorkers.since(),
+            level()
+        );
+        RequestError::Unfit { reason: "LEVEL", message }
+    })
+}
+
+/// The revision that the worker's own manifest describes.
+async fn revision(
+    cluster: &ClusterService,
+    caller: &Caller,
+    request: v1::RegisterWorkerRequest,
+) -> Result<RevisionSpec, RequestError> {
+    let roles: BTreeSet<String> = request.roles.into_iter().collect();
+    let mut deployment = request.revision.unwrap_or_default();
+    if !deployment.bundle.is_empty() {
+        return Err(RequestError::invalid("a worker registers no code"));
+    }
+    "/".clone_into(&mut deployment.directory);
+    let schemas = std::mem::take(&mut deployment.schemas);
+    let coverage = if roles.is_empty() { Coverage::Whole } else { Coverage::Roles(&roles) };
+    let mut spec = manifest::revision(cluster, caller, deployment, coverage).await?;
+    let access = caller.access()?;
+    if let Some(message) = serving_refusal(&access, &spec.app, &roles) {
+        return Err(RequestError::Forbidden { message });
+    }
+    let known: Vec<&str> = protocol_roles(&spec).collect();
+    match roles.iter().find(|role| !known.contains(&role.as_str())) {
+        Some(_) if known.is_empty() => return Err(RequestError::invalid("`roles` needs an app with a protocol")),
+        Some(role) => return Err(unknown_role(role, &known).into()),
+        None => {}
+    }
+    interface::attach(cluster, &mut spec, schemas)?;
+    // The other services of the app may hold worker tokens, even if this one does not.
+    spec.confines_children = access.worker.is_some() || !(roles.is_empty() || caller.is_anonymous());
+    let version = if request.version.is_empty() { DEFAULT_VERSION } else { &request.version };
+    let mut spec = run_blocking(|| spec.into_attached(version, &roles));
+    spec.check()?;
+    for protocol in spec.protocols_mut() {
+        protocol.attached.get_or_insert_default().machines = machines::of(cluster, protocol).await?;
+    }
+    Ok(spec)
+}
+
+fn protocol_roles(revision: &RevisionSpec) -> impl Iterator<Item = &str> {
+    revision.protocols().filter(|spec| !spec.is_plain).flat_map(RevisionSpec::roles_with_code)
+}
+
+/// The role whose service registers the app's revisions.
+fn leading_role(revision: &RevisionSpec) -> Option<&str> {
+    protocol_roles(revision).next()
+}
+
+/// Whether the service's roles have the same machines in this revision.
+fn has_machines(revision: &RevisionSpec, service: &Service) -> bool {
+    let machines = revision.protocols().flat_map(|spec| &spec.attached).flat_map(|attached| &attached.machines);
+    revision.is_attached()
+        && machines
+            .filter(|(role, _)| service.has_role(role))
+            .all(|(_, machine)| service.machines.contains_key(machine))
+}
+
+/// `latest` with those protocols of another service that leave the leading service's machines as they are; `None` if there are none.
+async fn with_protocols(
+    cluster: &ClusterService,
+    latest: &RevisionSpec,
+    other: &RevisionSpec,
+) -> Result<Option<RevisionSpec>, RequestError> {
+    let mut derived = latest.clone();
+    for spec in derived.protocols_mut() {
+        let Some(theirs) = other.protocols().find(|theirs| theirs.workflow == spec.workflow) else { continue };
+        let Some((old, new)) = spec.attached.as_ref().zip(theirs.attached.as_ref()) else { continue };
+        let mut machines = new.machines.clone();
+        machines.retain(|role, _| old.machines.contains_key(role));
+        let fits = |(role, old): (&String, &u64)| {
+            machines.get(role).is_some_and(|new| new == old || spec.version_of(role).is_none())
+        };
+        if theirs.network.declared() != spec.network.declared() || !old.machines.iter().all(fits) {
+            continue;
+        }
+        spec.network = sizes::network(cluster, theirs, &[spec.network.sizes()]).await?;
+        spec.source = theirs.source.clone();
+        spec.has_prompts = spec.network.has_prompts();
+        spec.attached.get_or_insert_default().machines = machines;
+    }
+    Ok((derived != *latest).then(|| run_blocking(|| derived.with_exposures())))
+}
+
+fn encode(service: &Service, revision: u64) -> Result<String, RequestError> {
+    let text = serde_json::to_string(&Registration { service: service.clone(), revision }).ok();
+    text.filter(|text| text.len() <= MAX_REGISTRATION_BYTES)
+        .ok_or_else(|| RequestError::invalid("the app's workflows have too many roles for one worker; split the app"))
+}
+
+/// Chooses by rendezvous hashing, so that all services of an app meet, and few connections change when an agent does.
+pub(crate) fn agents(cluster: &ClusterService, app: &str) -> v1::LocateAgentsReply {
+    let (offers, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
+    let open =
+        offers.iter().filter(|offer| state.holds_lease(&offer.host) && state.duty(&offer.host.agent) == Duty::Open);
+    let mut agents: Vec<_> = open.filter_map(|offer| state.agent(&offer.host.agent)).collect();
+    agents.sort_by_cached_key(|agent| {
+        (!agent.traits.serves(None), *blake3::hash(format!("{app}/{}", agent.id).as_bytes()).as_bytes())
+    });
+    let chosen = agents.into_iter().take(MAX_AGENTS);
+    v1::LocateAgentsReply {
+        agents: chosen
+            .map(|agent| v1::WorkerAgent { name: agent.id.0.clone(), address: agent.address.clone() })
+            .collect(),
+    }
+}

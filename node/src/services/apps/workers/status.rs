@@ -1,0 +1,91 @@
+//! Shows clients the attached workers of an app, and which worker a session lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::attachment::{Bearer, Mismatch, Service};
+use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
+use rekindle_statemachine::apps::session::Phase;
+use rekindle_statemachine::ids::SessionId;
+
+use crate::state::app_hub::AppHub;
+use crate::state::replica::Replica;
+
+/// Adds to the `reason` of a session that waits for an attached worker, or will when it wakes. The state does not know of workers.
+pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
+    if !matches!(shown.status(), v1::AppStatus::Queued | v1::AppStatus::Waiting | v1::AppStatus::Paused) {
+        return;
+    }
+    let found = replica.state().apps().share(&SessionId(shown.id.clone()));
+    let Some((session, Revision { spec, .. })) = found.filter(|(_, revision)| revision.spec.is_attached()) else {
+        return;
+    };
+    let services = replica.apps().services();
+    let mut reasons: Vec<_> = spec.roles_with_code().filter_map(|role| absence(&spec, role, &services)).collect();
+    if reasons.is_empty() {
+        return;
+    }
+    if let Some(stranded) = replica.apps().rollouts.stranded().get(&session.generation) {
+        reasons.push(format!("it cannot move to the latest revision: {}", stranded.reason));
+    }
+    let waits_for_agent = session.lifecycle.phase == Phase::Ready && !session.lifecycle.is_stopping();
+    if !waits_for_agent && !shown.reason.is_empty() {
+        reasons.insert(0, std::mem::take(&mut shown.reason));
+    }
+    shown.reason = reasons.join("; ");
+}
+
+fn absence(spec: &RevisionSpec, role: &str, services: &[Arc<Service>]) -> Option<String> {
+    let kind = if spec.is_plain { "workflow" } else { "role" };
+    let mut detail = String::new();
+    for service in services {
+        match service.check(spec, role).err()? {
+            Mismatch::Role | Mismatch::Version => {}
+            Mismatch::Machine => {
+                detail = format!(": the attached one lacks this {kind}, or has another protocol for it")
+            }
+            Mismatch::Policy(_) => {
+                detail = format!(": version `{}` differs in `deterministic` or `on_divergence`", service.version)
+            }
+            Mismatch::Consent(other) => {
+                detail = format!(
+                    ": a failure of `{other}` could roll it back, and the attached one does not set `accept_rollback`"
+                );
+            }
+        }
+    }
+    let version = spec.version_of(role).map(|version| format!(" at version `{version}`")).unwrap_or_default();
+    Some(format!("waiting for a worker of {kind} `{role}`{version}{detail}"))
+}
+
+pub(crate) fn absent_roles(revision: &RevisionSpec, services: &[Arc<Service>]) -> Vec<String> {
+    let mut absent = BTreeSet::new();
+    for spec in revision.protocols().filter(|spec| spec.is_attached()) {
+        absent.extend(spec.roles_with_code().filter(|role| !services.iter().any(|service| service.serves(spec, role))));
+    }
+    absent.into_iter().map(str::to_owned).collect()
+}
+
+/// One row for each process and service of an app.
+pub(crate) fn workers(hub: &AppHub, app: &str, revisions: &[&Revision]) -> Vec<v1::AppWorker> {
+    let mut rows = BTreeMap::new();
+    for (host, worker) in hub.workers().into_iter().filter(|(_, worker)| worker.service.app == app) {
+        let service = &worker.service;
+        let runs_a_role = |spec: &RevisionSpec| spec.roles_with_code().any(|role| service.serves(spec, role));
+        let served = revisions.iter().filter(|revision| revision.spec.protocols().any(runs_a_role));
+        let row = rows.entry((worker.name.clone(), service.manifest)).or_insert_with(|| v1::AppWorker {
+            name: worker.name.clone(),
+            version: service.version.clone(),
+            roles: service.roles.iter().cloned().collect(),
+            agents: Vec::new(),
+            revisions: served.map(|revision| revision.number).collect(),
+            token: if let Bearer::Token(name, _) = &worker.bearer { name.0.clone() } else { String::new() },
+            leaving: true,
+        });
+        row.leaving &= worker.is_leaving;
+        row.agents.push(host.agent.0);
+        row.agents.dedup();
+    }
+    rows.into_values().collect()
+}

@@ -1,0 +1,99 @@
+//! What the leader knows about attached workers. None of it is replicated: agents repeat their part on each new stream.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, Service};
+use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::ids::{Epoch, Generation};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long a registered worker counts as present before it connects.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(crate) struct Worker {
+    pub(crate) name: String,
+    pub(crate) bearer: Bearer,
+    pub(crate) service: Arc<Service>,
+    pub(crate) is_leaving: bool,
+}
+
+/// The admitted workers of one agent.
+#[derive(Default)]
+pub(crate) struct Connections {
+    workers: BTreeMap<ConnectionId, Worker>,
+    /// The distinct services of the workers that are not leaving.
+    services: Arc<[Arc<Service>]>,
+}
+
+impl Connections {
+    pub(super) fn set(&mut self, id: ConnectionId, worker: Option<Worker>) {
+        self.workers.remove(&id);
+        self.workers.extend(worker.map(|worker| (id, worker)));
+        let mut services = Vec::new();
+        for worker in self.workers.values() {
+            if !worker.is_leaving && !services.contains(&worker.service) {
+                services.push(Arc::clone(&worker.service));
+            }
+        }
+        self.services = services.into();
+    }
+
+    pub(crate) fn workers(&self) -> &BTreeMap<ConnectionId, Worker> {
+        &self.workers
+    }
+
+    pub(super) fn services(&self) -> Arc<[Arc<Service>]> {
+        Arc::clone(&self.services)
+    }
+}
+
+/// A session without workers that has failed to move.
+#[derive(Clone)]
+pub(crate) struct Stranded {
+    pub(crate) tried_at: (Epoch, RevisionId),
+    pub(crate) target: RevisionId,
+    pub(crate) reason: String,
+    pub(crate) failed: Instant,
+    pub(crate) retry_delay: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Rollouts {
+    /// Signalled when a worker registers, connects or leaves.
+    pub(crate) changes: watch::Sender<()>,
+    /// Held from choosing an app's latest revision until that is committed, so that an earlier choice cannot overtake a later one.
+    pub(crate) promotion: tokio::sync::Mutex<()>,
+    expected: Mutex<Vec<(Arc<Service>, Instant)>>,
+    stranded: Mutex<BTreeMap<Generation, Stranded>>,
+}
+
+impl Rollouts {
+    /// Counts a worker that has registered as present, so that a session which its process starts at once gets its version.
+    pub(crate) fn expect(&self, service: Service) {
+        self.arrive(&service);
+        self.pending().push((Arc::new(service), Instant::now()));
+        self.changes.send_replace(());
+    }
+
+    pub(super) fn arrive(&self, service: &Service) {
+        self.pending().retain(|(expected, _)| **expected != *service);
+    }
+
+    pub(crate) fn expected(&self) -> Vec<Arc<Service>> {
+        self.pending().iter().map(|(service, _)| Arc::clone(service)).collect()
+    }
+
+    pub(crate) fn stranded(&self) -> MutexGuard<'_, BTreeMap<Generation, Stranded>> {
+        self.stranded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pending(&self) -> MutexGuard<'_, Vec<(Arc<Service>, Instant)>> {
+        let mut expected = self.expected.lock().unwrap_or_else(PoisonError::into_inner);
+        expected.retain(|(_, registered)| registered.elapsed() < ARRIVAL_TIMEOUT);
+        expected
+    }
+}

@@ -1,0 +1,190 @@
+//! Revisions without code, whose roles run in attached workers, and the rule for which worker may run which role.
+//!
+//! The *leading* service registers a revision, and its roles run only in workers of that version. Any other role runs in every worker
+//! that has the same state machine for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rekindle_protocol::network::{Network, declared_name};
+use serde::{Deserialize, Serialize};
+
+use super::outline::outline;
+use super::recovery_table::RecoveryTable;
+use super::{Attached, Policy, RevisionSpec, Workflow};
+use crate::apps::model::Hosting;
+use crate::encoding::bytes;
+
+/// What the workers of one codebase and version can run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    pub app: String,
+    pub version: String,
+    /// Empty for the whole app.
+    pub roles: BTreeSet<String>,
+    /// See [`Attached::manifest`].
+    pub manifest: u64,
+    /// The recovery policy of each role, by its digest in [`Attached::machines`].
+    pub machines: BTreeMap<u64, Policy>,
+    /// The machines that another service's failure may roll back.
+    pub consents: BTreeSet<u64>,
+}
+
+/// Why a service cannot run a role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mismatch<'a> {
+    Role,
+    Version,
+    Machine,
+    /// The service recovers the role with this policy, and the revision with another.
+    Policy(Policy),
+    /// A failure of this role could roll it back.
+    Consent(&'a str),
+}
+
+impl Service {
+    /// The service whose own manifest gave this attached revision.
+    pub fn of(revision: &RevisionSpec) -> Self {
+        let Attached { version, roles, manifest, .. } = revision.attached.clone().unwrap_or_default();
+        let mut machines = BTreeMap::new();
+        let mut consents = BTreeSet::new();
+        for spec in revision.protocols() {
+            for (role, machine) in spec.attached.iter().flat_map(|attached| &attached.machines) {
+                machines.insert(*machine, spec.policy(role));
+                consents.extend(spec.settings(role).filter(|role| role.accepts_rollback).map(|_| *machine));
+            }
+        }
+        Service { app: revision.app.clone(), version, roles, manifest, machines, consents }
+    }
+
+    pub fn has_role(&self, role: &str) -> bool {
+        self.roles.is_empty() || self.roles.contains(role)
+    }
+
+    /// Whether the revision has this service's settings.
+    pub fn leads(&self, revision: &RevisionSpec) -> bool {
+        let is_own = |attached: &Attached| attached.manifest == self.manifest && attached.roles == self.roles;
+        revision.app == self.app && revision.attached.as_ref().is_some_and(is_own)
+    }
+
+    /// Whether it may run a role, or a member of a family, in a session that follows `spec`.
+    pub fn serves(&self, spec: &RevisionSpec, role: &str) -> bool {
+        self.check(spec, role).is_ok()
+    }
+
+    pub fn check<'a>(&self, spec: &'a RevisionSpec, role: &str) -> Result<(), Mismatch<'a>> {
+        let role = declared_name(role);
+        let attached = spec.attached.as_ref().filter(|_| spec.app == self.app).ok_or(Mismatch::Role)?;
+        let has_role =
+            if spec.is_plain { self.roles.is_empty() || self.roles == attached.roles } else { self.has_role(role) };
+        if !has_role {
+            return Err(Mismatch::Role);
+        }
+        let version = spec.version_of(role);
+        if version.is_some_and(|version| version != self.version) {
+            return Err(Mismatch::Version);
+        }
+        let machine = attached.machines.get(role).ok_or(Mismatch::Role)?;
+        let policy = *self.machines.get(machine).ok_or(Mismatch::Machine)?;
+        if version.is_none() && policy != spec.policy(role) {
+            return Err(Mismatch::Policy(policy));
+        }
+        match attached.rolled_back_by.get(role).into_iter().flatten().find(|other| !self.has_role(other)) {
+            Some(other) if !self.consents.contains(machine) => Err(Mismatch::Consent(other)),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl RevisionSpec {
+    /// Whether its roles run in attached workers. This holds for a revision's spec and for those of its workflows.
+    pub fn is_attached(&self) -> bool {
+        self.attached.is_some()
+    }
+
+    pub fn has_several_services(&self) -> bool {
+        self.attached.as_ref().is_some_and(|attached| !attached.roles.is_empty())
+    }
+
+    /// The specs that the revision's sessions follow.
+    pub fn protocols(&self) -> impl Iterator<Item = &RevisionSpec> {
+        self.workflows.values().map(|workflow| &*workflow.0).chain(self.workflows.is_empty().then_some(self))
+    }
+
+    pub fn protocols_mut(&mut self) -> Vec<&mut RevisionSpec> {
+        if self.workflows.is_empty() {
+            return vec![self];
+        }
+        self.workflows.values_mut().map(|Workflow(spec)| Arc::make_mut(spec)).collect()
+    }
+
+    /// The roles and families that are not external.
+    pub fn roles_with_code(&self) -> impl Iterator<Item = &str> {
+        self.roles.iter().filter(|role| role.hosting != Hosting::External).map(|role| role.name.as_str())
+    }
+
+    /// The version that the role's worker must have; `None` if the role belongs to another service than the leading one.
+    pub fn version_of(&self, role: &str) -> Option<&str> {
+        let attached = self.attached.as_ref()?;
+        (self.is_plain || attached.roles.is_empty() || attached.roles.contains(role)).then_some(&attached.version)
+    }
+
+    /// Whether these services can run every role of a session that follows this spec.
+    pub fn is_served_by(&self, services: &[Arc<Service>]) -> bool {
+        !self.is_attached() || self.roles_with_code().all(|role| services.iter().any(|it| it.serves(self, role)))
+    }
+
+    /// This revision as the workers of a version register it. Empty `roles` stand for the whole app.
+    #[must_use]
+    pub fn into_attached(mut self, version: &str, roles: &BTreeSet<String>) -> Self {
+        // These describe how an agent starts a process, and may differ between the hosts of one version.
+        let strip =
+            |spec: &mut RevisionSpec| (spec.command, spec.environment, spec.env_files, spec.build) = <_>::default();
+        strip(&mut self);
+        self.protocols_mut().into_iter().for_each(strip);
+        let manifest = digest(&(version, roles, &self));
+        let attached = Attached { version: version.to_owned(), roles: roles.clone(), manifest, ..Attached::default() };
+        self.attached = Some(attached.clone());
+        for spec in self.protocols_mut() {
+            spec.attached = Some(Attached { machines: spec.machines_in(&spec.network), ..attached.clone() });
+        }
+        self.with_exposures()
+    }
+
+    /// The digest of each role's machine in `network`, which is this spec's protocol at some sizes.
+    pub fn machines_in(&self, network: &Network) -> BTreeMap<String, u64> {
+        let machine = |name: &str| {
+            let members = network.roles.iter().filter(|role| declared_name(&role.name) == name);
+            let outlines: Vec<_> = members.map(|member| outline(network, member)).collect();
+            (name.to_owned(), digest(&(&self.workflow, name, outlines)))
+        };
+        self.roles_with_code().map(machine).collect()
+    }
+
+    /// Computes the recovery tables, and from them [`Attached::rolled_back_by`].
+    #[must_use]
+    pub fn with_exposures(self) -> Self {
+        let mut revision = self.with_recovery_tables();
+        for spec in revision.protocols_mut() {
+            let mut exposures: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+            let table = spec.recovery_table_for(&spec.network);
+            for (failing, policy) in &spec.policies {
+                let reach = RecoveryTable::coarse(&spec.network, &[(failing.clone(), *policy)].into());
+                for role in
+                    spec.network.role_ids().filter(|id| reach.records_intents(*id) && table.records_intents(*id))
+                {
+                    let name = declared_name(spec.network.role_name(role));
+                    exposures.entry(name.to_owned()).or_default().insert(failing.clone());
+                }
+            }
+            if let Some(attached) = &mut spec.attached {
+                attached.rolled_back_by = exposures;
+            }
+        }
+        revision
+    }
+}
+
+fn digest(value: &impl Serialize) -> u64 {
+    u64::from_le_bytes(blake3::hash(&bytes::encode(value)).as_bytes().first_chunk().copied().unwrap_or_default())
+}
