@@ -76,6 +76,20 @@ pub enum Mutant {
     CallbackSurvives,
     /// A nondeterministic role leaves its process although it has shown something since its checkpoint.
     EvictedAfterShowing,
+    /// The instances of an attached worker restart as soon as its connection closes.
+    ClosedSocketIsDeath,
+    /// The sessions of a lost agent restart while its attached workers still have leases.
+    WorkersDieWithAgent,
+    /// Under pipelined commit, an idempotent step starts before an earlier outcome is durable.
+    EffectOutrunsOutcome,
+    /// A stream item leaves before the outcome that led to it is durable.
+    StreamOutrunsOutcome,
+    /// A failed or compensable outcome reaches its role before it is durable.
+    EveryOutcomeEarly,
+    /// An early outcome stays unreported while its role waits.
+    EarlyOutcomeLingers,
+    /// Any number of read-only steps run without a commit.
+    UnboundedTail,
 }
 
 impl Mutant {

@@ -50,6 +50,7 @@ interface Task {
 
 const MODES = {
   replay: {},
+  "replay-pipelined": { commit: "pipelined" },
   patient: { claimTimeout: "1h" },
   report: { claimTimeout: 200 },
   pause: { claimTimeout: 200, onOrphan: "pause" },
@@ -205,7 +206,7 @@ export function addWorkflows(app: App): void {
   app.compensation("reverse", reverse);
   app.workflow("errand", errand, common);
   for (const [mode, settings] of Object.entries(MODES)) {
-    const deterministic = mode === "replay";
+    const deterministic = mode.startsWith("replay");
     app.workflow(`solo-${mode}`, lead, { ...common, ...settings, deterministic });
     const pair = app.addProtocol(`pair-${mode}`, { protocol: "pair.scr", ...common, ...settings });
     pair.role("main", lead, { deterministic }).role("helper", assist, { count: 1 });

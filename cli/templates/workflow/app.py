@@ -1,6 +1,6 @@
 """Charges a card, and asks for an approval first if the order is large. The card is charged once, whatever crashes.
 
-rekindle run app.py                                               # one session
+python app.py                                                     # one session, which is kept in .rekindle/
 rekindle run app.py --input '{"item": "piano", "amount": 5000}'   # asks for the approval
 rekindle test app.py                                              # crashes the workflow at each event
 rekindle deploy app.py                                            # to the cluster in REKINDLE_ENDPOINTS
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import rekindle
 
-app = rekindle.App("my-app", on_orphan="pause")
+app = rekindle.App("my-app", on_orphan="pause", commit="pipelined")
 
 
 @dataclass(frozen=True)
@@ -37,3 +37,8 @@ async def checkout(ctx: rekindle.Context, order: Order = SAMPLE) -> str:
     if order.amount > 1000 and not await ctx.signal("approve", bool, about=order, timeout="24h"):
         return f"{order.item}: declined"
     return f"{order.item}: {await charge(order)}"
+
+
+if __name__ == "__main__":
+    # With `id="order-1"`, the next run continues this session after a kill, or returns its result.
+    print(app.run(checkout, SAMPLE))

@@ -8,18 +8,21 @@ import re
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, cast, overload
 
 from . import codecs, confinement, flow, replication, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
-from .hooks import Hook, Hooks
+from .hooks import Around, Hook, Hooks, around
+from .interactive import allows_redefinition
 from .retry import Retry
 from .roles import Role
+from .signatures import MapFunction, P, Result
 from .workflows import Protocol, Workflow
 
 RoleFunction = TypeVar("RoleFunction", bound=Callable[..., Awaitable[Any]])
 HookFunction = TypeVar("HookFunction", bound=Hook)
+SameApp = TypeVar("SameApp", bound="App")
 Hosting = Literal["shared", "process"]
 
 
@@ -43,11 +46,14 @@ class App:
         cancel_grace: How long a stopping session waits for a running step that has no compensation.
         durable_messages: Store each message in the Raft log before it is delivered.
         record_arguments: False keeps step arguments, message payloads and inputs of children out of the timeline.
+        record_prompts: False keeps the prompts, replies and tool results of AI agents out of the timeline.
         spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
         on_orphan: What a session does if it does not repeat an effect that a rollback could not undo. "pause" waits
             for an operator. "report", the default, continues and lists the effect in `orphaned_steps`.
         claim_timeout: How long a new effect waits for other tasks and roles to repeat such effects. Default: 5 s.
         keep_checkpoints: How many earlier checkpoints a session keeps, so that their rounds can be forked.
+        commit: With "pipelined", a role sees a step's result before it is durable, which saves commits. Nothing leaves
+            the session until then. Default: "sync".
         environment: Variables for the workers.
         hosting: The default for `role`.
         processes: The default for `role`.
@@ -71,10 +77,12 @@ class App:
         cancel_grace: Duration = 5,
         durable_messages: bool | None = None,
         record_arguments: bool = True,
+        record_prompts: bool = True,
         spread: bool | str = False,
         on_orphan: Literal["pause", "report"] | None = None,
         claim_timeout: Duration | None = None,
         keep_checkpoints: int | None = None,
+        commit: Literal["sync", "pipelined"] | None = None,
         environment: Mapping[str, str] | None = None,
         hosting: Hosting | None = None,
         processes: int | None = None,
@@ -96,16 +104,22 @@ class App:
         self.is_plain = False
         """Whether it is a workflow without a protocol."""
         self.cancel_grace_ms = milliseconds(cancel_grace, "cancel_grace")
+        self.record_prompts = record_prompts
         self.roles: dict[str, Role] = {}
         self.externals: list[str] = []
         self.load_hooks = Hooks("on_load", ())
         self.recovery_hooks = Hooks("on_recovery", ("recovery",))
+        self.step_hooks: list[Around] = []
+        self.role_hooks: list[Around] = []
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
         durations["stall_timeout"] = stall_timeout
         durations["claim_timeout"] = claim_timeout
         if on_orphan not in (None, "pause", "report"):
             raise AppError(f'`on_orphan` must be "pause" or "report", but is {on_orphan!r}')
+        if commit not in (None, "sync", "pipelined"):
+            raise AppError(f'`commit` must be "sync" or "pipelined", but is {commit!r}')
         self.settings = _present(
+            commit=commit,
             global_protocol=global_protocol,
             max_concurrent=_count("max_concurrent", max_concurrent),
             max_concurrent_per_key=_count("max_concurrent_per_key", max_concurrent_per_key),
@@ -168,7 +182,7 @@ class App:
         max_dead_letters: int = 1000,
         escape_formulas: bool = True,
         **options: Any,
-    ) -> Callable[[HookFunction], HookFunction]:
+    ) -> Callable[[Callable[P, Result]], MapFunction[P, Result]]:
         """Declares a workflow that applies `function(item)` to each item in a pool, and returns a `MapResult`.
 
         The function may be async. It may run more than once for an item, and its results must encode as JSON.
@@ -191,7 +205,7 @@ class App:
         """
         from .mapping import Map
 
-        def declare(function: HookFunction) -> HookFunction:
+        def declare(function: Callable[..., Any]) -> Any:
             reading = (items, total, load is not None, batch, output)
             failures = (retry, timeout, limit, max_dead_letters)
             spec = Map(function, name or function.__name__, *reading, *failures, escape_formulas)
@@ -208,7 +222,9 @@ class App:
 
         return declare
 
-    def add_protocol(self, name: str, protocol: Protocol | str | os.PathLike[str] | None = None, **options: Any) -> App:
+    def add_protocol(
+        self: SameApp, name: str, protocol: Protocol | str | os.PathLike[str] | None = None, **options: Any
+    ) -> SameApp:
         """Adds a workflow with several roles, which is started as "APP.NAME". Declare its roles on the result.
 
         Args:
@@ -216,7 +232,7 @@ class App:
             protocol: The Scribble file, or a `Protocol`. Default: the name plus `.scr`.
             options: Those of `App`, such as `global_protocol` and `timeout`. The others are the app's.
         """
-        return workflows.add(self, name, protocol or f"{name}.scr", options)
+        return cast(SameApp, workflows.add(self, name, protocol or f"{name}.scr", options))
 
     def role(
         self,
@@ -242,6 +258,7 @@ class App:
         max_processes: int | None = None,
         open_files: int | None = None,
         secrets: confinement.Secrets | None = None,
+        accept_rollback: bool = False,
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
 
@@ -267,6 +284,7 @@ class App:
                 checkpoint, and the roles that have consumed its later messages roll back.
             on_divergence: With "rollback", a role whose replay differs keeps what it now does, and its dependants
                 roll back to the first difference.
+            accept_rollback: Lets the failure of a role that another service runs roll this one back.
             memory: Kills a process that, with its descendants, uses more: bytes, or a size such as "2GiB".
             cpu: The cores that a process may use with its descendants, such as 0.5.
             max_processes: The threads and descendants that a process may have.
@@ -285,6 +303,7 @@ class App:
             settings["checkpoint_interval_ms"] = _checkpoint_interval_ms(checkpoint_every)
         else:
             calls = _count("checkpoint_every", checkpoint_every)
+        settings |= _present(accept_rollback=accept_rollback or None)
         settings |= replication.settings(standby, replicas, restart_every, restart_above, relies_on)
         settings |= confinement.settings(memory, cpu, max_processes, open_files, secrets)
         settings |= _resources(resources) | _labels(labels) | _recovery(deterministic, on_divergence)
@@ -324,6 +343,23 @@ class App:
         """
         return self.recovery_hooks.decorate(roles)
 
+    def around_step(self, function: HookFunction, /) -> HookFunction:
+        """Declares `def hook(current)`, which yields once around each attempt that runs, or returns a context manager.
+
+        The attempt's exception is raised at the `yield`. The hook cannot change the outcome: neither catching that
+        exception nor raising another has an effect. The step sees the context variables that the hook sets.
+        """
+        self.step_hooks.append(around("around_step", function))
+        return function
+
+    def around_role(self, function: HookFunction, /) -> HookFunction:
+        """Like `around_step`, for each run of the function of a role or workflow, including replays.
+
+        It sees no exception for an eviction or a cancellation, or if a restart only repeats a failure.
+        """
+        self.role_hooks.append(around("around_role", function))
+        return function
+
     def external(self, name: str, *, count: int | None = None) -> None:
         """Declares a role, or a family of `count` roles, without code. Clients send its messages with `signal`."""
         self._declare(name, _present(external=True, count=_count("count", count, of=name)))
@@ -353,8 +389,9 @@ class App:
         if self.parent is not None:
             return self.parent.limit(name, rate=rate, concurrent=concurrent, burst=burst)
         limit = flow.declare_limit(name, rate, concurrent, burst)
-        if self.settings.setdefault("limits", {}).setdefault(name, limit) != limit:
+        if self.settings.setdefault("limits", {}).get(name, limit) != limit and not allows_redefinition():
             raise AppError(f"app `{self.name}` declares the limit `{name}` twice")
+        self.settings["limits"][name] = limit
 
     def schedule(
         self,
@@ -434,7 +471,7 @@ class App:
             raise AppError(f"app `{self.name}`: the protocol file {self.protocol} does not exist{hint}")
         for role in self.roles.values():
             role.input_type  # noqa: B018 - An unresolvable annotation must fail the deployment, not each session.
-        protocol = None if self.is_plain else os.path.relpath(self.protocol, directory)
+        protocol = None if self.is_plain else os.path.relpath(self.protocol, directory).replace(os.sep, "/")
         return {
             **_present(protocol=protocol, protocol_text=self.inline_protocol and self.inline_protocol.positioned_text()),
             "result_role": self.first_role.name if self.roles or not self._includes else None,
@@ -442,7 +479,7 @@ class App:
         }
 
     def _declare(self, name: str, settings: dict[str, Any]) -> None:
-        if name in self._role_settings:
+        if name in self._role_settings and not allows_redefinition():
             raise AppError(f"app `{self.name}` declares the role `{name}` twice")
         self._role_settings[name] = settings
 

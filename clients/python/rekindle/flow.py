@@ -13,6 +13,8 @@ from .errors import AppError, UsageError, printable
 
 READONLY = "__rekindle_readonly__"
 """Marks a step as read-only. `Context.step` passes the keyword `readonly` on to the function."""
+UNTRACKED = "__rekindle_untracked__"
+"""Marks a step that promises not to change its arguments."""
 DECORATED = "__rekindle_limit__"
 """The keyword by which `rekindle.step` passes its `limit` and `limit_key`, apart from the function's own arguments."""
 

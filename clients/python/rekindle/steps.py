@@ -42,6 +42,7 @@ def step(
     timeout: Duration | None = None,
     idempotent: bool = False,
     readonly: bool = False,
+    track_arguments: bool = True,
     unknown: Callable[..., Any] | None = None,
     compensate: Callable[..., Any] | None = None,
     limit: str | None = None,
@@ -59,6 +60,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
         options: `retry`, `timeout`, `idempotent`, `unknown`, `compensate`, `limit` and `limit_key`, as for
             `Context.step`. `readonly=True` declares that the function has no effect, like a query or a model call.
             It implies `idempotent`, and a rollback may drop the step without a report.
+            `track_arguments=False` promises that it does not change its arguments, which saves comparing large ones.
     """
     from .context import Context
 
@@ -67,17 +69,20 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     limit = (options.pop("limit", None), options.pop("limit_key", None))
     if not isinstance(limit[0], str) and limit != (None, None):
         raise UsageError(f"`limit` must name a limit that `app.limit` declares, but is {limit[0]!r}")
+    is_tracked = options.pop("track_arguments", True)
     readonly = options.pop("readonly", False)
     if not isinstance(readonly, bool):
         raise UsageError(f"`readonly` must be True or False, but is {readonly!r}")
     if readonly and options.get("compensate") is not None:
         raise UsageError("a step with `readonly=True` has no effect to compensate: remove `readonly` or `compensate`")
     if unknown := [option for option in options if option not in known]:
-        names = ", ".join(["name", *known, "limit", "limit_key", "readonly"])
+        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments"])
         raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
     options[flow.DECORATED] = limit
     if readonly:
         options[flow.READONLY] = True
+    if not is_tracked:
+        options[flow.UNTRACKED] = True
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         if not callable(function):

@@ -253,6 +253,11 @@ impl App {
         self.set("claim_timeout_ms", milliseconds(timeout))
     }
 
+    /// Lets a role see a step's result before it is durable, which saves commits. Nothing leaves the session until then.
+    pub fn pipelined_commit(self) -> Self {
+        self.set("commit", "pipelined")
+    }
+
     /// How many earlier checkpoints are kept, so that their rounds can be forked.
     pub fn keep_checkpoints(self, checkpoints: u32) -> Self {
         self.set("keep_checkpoints", checkpoints)

@@ -261,8 +261,8 @@ async fn errand(ctx: Context, (path, action, basis): (PathBuf, Action, String)) 
 
 pub(crate) fn add_workflows(mut app: App) -> App {
     let shared = || RoleSettings::default().processes(1);
-    for mode in ["replay", "patient", "report", "pause"] {
-        let main = || if mode == "replay" { shared() } else { shared().nondeterministic() };
+    for mode in ["replay", "replay-pipelined", "patient", "report", "pause"] {
+        let main = || if mode.starts_with("replay") { shared() } else { shared().nondeterministic() };
         let name = format!("solo-{mode}");
         let solo = App::without_protocol(&name).role_with(&name, lead, main());
         let pair = App::new(&format!("pair-{mode}"), PROTOCOL).role_with("main", lead, main()).role_with(
@@ -273,6 +273,7 @@ pub(crate) fn add_workflows(mut app: App) -> App {
         let timeout = if mode == "patient" { crate::HOUR } else { Duration::from_millis(200) };
         let policy = if mode == "pause" { OnOrphan::Pause } else { OnOrphan::Report };
         for workflow in [solo, pair] {
+            let workflow = if mode.ends_with("pipelined") { workflow.pipelined_commit() } else { workflow };
             app = app.add_workflow(
                 workflow
                     .max_restarts(MAX_RESTARTS)

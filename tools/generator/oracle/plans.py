@@ -78,6 +78,11 @@ class Plan:
     trigger: str = ""
     seed: int = 0
 
+    @property
+    def workflow(self) -> str:
+        """The workflow that runs it. Half of the deterministic plans use pipelined commit."""
+        return f"{self.shape}-{self.mode}" + "-pipelined" * (self.mode == "replay" and self.seed % 2 == 1)
+
     def actions(self) -> Iterator[Action]:
         """Yields the actions of all variants."""
         return (action for round in self.rounds for variant in round.variants for action in walk(variant))

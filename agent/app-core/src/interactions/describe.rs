@@ -32,7 +32,7 @@ pub(super) fn released_step(track: &Track, step: &Step, execution: String) -> Ca
         execution,
 
         is_idempotent: info.map_or(!step.begin, |it| it.idempotent),
-        has_compensation: info.map_or(step.begin && step.grace_ms.is_none(), |it| it.compensable),
+        has_compensation: step.is_compensable(),
         compensates: step.compensates,
         ..Call::default()
     }

@@ -40,6 +40,8 @@ pub(crate) struct Instance {
     pub(crate) outbox: Outbox,
     /// The credit that the instance has used and that has not been returned.
     pub(crate) spent: u64,
+    /// The bytes that an attached worker has sent since `actions` was last empty, or credit was returned.
+    pub(crate) backlog_bytes: usize,
     pub(crate) checkpoint_requested: bool,
     pub(crate) cancel: Cancel,
     /// Since when its session has been stopping.
@@ -212,6 +214,12 @@ pub(crate) struct Step {
     pub(crate) streamed: u64,
     /// When its `run` frame left the agent.
     pub(crate) started: Option<EntryTime>,
+}
+
+impl Step {
+    pub(super) fn is_compensable(&self) -> bool {
+        self.call.as_ref().map_or(self.begin && self.grace_ms.is_none(), |it| it.compensable)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

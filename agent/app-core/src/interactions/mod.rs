@@ -9,6 +9,7 @@ mod index;
 mod instance;
 mod level6;
 mod permits;
+mod pipelining;
 pub(crate) mod prompts;
 pub(crate) mod requests;
 pub(crate) mod signals;

@@ -2,7 +2,7 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
-use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, Verdict};
+use rekindle_statemachine::apps::journal::{Attempt, Event, Record, Reruns, StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::Call;
@@ -12,7 +12,7 @@ use rekindle_wire::frames::ToWorker;
 
 use super::calls::Admission;
 use super::instance::{Grant, Step, StepTag};
-use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, permits};
+use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, permits, pipelining};
 use crate::journal::{Env, Reporter, Ticket, Track};
 
 /// Part of the error with which a worker gives up an attempt at the end of its grace period. The frame calls that a failure, unless the
@@ -26,8 +26,9 @@ pub(crate) struct StepLog {
     begun: Listing<OpenAttempt>,
     /// The keys of attempts whose process was killed because they outlasted their timeouts.
     timed_out: Vec<String>,
-    /// The ticket that covers the record of the last outcome.
+    /// The ticket that covers the record of the last outcome that has to be durable before the role sees it.
     recorded: Ticket,
+    pub(crate) reruns: Reruns,
 }
 
 #[derive(Debug)]
@@ -64,7 +65,7 @@ impl Listed for OpenAttempt {
 impl StepLog {
     pub(crate) fn new(begun: Vec<Attempt>) -> Self {
         let begun = begun.into_iter().map(OpenAttempt::new).collect();
-        StepLog { begun, timed_out: Vec::new(), recorded: Ticket::default() }
+        StepLog { begun, timed_out: Vec::new(), reruns: Reruns::default(), recorded: Ticket::default() }
     }
 
     /// Drops the open attempts, because the runtime has ended the round in which they began.
@@ -98,6 +99,16 @@ impl StepLog {
     pub(crate) fn take_open_attempts(&mut self) -> Vec<(Attempt, bool)> {
         self.timed_out.clear();
         std::mem::take(&mut self.begun).into_iter().map(|begun| (begun.attempt, begun.may_have_run)).collect()
+    }
+
+    /// The attempt as logs and the timeline show it, if it follows runs that the journal no longer has.
+    fn renumbered(&self, role: RoleId, attempt: &Attempt) -> Option<Attempt> {
+        let number = self.reruns.true_number(role, attempt);
+        (number != attempt.number).then(|| Attempt {
+            key: format!("{}/{number}", attempt.step()),
+            name: attempt.name.clone(),
+            number,
+        })
     }
 
     pub(crate) fn has_begun(&self, step: &str) -> bool {
@@ -161,7 +172,14 @@ impl StepLog {
                         continue;
                     }
                 };
-            reporter.timeline.step_started(track, &step.attempt, &step.shown, env.real_time());
+            let renumbered = self.renumbered(role, &step.attempt);
+            let reruns = renumbered.as_ref().map_or(0, |shown| shown.number - step.attempt.number);
+            reporter.timeline.step_started(
+                track,
+                renumbered.as_ref().unwrap_or(&step.attempt),
+                &step.shown,
+                env.real_time(),
+            );
             let (unknown, ticket) = match begun {
                 Some(begun) => (std::mem::replace(&mut self.begun.get_mut(begun).may_have_run, true), reporter.flush()),
                 // A rollback has to know of every step that may have run.
@@ -170,11 +188,12 @@ impl StepLog {
                     let record = Record::Begin { role: track.role, attempt: step.attempt.clone() };
                     (was_open, reporter.push_now(record))
                 }
+                None if pipelining::starts_early(track, &step, env) => (false, reporter.flush_cuts()),
                 None => (false, reporter.flush_choices()),
             };
             step.granted = Some(Grant { unknown, time: env.now });
             let timed_out = self.timed_out.contains(&step.attempt.key);
-            let run = ToWorker::Run { request: step.request, unknown, timed_out, execution, key };
+            let run = ToWorker::Run { request: step.request, unknown, timed_out, reruns, execution, key };
             instance.outbox.write_after(ticket, run, bytes::Bytes::new());
         }
     }
@@ -248,7 +267,8 @@ impl StepLog {
         {
             reporter.log_for_worker(track.role, &level, text, env);
         }
-        let Attempt { name, number, .. } = &step.attempt;
+        let renumbered = self.renumbered(track.role, &step.attempt);
+        let Attempt { name, number, .. } = renumbered.as_ref().unwrap_or(&step.attempt);
         if verdict != Verdict::Ok {
             reporter.log(track.role, "warning", format!("step `{name}` failed in attempt {number}: {error}"), env);
         } else if *number > 1 {
@@ -256,7 +276,8 @@ impl StepLog {
         }
         let outcome = StepOutcome { attempt: step.attempt.clone(), verdict, value, error, order, time };
         let started = step.started.map(|at| EntryTime(at.0.saturating_add(env.lag_ms)));
-        reporter.timeline.step_ended(track, started, &outcome, preview.as_deref());
+        let shown = renumbered.map(|attempt| StepOutcome { attempt, ..outcome.clone() });
+        reporter.timeline.step_ended(track, started, shown.as_ref().unwrap_or(&outcome), preview.as_deref());
         if instance.is_rolled_back {
             let leftover = calls
                 .last_displaced(track.role, step.attempt.step())
@@ -270,7 +291,9 @@ impl StepLog {
             return Ok(());
         }
         reporter.record(track, Event::Step(Box::new(outcome.clone())));
-        self.recorded = reporter.flush();
+        if !(pipelining::is_seen_early(track, &step, &outcome, env) && reporter.mark_early(env.now)) {
+            self.recorded = reporter.flush();
+        }
         self.answer(track, instance, &step, outcome);
         Ok(())
     }

@@ -23,6 +23,9 @@ const BACKPRESSURE_BYTES: usize = 8 << 20;
 const MAX_LOG_BACKLOG_BYTES: usize = 4 << 20;
 /// How long a record that is only for display may wait.
 const DISPLAY_DELAY_MS: u64 = 100;
+/// Under pipelined commit, how long an outcome that its role has seen stays unreported, and how many may not be durable yet.
+const EARLY_DELAY_MS: u64 = 10;
+const MAX_EARLY_OUTCOMES: usize = 64;
 
 /// A position in the sequence of records, which covers all records up to it. The default covers none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,8 +46,10 @@ pub(crate) struct Reporter {
     choice: Ticket,
     flush_at: Option<EntryTime>,
     pub(crate) timeline: Recorder,
-    /// Stream items, which go to the leader without being logged.
-    streams: Vec<StreamEvent>,
+    /// Stream items, which go to the leader without being logged, each with the records that it waits for.
+    streams: VecDeque<(Ticket, StreamEvent)>,
+    /// The outcomes that roles have seen, and that are not durable.
+    early: VecDeque<Ticket>,
     /// The record of the last cut. Stream items wait for it, because the state machine may refuse the cut.
     cut: Ticket,
     /// The return value of the result role, for the last record.
@@ -104,7 +109,28 @@ impl Reporter {
     }
 
     pub(crate) fn take_streams(&mut self) -> Vec<StreamEvent> {
-        if self.is_durable(self.cut) { std::mem::take(&mut self.streams) } else { Vec::new() }
+        let ready = self.streams.iter().take_while(|(ticket, _)| self.is_durable(self.cut.max(*ticket))).count();
+        self.streams.drain(..ready).map(|(_, item)| item).collect()
+    }
+
+    /// Marks the last record as an outcome that its role sees at once. Returns false if too many are not durable.
+    pub(crate) fn mark_early(&mut self, now: EntryTime) -> bool {
+        if self.early.len() + 1 >= MAX_EARLY_OUTCOMES && !Mutant::UnboundedTail.is_injected() {
+            return false;
+        }
+        self.early.push_back(self.pushed);
+        self.mark_choice();
+        if !Mutant::EarlyOutcomeLingers.is_injected() {
+            let due = EntryTime(now.0 + EARLY_DELAY_MS);
+            self.flush_at = Some(self.flush_at.map_or(due, |at| at.min(due)));
+        }
+        true
+    }
+
+    /// Reports every cut so far.
+    pub(crate) fn flush_cuts(&mut self) -> Ticket {
+        self.needed = self.needed.max(self.cut);
+        self.cut
     }
 
     /// Reports every choice so far.
@@ -165,7 +191,12 @@ impl Reporter {
             ) || matches!((last, next), (Some(Record::Event { .. } | Record::Timeline { .. }), Record::Rollback(change)) if matches!(**change, Change::Ledger(Decision::Claim { .. })))
         };
         let (mut records, mut bytes) = (Vec::new(), 0);
-        while let Some(record) = self.queue.pop_front_if(|next| bytes < REPORT_BYTES || continues(records.last(), next))
+        // The leader takes no stream item after the last record.
+        let holds_items = self.streams.back().is_some_and(|(ticket, _)| !self.is_durable(*ticket));
+        let must_wait = |next: &Record| holds_items && matches!(next, Record::Release(_) | Record::Finish { .. });
+        while let Some(record) = self
+            .queue
+            .pop_front_if(|next| !must_wait(next) && (bytes < REPORT_BYTES || continues(records.last(), next)))
         {
             bytes += record.bytes();
             records.push(record);
@@ -180,6 +211,7 @@ impl Reporter {
     pub(crate) fn acknowledge(&mut self, sequence: u64) {
         if let Some(report) = self.in_flight.take_if(|report| report.sequence == sequence) {
             self.durable.0 += report.records.len() as u64;
+            self.early.retain(|ticket| *ticket > self.durable);
         }
     }
 
@@ -204,7 +236,9 @@ impl Reporter {
 
     pub(crate) fn stream(&mut self, role: RoleId, scope: &str, index: u64, payload: Option<Payload>, env: &Env) {
         let role = env.network.role_name(role).to_owned();
-        self.streams.push(StreamEvent { role, scope: scope.to_owned(), index, payload });
+        let waits = env.spec.is_pipelined && !Mutant::StreamOutrunsOutcome.is_injected();
+        let ticket = if waits { self.flush_choices() } else { Ticket::default() };
+        self.streams.push_back((ticket, StreamEvent { role, scope: scope.to_owned(), index, payload }));
     }
 
     /// Adds a line from the agent itself to the session's log.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
-use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader, relocation_directive};
+use rekindle_statemachine::apps::directive::{Assignment, StreamEvent, ToAgent, ToLeader, relocation_directive};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::spread::{DelegationId, Stage};
 use rekindle_statemachine::ids::{EntryTime, Generation};
@@ -17,6 +17,8 @@ use crate::world::Cluster;
 pub(crate) trait Workers: Default {
     fn spawn(&mut self, _process: ProcessId) {}
     fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>);
+    /// An item of a stream leaves for the leader.
+    fn stream(&mut self, _item: StreamEvent) {}
     /// Returns false if the agent cannot reach the process, and so learns of no exit.
     fn kill(&mut self, process: ProcessId) -> bool;
 }
@@ -31,16 +33,32 @@ pub(crate) struct Agent<W> {
     pub(crate) requests: VecDeque<(DelegationId, Stage)>,
     /// If set, effects for other agents are collected here, and those agents run the remote workers.
     pub(crate) delegated: Option<Vec<Effect>>,
+    /// If set, the workers are attached, and those that would be killed are collected here.
+    pub(crate) disconnecting: Option<Vec<ProcessId>>,
     /// When the engine has to be polled again.
     pub(crate) deadline: Option<EntryTime>,
     pub(crate) to_leader: VecDeque<Report>,
+    /// The ended sessions of which no code runs any more, in flight to the leader.
+    pub(crate) vacated: VecDeque<Generation>,
     pub(crate) from_leader: VecDeque<ToAgent>,
 }
 
 impl<W: Workers> Agent<W> {
     pub(crate) fn new(host: Host) -> Self {
-        let (engine, workers, remote, requests, to_leader, from_leader) = Default::default();
-        Agent { host, engine, workers, remote, requests, delegated: None, deadline: None, to_leader, from_leader }
+        let (engine, workers, remote, requests, to_leader, vacated, from_leader) = Default::default();
+        Agent {
+            host,
+            engine,
+            workers,
+            remote,
+            requests,
+            delegated: None,
+            disconnecting: None,
+            deadline: None,
+            to_leader,
+            vacated,
+            from_leader,
+        }
     }
 
     /// Restarts the agent, which loses its in-memory state and its workers.
@@ -71,6 +89,7 @@ impl<W: Workers> Agent<W> {
             }
             None => self.from_leader.push_back(ToAgent::Revoke { session: generation, epoch: None }),
         }
+        self.from_leader.extend(apps.has_remnant(generation, &self.host).then_some(ToAgent::Vacate(generation)));
     }
 
     /// The agent takes the next directive.
@@ -134,6 +153,8 @@ impl<W: Workers> Agent<W> {
                 Effect::Write(process, frame) => self.workers.write(process, frame),
                 Effect::SendToLeader(ToLeader::Report(report)) => self.to_leader.push_back(report),
                 Effect::SendToLeader(ToLeader::Delegation(id, stage)) => self.requests.push_back((id, stage)),
+                Effect::SendToLeader(ToLeader::Vacated(session)) => self.vacated.push_back(session),
+                Effect::SendToLeader(ToLeader::Stream(_, item)) => self.workers.stream(item),
                 Effect::SendToLeader(_)
                 | Effect::Measure(..)
                 | Effect::Mark(..)
@@ -147,7 +168,9 @@ impl<W: Workers> Agent<W> {
     }
 
     pub(crate) fn kill(&mut self, process: ProcessId, cluster: &Cluster) {
-        if self.workers.kill(process) {
+        if let Some(disconnecting) = &mut self.disconnecting {
+            disconnecting.push(process);
+        } else if self.workers.kill(process) {
             self.remote.remove(&process);
             self.engine.exited(process, "was killed", cluster.now);
         }

@@ -99,14 +99,14 @@ class Steps(Base):
         if not (retry is None or isinstance(retry, Retry | int | float)):
             raise UsageError(f"step {key!r}: `retry` must be a `rekindle.Retry(...)` or a number, but is {retry!r}")
         name = printable(str(key)[:200])
-        limit_field, readonly = "", False
+        limit_field, readonly, is_untracked = "", False, False
         if kwargs:
-            readonly = kwargs.pop(flow.READONLY, False)
+            readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
             limit_field = flow.take_limit(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
         call = Call(run, run.progress.key(f"step/{key}"), name, fn, args)
         call.keywords, call.idempotent, call.unknown = kwargs, idempotent, unknown
-        call.limit_field = limit_field
+        call.limit_field, call.is_untracked = limit_field, is_untracked
         if readonly:
             call.readonly = call.idempotent = True
         elif run.checkpoint.precedes_effects:

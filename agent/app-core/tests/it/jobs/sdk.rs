@@ -195,6 +195,28 @@ impl Ctx {
         self.answer().await.1
     }
 
+    /// A step with this `call`. `attempt` learns whether an earlier one was interrupted.
+    pub(super) async fn described_step(&self, call: Value, attempt: impl FnOnce(bool) -> (Verdict, Value)) -> Value {
+        let (request, key) = self.request();
+        let emit = |header, body: &Value| self.emit(serde_json::from_value(header).expect("a frame"), body);
+        let begin = call["idempotent"] != true || call["compensable"] == true;
+        let key = format!("{key}/1");
+        emit(
+            json!({"type": "step", "request": request, "key": key, "name": "step", "attempt": 1, "begin": begin, "call": call}),
+            &Value::Null,
+        );
+        let (outcome, value) = match self.answer().await {
+            (ToWorker::Run { unknown, .. }, _) => attempt(unknown),
+            (_, recorded) => return recorded,
+        };
+        emit(json!({"type": "complete", "request": request, "outcome": outcome, "content_type": JSON}), &value);
+        self.answer().await.1
+    }
+
+    pub(super) fn stream(&self, value: &Value) {
+        self.emit(FromWorker::Stream { step: None, content_type: content_type() }, value);
+    }
+
     /// Concurrent steps, of which the first fails unless `succeeds` returns true.
     pub(super) async fn try_steps(
         &self,
@@ -300,7 +322,7 @@ impl Instance {
                 io.out.push_back((FromWorker::Cancelled, Bytes::new()));
                 self.body = Some(Box::pin(async { Ok(Value::Null) }));
             }
-            ToWorker::Credit { .. } => {}
+            ToWorker::Credit { .. } | ToWorker::Stopping { .. } => {}
             answer => io.answers.push_back((answer, value)),
         }
         drop(io);

@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Any, Literal
 from ... import codecs
 from ...codecs import Encoded, exact, failures
 from ...errors import NotExecuted, OutcomeUnknown, PayloadError, summary, terminal_error
+from ..replay.observation import Observation, describe, log_failure
 from ..replay.scope import current_run
 from . import current_attempt, mutations, previews
+from .breakpoints import stops
 from .call import Call
 from .stragglers import Straggler
 
@@ -65,6 +67,11 @@ class Attempt:
     def __init__(self, attempts: Attempts, call: Call, number: int, request: int) -> None:
         self.call = call
         self.number = number
+        self.true_number = number
+        """Unlike `number`, which keys and the retry policy use, it counts the runs after restarts and resumes."""
+        self._context = call.context
+        self._observation: Observation | None = None
+        self._stopped_seconds = 0.0
         self.request = request
         self._attempts = attempts
         self._timers: list[asyncio.TimerHandle] = []
@@ -83,7 +90,10 @@ class Attempt:
         """With `timed_out`, the attempt blocked the event loop of an earlier process beyond its timeout."""
         call, run = self.call, self.call.run
         if run.span is not None:
-            self._span = run.span.start_attempt(call.name, self.number, call.context)
+            self._span = run.span.start_attempt(call.name, self.true_number, call.context)
+        if run.resources.step_hooks and not call.is_marker:
+            self._context = call.context.copy()
+            self._context.run(self._enter_hooks)
         if timed_out:
             self._fail(call.timeout_error(), is_cut_short=True)
         elif (function := call.unknown if in_doubt else call.function) is None:
@@ -92,7 +102,7 @@ class Attempt:
             self._phase, self._looks_up = "running", in_doubt
             self._attempts.open.add(self)
             roots = call.roots()
-            if call.place is not None and mutations.may_change(function, roots[2:]):
+            if call.place is not None and not call.is_untracked and mutations.may_change(function, roots[2:]):
                 process_state = mutations.process_state(run.role.function, function, run.loaded)
                 self._watch, self._is_shared = mutations.watch(roots, process_state), bool(run.tasks.running)
             self._invoke(function)
@@ -125,6 +135,7 @@ class Attempt:
             if (task := self.task) is not None:
                 self._straggler.settled.add_done_callback(lambda _: task.cancel())
             self._close("closed")
+            self._report(None)
 
     def for_undo(self, has_failed: bool) -> Attempt:
         """Returns the identity under which the compensation of a late success runs.
@@ -137,11 +148,32 @@ class Attempt:
         call.execution = self.call.execution
         return Attempt(self._attempts, call, self.number, 0)
 
+    def _enter_hooks(self) -> None:
+        run = self.call.run
+        current_run.set(None)
+        current_attempt.set(self)
+        current = describe(run, self.call.name, self.true_number)
+        self._observation = Observation(run.resources.step_hooks, current, run.link.warn_once)
+
+    def _log_failure(self, error: BaseException) -> None:
+        current_run.set(None)
+        current_attempt.set(self)
+        log_failure(describe(self.call.run, self.call.name, self.true_number), error)
+
+    def _report(self, error: BaseException | None) -> None:
+        """Shows the end of the attempt to the user's tools. An abort is not a failure."""
+        error = None if self.call.run.link.is_aborted else error
+        observation, self._observation = self._observation, None
+        if error is not None:
+            (self._context if observation else self._context.copy()).run(self._log_failure, error)
+        if observation is not None:
+            self._context.run(observation.end, error)
+
     def _invoke(self, function: Callable[..., Any]) -> None:
         call = self.call
         if (mocks := call.run.resources.mocks) is not None:
             function = mocks.replace(call, function)
-        context = call.context.copy()
+        context = self._context.copy()
         context.run(self._launch, partial(function, *call.arguments, **call.keywords), context)
 
     def _launch(self, body: partial[Any], context: contextvars.Context) -> None:
@@ -153,6 +185,7 @@ class Attempt:
             run.span.enter_attempt(self._span)
         if self.call.timeout is not None:
             self._deadline = run.loop.time() + self.call.timeout
+            self._stopped_seconds = stops.seconds()
             self._set_timer(self.call.timeout, self._time_out)
         if self.call.grace is not None:
             self.interrupt_after(self.call.grace)
@@ -169,7 +202,8 @@ class Attempt:
     def _call_in_thread(self, body: Callable[[], Any]) -> None:
         resume = self.call.run.loop.call_soon_threadsafe
         try:
-            value = body()
+            lease = self.call.run.resources.lease
+            value = body() if lease is None else lease.call(body)
         except BaseException as error:
             resume(self._finish, None, error)
             return
@@ -190,7 +224,8 @@ class Attempt:
         if (task := asyncio.current_task(self.call.run.loop)) is not None:
             task.remove_done_callback(self._on_task_done)
         try:
-            value = await body()
+            lease = self.call.run.resources.lease
+            value = await (body() if lease is None or self.call.is_marker else lease.wait(body))
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -217,7 +252,14 @@ class Attempt:
     def _straggle(self, has_failed: bool) -> Straggler:
         return Straggler(self, self._attempts.stragglers, self._overdue_limit(), has_failed)
 
+    def _time_left(self) -> float:
+        """Until the timeout, which does not count the time at breakpoints."""
+        return (self._deadline or 0) + stops.seconds() - self._stopped_seconds - self.call.run.loop.time()
+
     def _time_out(self) -> None:
+        if stops.seconds() > self._stopped_seconds and (left := self._time_left()) > 0:
+            self._set_timer(left, self._time_out)
+            return
         error = self.call.timeout_error()
         is_retried = not self.call.answer.done() and self._decide(error)[1]
         if self.task is None and not self._looks_up:
@@ -248,7 +290,7 @@ class Attempt:
             # The code has stopped early, so what it returns is not the step's result.
             error = self.call.timeout_error()
         if self._deadline is not None and self.task is not None and self._phase == "running":
-            self._check_deadline(self._deadline)
+            self._check_deadline()
         if self._phase not in _OPEN:
             straggler, self._straggler = self._straggler, None
             if straggler is not None:
@@ -267,8 +309,8 @@ class Attempt:
         else:
             self._fail(error, is_cut_short=False)
 
-    def _check_deadline(self, deadline: float) -> None:
-        if self.call.run.loop.time() <= deadline:
+    def _check_deadline(self) -> None:
+        if self._time_left() >= 0:
             return
         error = self.call.timeout_error()
         self.call.run.link.warn(f"{error}, but could not be cancelled: the event loop was blocked")
@@ -346,4 +388,8 @@ class Attempt:
         if error is None and (preview := previews.outcome(call.function, self._value, encoded[0] in ("", codecs.JSON))):
             line = f',"preview":{quote(preview)}'
         fields = f'"request":{self.request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}'
+        if error is not None or self._observation is not None:
+            # The parts may be views of objects that a hook can reach.
+            encoded = encoded[0], tuple(map(bytes, encoded[1]))
+            self._report(error)
         run.link.write(f'{{"type":"complete",{fields}}}', encoded[1])

@@ -19,6 +19,8 @@ class Call:
     """The function, arguments and options that all attempts of a step share."""
 
     readonly = False
+    is_untracked = False
+    """Its arguments are not watched for changes."""
     is_marker = False
     """It does nothing, and only marks a place in the journal."""
     origin: str | None = None

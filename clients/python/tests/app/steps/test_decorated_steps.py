@@ -52,3 +52,23 @@ def test_a_test_replaces_a_step_by_function_or_name(solo):
     assert not calls
     with pytest.raises(rekindle.UsageError, match="must map steps to functions"):
         testing.run(solo(role), steps={double: 3})
+
+
+@pytest.mark.parametrize("is_tracked", [True, False])
+def test_a_step_can_opt_out_of_the_tracking_of_its_arguments(solo, is_tracked):
+    reads = []
+
+    class Rows(list):
+        def __iter__(self):
+            reads.append(1)
+            return super().__iter__()
+
+    @rekindle.step(readonly=True, track_arguments=is_tracked)
+    def count(rows):
+        return len(rows)
+
+    async def role(ctx):
+        return await count(Rows([1, 2]))
+
+    assert testing.run(solo(role, record_arguments=False)).result == 2
+    assert bool(reads) == is_tracked

@@ -1,0 +1,34 @@
+//! Pipelined commit: a role may see an outcome before it is durable, because nothing leaves the session until then.
+//!
+//! An early outcome is a choice. Steps with effects and stream items wait for choices, and everything else follows them in the log.
+
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::journal::{StepOutcome, Verdict};
+use rekindle_statemachine::apps::limits;
+
+use super::instance::Step;
+use crate::journal::{Env, Track};
+
+/// Rollbacks, votes and the handover of a spread session rely on durable outcomes.
+fn applies(track: &Track, env: &Env) -> bool {
+    let spec = &env.spec;
+    spec.is_pipelined
+        && env.stop.is_none()
+        && !track.is_exposed
+        && spec.spread.is_none()
+        && !spec.has_nondeterministic_role()
+        && spec.roles.iter().all(|role| role.replicas.is_none_or(|copies| copies < 2))
+}
+
+/// Whether the step starts without waiting for earlier choices. Being idempotent is not enough: the replay might not return to it.
+pub(super) fn starts_early(track: &Track, step: &Step, env: &Env) -> bool {
+    let is_readonly = step.call.as_ref().is_some_and(|it| it.readonly);
+    (is_readonly || Mutant::EffectOutrunsOutcome.is_injected()) && applies(track, env)
+}
+
+/// Whether the role may see this outcome at once. A value for the blob store waits, because storing it can fail.
+pub(super) fn is_seen_early(track: &Track, step: &Step, outcome: &StepOutcome, env: &Env) -> bool {
+    let is_plain =
+        outcome.verdict == Verdict::Ok && !step.is_compensable() && outcome.value.size() <= limits::INLINE_BYTES;
+    (is_plain || Mutant::EveryOutcomeEarly.is_injected()) && applies(track, env)
+}
