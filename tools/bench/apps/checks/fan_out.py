@@ -1,0 +1,29 @@
+"""The CPU time per item of a gather, at two sizes."""
+
+import argparse
+
+import rekindle
+
+from harness import processes
+from harness.cluster import Cluster
+
+
+async def main(options: argparse.Namespace) -> bool:
+    cluster = Cluster(options)
+    await cluster.start()
+    await cluster.deploy("fan_out.py")
+    client = rekindle.AsyncClient(await cluster.endpoints())
+    is_exact = True
+    for kind in options.kinds:
+        costs = []
+        # The first run starts the workers.
+        for count in (10, options.items // 10, options.items):
+            before = processes.cpu_seconds()
+            handle = await client.start("fan-out.gather", (kind, count))
+            is_exact &= await handle.result(or_paused=True) == sum(range(count))
+            costs.append(processes.growth(before, processes.cpu_seconds(), 1000 / count))
+        _, small, large = costs
+        print(f"{kind}, per item of {options.items // 10:,}: {processes.describe(small, 'ms')}")
+        print(f"{kind}, per item of {options.items:,}: {processes.describe(large, 'ms')}")
+        print(f"{kind}: {sum(large.values()) / sum(small.values()):.2f} times the CPU per item", flush=True)
+    return is_exact
