@@ -13,6 +13,7 @@ mod protocol;
 mod recovery;
 mod run;
 pub(crate) mod schedules;
+pub(crate) mod serving;
 mod session;
 pub(crate) mod settings;
 mod sizes;
@@ -71,6 +72,9 @@ pub(crate) struct Global {
         default_value = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
     )]
     pub(crate) endpoints: Vec<String>,
+    /// No flag, variable or file names the endpoints.
+    #[arg(skip)]
+    pub(crate) has_default_endpoints: bool,
     /// Output format; `svg` is for `protocol graph` and `analyze`, `dot` for `protocol graph` and `project`
     #[arg(short, long, global = true, env = "REKINDLE_OUTPUT", value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
@@ -134,6 +138,13 @@ pub(crate) enum Command {
     /// The revision has a copy of the app's project, without hidden files, virtual environments, keys, and the files that
     /// .gitignore or .rekindleignore list.
     Deploy(apps::Deploy),
+    /// Serve an app from this process's own code and environment, without uploading it
+    ///
+    /// The worker connects to the cluster in --endpoints, and needs only a worker token and, with TLS, --tls-ca. Without
+    /// --endpoints, it uses the embedded cluster of the current directory.
+    Worker(serving::Worker),
+    /// Keep the embedded cluster of `app.run` and `app.serve` running, and print the address of its web UI
+    Embedded(serving::Embedded),
     /// Manage deployed apps
     #[command(subcommand)]
     App(apps::App),

@@ -63,10 +63,13 @@ fn start_log(global: &Global) -> anyhow::Result<()> {
 }
 
 fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
-    let Cli { global, command, settings } = cli;
+    let Cli { mut global, command, settings } = cli;
     refuse_other_formats(global.output, &command)?;
-    rekindle_agent::python::register_package(embedded::PYTHON_PACKAGE);
+    rekindle_agent::python::register_package(embedded::PYTHON_PACKAGE, embedded::PYTHON_PROJECT);
+    let _embedded = commands::apps::shared::discovery::redirect(&mut global, &command)?;
     match command {
+        Command::Worker(worker) => commands::apps::worker::run(&worker, &global),
+        Command::Embedded(embedded) => commands::apps::shared::run(&embedded, &global, output),
         Command::Demo(demo) => commands::apps::demo::run(&demo, &global, output),
         Command::Init(init) => commands::apps::init::run(&init, output),
         Command::Run(run) => commands::dispatch::run(run, &global, output),

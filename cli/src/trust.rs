@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use rekindle_console::exit;
-use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure};
+use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure, variables};
 use rekindle_net::transport::{Dialer, TlsFiles, Transport};
 
 use crate::args::{Global, TlsFlags, Trust};
@@ -18,6 +18,21 @@ impl Global {
             None => Credential::new(self.secret()?.as_ref()),
         };
         Ok(Dialer { transport: self.tls.transport()?, credential })
+    }
+
+    /// Passes the endpoints and credentials to an SDK.
+    pub(crate) fn export(&self, command: &mut std::process::Command) {
+        let files = [
+            (variables::TOKEN_FILE, &self.token_file),
+            (variables::SECRET_FILE, &self.secret_file),
+            (variables::TLS_DIR, &self.tls.tls_dir),
+            (variables::TLS_CA, &self.tls.tls_ca),
+            (variables::TLS_CERT, &self.tls.tls_cert),
+            (variables::TLS_KEY, &self.tls.tls_key),
+        ];
+        command.envs(files.iter().filter_map(|(name, file)| Some((name, file.as_ref()?))));
+        command.env("REKINDLE_ENDPOINTS", self.endpoints.join(","));
+        command.env("REKINDLE_TIMEOUT", format!("{}ms", self.timeout.as_millis()));
     }
 
     fn secret(&self) -> Result<Option<ClusterSecret>, SecretError> {

@@ -22,6 +22,8 @@ pub const CREDIT_BYTES: u64 = 8 << 20;
 pub const INTENT_BYTES: usize = 768 << 10;
 /// The level of a `log` frame that holds the stack which blocks a worker. The agent makes it from a line of standard error.
 pub const STALL_LEVEL: &str = "rekindle-stall";
+/// In the cause of a worker's death, precedes the last lines of its standard error.
+pub const STDERR_HEADING: &str = "; its standard error ends with:\n";
 /// The credit that a frame costs in addition to the size of its body.
 const FRAME_CREDIT: u64 = 64;
 /// The size of a frame's prefix: the instance id, the header length and the body length.
@@ -133,6 +135,9 @@ pub enum ToWorker {
         /// The attempt blocked an earlier process beyond its timeout.
         #[serde(default, skip_serializing_if = "is_default")]
         timed_out: bool,
+        /// The step's failed runs that a restart or a resume has deleted from the journal. The app sees them in the attempt's number.
+        #[serde(default, skip_serializing_if = "is_default")]
+        reruns: u32,
         /// Part of the step's idempotency key. It changes with a rollback.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         execution: String,
@@ -165,6 +170,10 @@ pub enum ToWorker {
     },
     Credit {
         bytes: u64,
+    },
+    /// The session of an instance is stopping, and waits for its running steps. Sent to instance 0, so that it counts as no answer.
+    Stopping {
+        instance: u64,
     },
     Cancel {
         reason: String,
@@ -322,6 +331,26 @@ pub enum FromWorker {
         #[serde(default, skip_serializing_if = "is_default")]
         public_url: String,
     },
+    /// Describes the callback with this token, or the waits for this name and type.
+    Expect {
+        name: String,
+        #[serde(default)]
+        callback: bool,
+        /// The role judges each delivery of the callback with a `reply`.
+        #[serde(default)]
+        web: bool,
+        #[serde(default)]
+        type_name: String,
+        form: String,
+    },
+    /// The role returns without having read the signal with this number.
+    Unread {
+        signal: u64,
+    },
+    /// The attempts whose code runs on although nothing waits for them. It counts even after the instance has ended.
+    Straggling {
+        requests: Vec<u64>,
+    },
     Output {
         content_type: Option<String>,
     },
@@ -378,6 +407,23 @@ impl FromWorker {
         undone.take().map(|key| FromWorker::Undone { key })
     }
 
+    /// The content type of the frame's body, if it has one.
+    pub fn content_type(&self) -> Option<&str> {
+        match self {
+            FromWorker::Send { content_type, .. }
+            | FromWorker::Complete { content_type, .. }
+            | FromWorker::Call { content_type, .. }
+            | FromWorker::Listen { content_type, .. }
+            | FromWorker::Publish { content_type, .. }
+            | FromWorker::Reply { content_type, .. }
+            | FromWorker::Output { content_type, .. }
+            | FromWorker::Stream { content_type, .. }
+            | FromWorker::Checkpoint { content_type, .. }
+            | FromWorker::Done { content_type, .. } => content_type.as_deref(),
+            _ => None,
+        }
+    }
+
     pub fn is_undo_notice(&self) -> bool {
         matches!(self, FromWorker::Undone { .. })
     }
@@ -429,12 +475,18 @@ pub struct CallInfo {
     /// A replay may make this call under another key.
     #[serde(skip_serializing_if = "is_default")]
     pub unordered: bool,
+    /// The role uses sets whose order differs between processes, so a replay must repeat the recorded `digest`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hashed: bool,
 }
 
 /// What an instance needs to know of its session's ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LedgerInfo {
+    /// Whether the instance may send `expect`, `unread` and `straggling`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub extended: bool,
     /// For the key of each callback that a rollback has withdrawn, the execution that becomes part of its next token.
     #[serde(skip_serializing_if = "is_default")]
     pub callbacks: BTreeMap<String, String>,
@@ -512,6 +564,12 @@ pub struct Trace {
     pub started: u64,
     /// The number of answers that come from the journal.
     pub replayed: usize,
+    /// An earlier instance has also run the code after the last of them, until it had to wait.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub waited: bool,
+    /// The instance only checks whether its code fits the journal.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trial: bool,
 }
 
 /// Why an instance replaces an earlier one.

@@ -114,11 +114,17 @@ pub(crate) struct NodeStart {
     /// The URL at which callbacks reach the HTTP API, such as that of a load balancer; by default this node's --web
     #[arg(long, value_name = "URL", value_parser = public_url)]
     pub(crate) public_url: Option<String>,
+    /// An origin, such as that of your front end, whose pages may read the streams and outputs of sessions; repeatable
+    #[arg(long = "allow-origin", value_name = "ORIGIN", value_parser = rekindle_web::parse_origin)]
+    pub(crate) origins: Vec<String>,
     #[command(flatten)]
     pub(crate) trust: Trust,
     /// Take the listening socket from standard input, and exit when the parent process with this id exits
     #[arg(long, hide = true, value_name = "PID")]
     pub(crate) embedded_in: Option<i32>,
+    /// Give attached workers no lease, because they run on this host
+    #[arg(long, hide = true, requires = "embedded_in")]
+    pub(crate) embedded_workers: bool,
 }
 
 fn level(text: &str) -> Result<u32, String> {

@@ -64,6 +64,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
         .try_get_matches_from(&arguments)
         .map_err(|error| explain(error, from_file.as_ref()))?;
     let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.global.has_default_endpoints = matches.value_source("endpoints") == Some(ValueSource::DefaultValue);
     let keys = from_file.map(|file| file.keys).unwrap_or_default();
     // To look them up takes longer than most commands run.
     let configured = inner(&matches).filter(|(path, _)| path.last().is_some_and(|verb| verb == CONFIG));

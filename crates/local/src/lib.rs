@@ -3,6 +3,7 @@
 pub mod crash_test;
 mod nodes;
 pub mod secret;
+pub mod shared;
 pub mod simulated;
 pub mod workers;
 
@@ -45,6 +46,8 @@ pub struct SiteConfig {
     pub secret_file: Option<PathBuf>,
     /// Where callbacks reach the HTTP API, if it is served.
     pub public_url: Option<String>,
+    /// Further flags of `node start`.
+    pub node_flags: Vec<String>,
     /// The agent's limits.
     pub limits: Limits,
     /// The agent's counted resources. With none, it runs every role, whatever the role requests.
@@ -58,6 +61,7 @@ impl SiteConfig {
             addresses: nodes::any_ports(),
             secret_file: Some(folder.join("secret")),
             public_url: None,
+            node_flags: Vec::new(),
             folder,
             blobs: None,
             log: log.to_owned(),
@@ -111,8 +115,9 @@ impl LocalSite {
         let lock = lock(&config.folder)?;
         let secret_file = config.secret_file.as_deref();
         let secret = secret_file.map(secret::read_or_create).transpose()?;
-        let public_url = config.public_url.as_deref();
-        let nodes = LocalNodes::start_at(&config.addresses, &config.folder, secret_file, public_url, &config.log)?;
+        let mut flags = config.node_flags;
+        flags.extend(config.public_url.map(|url| format!("--public-url={url}")));
+        let nodes = LocalNodes::start_at(&config.addresses, &config.folder, secret_file, &flags, &config.log)?;
         let endpoints = nodes.endpoints().to_vec();
         let listener = TcpListener::bind("127.0.0.1:0").context("cannot bind a port on 127.0.0.1")?;
         let address = listener.local_addr()?.to_string();

@@ -59,7 +59,7 @@ struct NodeLaunch {
     peers: String,
     folder: PathBuf,
     secret_file: Option<PathBuf>,
-    public_url: Option<String>,
+    flags: Vec<String>,
     log: PathBuf,
     filter: String,
 }
@@ -67,7 +67,7 @@ struct NodeLaunch {
 impl LocalNodes {
     /// Starts the nodes with their data below `folder`, which must exist. Does not wait for them to elect a leader.
     pub fn start(folder: &Path, secret_file: &Path, filter: &str) -> Result<Self> {
-        Self::start_at(&any_ports(), folder, Some(secret_file), None, filter)
+        Self::start_at(&any_ports(), folder, Some(secret_file), &[], filter)
     }
 
     /// Starts one node for each address, unless the directory has the addresses of an earlier run.
@@ -75,7 +75,7 @@ impl LocalNodes {
         wanted: &[String],
         folder: &Path,
         secret_file: Option<&Path>,
-        public_url: Option<&str>,
+        flags: &[String],
         filter: &str,
     ) -> Result<Self> {
         let listeners = listeners(&folder.join("addresses"), wanted)?;
@@ -90,7 +90,7 @@ impl LocalNodes {
                 peers: peers.join(","),
                 folder: folder.join(format!("node-{id}")),
                 secret_file: secret_file.map(Path::to_owned),
-                public_url: public_url.map(str::to_owned),
+                flags: flags.to_vec(),
                 log: folder.join(format!("node-{id}.log")),
                 filter: filter.to_owned(),
             };
@@ -174,7 +174,7 @@ impl NodeLaunch {
             .args(["--peers", &self.peers, "--data-dir"])
             .arg(&self.folder)
             .args(self.secret_file.iter().flat_map(|file| [Path::new("--secret-file"), file.as_path()]))
-            .args(self.public_url.iter().flat_map(|url| ["--public-url", url.as_str()]))
+            .args(&self.flags)
             .args(["--log", &self.filter, "--color", "never"])
             .stdin(Stdio::from(OwnedFd::from(listener)))
             .stdout(Stdio::null())

@@ -77,9 +77,10 @@ impl Server {
 
     fn request(&mut self, request: Request, data: Bytes) -> Result<Reply> {
         match request {
-            Request::Deploy { protocol } => {
+            Request::Deploy { protocol, sources } => {
                 let directory = Path::new(&protocol).parent().unwrap_or(Path::new(""));
-                let read = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
+                let from_disk = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
+                let read = |path: &str| sources.get(path).cloned().or_else(|| from_disk(path));
                 let spec = rekindle_node::apps::local_revision(std::str::from_utf8(&data)?, read);
                 let spec = spec.map(RevisionSpec::with_recovery_tables);
                 self.apps.push(Arc::new(spec.map_err(anyhow::Error::msg)?));

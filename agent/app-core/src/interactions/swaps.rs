@@ -23,6 +23,12 @@ impl Swaps {
         if recorded.is_some_and(|it| it.arguments == Some(arguments)) {
             return Ok(());
         }
+        if info.hashed && unordered.is_some_and(|it| it.arguments.is_some()) {
+            return Err(format!(
+                "its replay differs: it calls step `{name}` with other arguments than before; the order of a set differs between \
+                 processes unless PYTHONHASHSEED is fixed, so iterate over `sorted(...)`"
+            ));
+        }
         if self.0.contains(&(name.to_owned(), arguments)) {
             return Err(format!(
                 "its replay differs: it calls step `{name}` in another order than before, so one call has got the outcome of another; this \

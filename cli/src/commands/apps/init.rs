@@ -41,9 +41,12 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     let entry = entry.context("the template has no app file")?;
     let names: Vec<_> = written.iter().map(|path| path.to_string_lossy()).collect();
     output.value(&json!({"app": app, "file": entry.to_string_lossy(), "files": names}), |_| {
+        let is_script = fs::read_to_string(entry).is_ok_and(|source| source.contains("__main__"));
         let entry = shown(&shell_word(entry));
+        let script = is_script.then(|| format!("  python {entry}          # runs one session in its own process\n"));
+        let script = script.unwrap_or_default();
         format!(
-            "created the app {app}:\n{}\nnext:\n  rekindle run {entry}    # runs one session\n  \
+            "created the app {app}:\n{}\nnext:\n{script}  rekindle run {entry}    # runs one session on a temporary cluster\n  \
              rekindle dev {entry}    # keeps a cluster and the web UI running, and redeploys on save",
             names.iter().map(|name| format!("  {}\n", shown(name))).collect::<String>(),
         )

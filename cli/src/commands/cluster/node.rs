@@ -91,6 +91,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         let mut config = identify(start, address, secret, transport).await?;
         config.connections = descriptors::connections();
         config.lease_ttl = start.lease_ttl;
+        config.embedded_workers = start.embedded_workers;
         config.keep_free = start.keep_free;
         config.token_rate = start.token_rate;
         config.history_budget = start.history_budget;
@@ -106,7 +107,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         let endpoint = config.peers.get(&config.id).cloned().unwrap_or_default();
         let own_url = page.as_ref().map(|page| web_url(page, &endpoint)).transpose()?;
         config.public_url = start.public_url.clone().or(own_url).unwrap_or_default();
-        let page = page.map(|page| shown(page, &config, guarded)).transpose()?;
+        let page = page.map(|page| shown(page, &config, guarded, &start.origins)).transpose()?;
         let (cluster, transport) = (config.cluster.clone(), config.transport.clone());
         // Loading the CAs takes time, and recoveries that complete before the export begins have no trace.
         let exporter = traces::Exporter::from_environment(start.otlp.as_deref());
@@ -139,11 +140,11 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
 }
 
 /// Sets up the web UI for this node's cluster.
-fn shown(page: TcpListener, config: &NodeConfig, guarded: bool) -> Result<(TcpListener, Site)> {
+fn shown(page: TcpListener, config: &NodeConfig, guarded: bool, origins: &[String]) -> Result<(TcpListener, Site)> {
     let nodes = Client::connect(config.peers.values().chain(&config.join))?.with_transport(config.transport.clone());
     let callbacks = nodes.clone().with_secret(config.secret.as_ref());
     let site = Site::new(&page, nodes, Access::Cluster { guarded }, None)?.with_callbacks(callbacks);
-    Ok((page, site))
+    Ok((page, site.with_origins(origins)))
 }
 
 /// The web UI's URL. If it listens on all addresses, the URL uses the host of the node's endpoint.

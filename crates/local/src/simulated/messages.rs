@@ -15,6 +15,9 @@ pub(super) enum Request {
     /// The body is a manifest, whose paths are relative to the directory of the file `protocol`.
     Deploy {
         protocol: String,
+        /// Files by their relative paths, for a process in a container, which cannot read that directory.
+        #[serde(default)]
+        sources: std::collections::BTreeMap<String, String>,
     },
     /// Discards the previous run. The body is the input.
     Start {

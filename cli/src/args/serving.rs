@@ -1,0 +1,39 @@
+//! `worker` and `embedded`
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+pub(crate) const DIRECTORY_VARIABLE: &str = "REKINDLE_DIR";
+pub(crate) const DEFAULT_DIRECTORY: &str = ".rekindle";
+
+/// `worker`
+#[derive(Args, Debug)]
+pub(crate) struct Worker {
+    /// The app: a file, `FILE:VARIABLE` or `MODULE:VARIABLE`
+    pub(crate) app: PathBuf,
+    /// The version of this code, such as the tag of its image; by default `default`
+    #[arg(id = "code_version", long = "version", value_name = "VERSION")]
+    pub(crate) version: Option<String>,
+    /// Serve only this role; can be repeated
+    #[arg(long, alias = "roles", value_delimiter = ',')]
+    pub(crate) role: Vec<String>,
+    /// How long running steps may take to finish after SIGTERM or SIGINT
+    #[arg(long, default_value = "25s", value_parser = rekindle_files::parse_duration_or_seconds)]
+    pub(crate) grace: Duration,
+}
+
+/// `embedded`
+#[derive(Args, Debug)]
+pub(crate) struct Embedded {
+    /// The directory of the cluster
+    #[arg(long, env = DIRECTORY_VARIABLE, default_value = DEFAULT_DIRECTORY)]
+    pub(crate) dir: PathBuf,
+    /// For an SDK: stay until standard input has a byte or ends
+    #[arg(long, hide = true)]
+    pub(crate) for_parent: bool,
+    /// Run the node and the agent until the last user has left
+    #[arg(long, hide = true)]
+    pub(crate) server: bool,
+}

@@ -1,0 +1,54 @@
+//! Sends a command that names no endpoints to the embedded cluster of the current directory.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::Result;
+use rekindle_local::shared::{SharedDirectory, User};
+
+use crate::args::serving::{DEFAULT_DIRECTORY, DIRECTORY_VARIABLE};
+use crate::args::{Agent, Command, Global, TlsFlags};
+
+/// A socket's state in `/proc/net/tcp`.
+const LISTENING: &str = "0A";
+
+/// The cluster runs at least until the result is dropped.
+///
+/// A stopped cluster is started for the commands that manage its sessions, unless `rekindle dev` or Compose serves the default endpoints.
+pub(crate) fn redirect(global: &mut Global, command: &Command) -> Result<Option<User>> {
+    let may_start = match command {
+        Command::Session(_) | Command::App(_) | Command::Schedule(_) | Command::Recovery(_) => true,
+        Command::Deploy(_) | Command::Cluster(_) | Command::Health { .. } | Command::Debug(_) | Command::Mcp(_) => {
+            false
+        }
+        Command::Agent(agent) if !matches!(agent, Agent::Start(_) | Agent::Config(_)) => false,
+        _ => return Ok(None),
+    };
+    if !global.has_default_endpoints || global.token_file.is_some() || global.secret_file.is_some() {
+        return Ok(None);
+    }
+    let named = std::env::var_os(DIRECTORY_VARIABLE).filter(|directory| !directory.is_empty());
+    let root = named.as_ref().map_or(Path::new(DEFAULT_DIRECTORY), Path::new);
+    let Some(directory) = SharedDirectory::at(root).ok().filter(SharedDirectory::exists) else { return Ok(None) };
+    let is_meant = directory.is_running() || (may_start && (named.is_some() || !is_served(&global.endpoints)));
+    if !is_meant {
+        return Ok(None);
+    }
+    let mut user = directory.join()?;
+    let address = user.ensure_server()?;
+    global.endpoints = address.endpoints;
+    global.secret_file = Some(address.secret_file);
+    global.tls = TlsFlags { tls_dir: None, tls_ca: None, tls_cert: None, tls_key: None };
+    Ok(Some(user))
+}
+
+/// Whether a process on this host listens on one of the ports.
+fn is_served(endpoints: &[String]) -> bool {
+    let addresses = endpoints.iter().filter_map(|endpoint| endpoint.parse::<SocketAddr>().ok());
+    let ports: Vec<String> = addresses.map(|address| format!(":{:04X}", address.port())).collect();
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| std::fs::read_to_string(table).unwrap_or_default());
+    tables.iter().flat_map(|table| table.lines()).any(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        matches!(fields[..], [_, local, _, LISTENING, ..] if ports.iter().any(|port| local.ends_with(port)))
+    })
+}

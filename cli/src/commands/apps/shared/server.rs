@@ -1,0 +1,81 @@
+//! The process that runs a directory's node, agent and web UI.
+
+use std::convert::Infallible;
+use std::hash::{BuildHasher, RandomState};
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rekindle_local::shared::{Address, SharedDirectory};
+use rekindle_local::{LocalSite, SiteConfig};
+use rekindle_web::{Access, Site};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::args::Global;
+use crate::commands::apps::embedded;
+use crate::commands::{Interrupts, block_on_agent};
+
+/// One node has no peer to wait for, and a busy machine must not cost the agent its lease.
+const NODE_FLAGS: [&str; 3] = ["--embedded-workers", "--raise-after=0s", "--lease-ttl=60s"];
+const START_TIMEOUT: Duration = Duration::from_mins(1);
+
+pub(super) fn run(directory: &SharedDirectory, global: &Global) -> Result<ExitCode> {
+    let (notify, unused) = oneshot::channel();
+    let watched = directory.clone();
+    std::thread::spawn(move || drop(notify.send(watched.wait_until_unused())));
+    block_on_agent(async {
+        let mut interrupts = Interrupts::new()?;
+        let web = web_listener(&directory.data().join("web-port"))?;
+        let config = SiteConfig {
+            addresses: vec![format!("{}:0", private_loopback())],
+            public_url: Some(embedded::public_url(&web)?),
+            node_flags: NODE_FLAGS.map(str::to_owned).into(),
+            ..SiteConfig::new(directory.data(), &global.log)
+        };
+        let site = LocalSite::start(config, mpsc::unbounded_channel().0).await?;
+        let outcome = tokio::select! {
+            _ = interrupts.next() => Ok(()),
+            Ok(outcome) = unused => outcome,
+            Err(error) = serve(directory, &site, web) => Err(error),
+        };
+        let retracted = directory.retract();
+        site.stop().await;
+        outcome.and(retracted).and(Ok(ExitCode::SUCCESS))
+    })
+}
+
+async fn serve(directory: &SharedDirectory, site: &LocalSite, web: TcpListener) -> Result<Infallible> {
+    let address = Address {
+        directory: directory.root().to_owned(),
+        endpoints: site.endpoints().to_vec(),
+        secret_file: directory.data().join("secret"),
+        web: embedded::public_url(&web)?,
+    };
+    let pages = Site::new(&web, site.client()?, Access::OwnUser, None)?;
+    rekindle_web::serve(web, pages)?;
+    let started = tokio::time::timeout(START_TIMEOUT, site.attached()).await.ok();
+    started
+        .with_context(|| format!("its node does not answer; see {}", directory.data().join("node-1.log").display()))?;
+    directory.announce(&address)?;
+    std::future::pending().await
+}
+
+/// A node keeps its first address. On 127.0.0.1, any outgoing connection could take that port between two runs.
+fn private_loopback() -> Ipv4Addr {
+    let [second, third, fourth, ..] = RandomState::new().hash_one(std::process::id()).to_le_bytes();
+    Ipv4Addr::new(127, second.clamp(1, 254), third, fourth.clamp(1, 254))
+}
+
+/// Prefers the previous port, which bookmarks and the URLs of callbacks contain.
+fn web_listener(file: &Path) -> Result<TcpListener> {
+    let listen = |port: u16| rekindle_web::listen((Ipv4Addr::LOCALHOST, port).into());
+    let previous = std::fs::read_to_string(file).ok().and_then(|port| port.trim().parse().ok());
+    let listener = listen(previous.unwrap_or(0)).or_else(|_| listen(0))?;
+    if previous.is_none() {
+        let port = listener.local_addr()?.port().to_string();
+        std::fs::write(file, port).with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    Ok(listener)
+}

@@ -1,0 +1,46 @@
+//! `rekindle worker`, which the SDKs implement.
+
+use std::ffi::OsStr;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use rekindle_console::apps::describe::Language;
+use rekindle_console::apps::python::Python;
+use rekindle_console::apps::target::Target;
+use rekindle_console::exit;
+use tokio::process::Command;
+
+use crate::args::Global;
+use crate::args::serving::Worker;
+
+/// The worker replaces this process, so that it gets the signals of a container runtime.
+pub(crate) fn run(args: &Worker, global: &Global) -> Result<ExitCode> {
+    let mut command = match Language::of(&args.app) {
+        Some(Language::Python) | None => python(&args.app)?,
+        Some(Language::Node) => super::typescript::command(&args.app, "serve")?,
+        Some(Language::Executable) => {
+            return Err(exit::usage("`worker` cannot serve this kind of app\nhint: upload it with `rekindle deploy`"));
+        }
+    };
+    command.args(args.version.iter().map(|version| format!("--version={version}")));
+    command.args(args.role.iter().map(|role| format!("--role={role}")));
+    command.arg(format!("--grace={}ms", args.grace.as_millis()));
+    global.export(command.as_std_mut());
+    if global.has_default_endpoints {
+        command.env_remove("REKINDLE_ENDPOINTS");
+    }
+    Err(command.as_std_mut().exec()).context("cannot start the worker")
+}
+
+fn python(app: &Path) -> Result<Command> {
+    let worker = OsStr::new("worker");
+    // A module that is not in this project may be installed.
+    let Ok(target) = Target::resolve(app) else {
+        return Python::for_file(Path::new("./worker"))?.command(&[worker, app.as_os_str()]);
+    };
+    let mut command = Python::for_target(&target)?.command(&[worker, target.file.as_os_str()])?;
+    command.args(target.flags());
+    Ok(command)
+}
