@@ -15,7 +15,6 @@ if _sys.hexversion < 0x030A0000:
 
 from . import typed as typed
 from .allowed import AllowedMessage
-from .app import App
 from .callbacks import CallbackRequest
 from .children import Child
 from .codecs.custom import register_codec
@@ -59,12 +58,14 @@ from .errors import (
     UnknownWorkflow,
     UsageError,
 )
-from .hooks import Recovery
+from .hooks import Current, Recovery
 from .message import FailedMessage, Failure, Message
 from .retry import Retry
+from .serving.app import App
 from .signals import Callback, Request
 from .steps import step
 from .worker.replay.checkpoints.progress import NO_STATE
+from .worker.scope import current
 from .worker.steps import idempotency_key, step_attempt, step_cancelled
 from .workflows import Protocol
 
@@ -122,6 +123,7 @@ __all__ = [
     "Client",
     "ClientError",
     "Context",
+    "Current",
     "CsvError",
     "DeadLetter",
     "FailedMessage",
@@ -172,6 +174,7 @@ __all__ = [
     "UnknownSession",
     "UnknownWorkflow",
     "UsageError",
+    "current",
     "idempotency_key",
     "read_csv",
     "register_codec",

@@ -16,12 +16,14 @@ from .errors import PayloadError, RekindleError, UsageError
 from .loader import load
 from .tracebacks import user_traceback
 
+_CLIENT_OPTIONS = ("endpoints", "token_file", "secret_file", "tls_ca", "tls_dir")
+
 
 def main(arguments: list[str]) -> int:
     """Runs a command and returns the exit status."""
     try:
         # Workers skip argparse to start sooner.
-        if len(arguments) == 2 and arguments[0] == "worker" and not arguments[1].startswith("-"):
+        if len(arguments) == 2 and arguments[0] == "worker" and "REKINDLE_WORKER_FD" in os.environ:
             _worker(arguments[1])
         else:
             _dispatch(arguments)
@@ -42,8 +44,13 @@ def _dispatch(arguments: list[str]) -> None:
     describe.add_argument("file")
     describe.add_argument("--out", metavar="PATH", help="write to this file instead of standard output")
     describe.add_argument("--schemas", action="store_true", help="add the JSON schemas of inputs and messages")
-    worker = commands.add_parser("worker", help="host the roles of an app; agents run this")
-    worker.add_argument("file")
+    worker = commands.add_parser("worker", help="serve an app from this process until SIGTERM")
+    worker.add_argument("file", metavar="APP", help="FILE, FILE:VARIABLE or MODULE:VARIABLE")
+    worker.add_argument("--version", help="the version of this code, such as the tag of its image")
+    worker.add_argument("--role", "--roles", action="append", default=[], help="serve only this role; can be repeated")
+    worker.add_argument("--grace", default="25s", help="how long running steps may take to finish at the end")
+    for name in _CLIENT_OPTIONS:
+        worker.add_argument(f"--{name.replace('_', '-')}", help=f"default: REKINDLE_{name.upper()}")
     test = commands.add_parser("test", help="run an app in this process and crash each role at each event")
     test.add_argument("file")
     test.add_argument("--input", metavar="JSON", help="the session's input, or @FILE")
@@ -93,8 +100,14 @@ def _dispatch(arguments: list[str]) -> None:
     elif options.command == "test":
         app = workflows.choose(load(options.file, options.module, options.variable), options.workflow)
         _test(app, options.input, options.signal, options.crash, options.size, options.app, options.events)
-    else:
+    elif "REKINDLE_WORKER_FD" in os.environ:
         _worker(options.file, options.module, options.variable)
+    else:
+        from .serving import command as attached
+
+        settings = {name: getattr(options, name) for name in (*_CLIENT_OPTIONS, "version", "grace")}
+        roles = [role for listed in options.role for role in listed.split(",")]
+        attached.serve(options.file, options.module, options.variable, roles=roles or None, **settings)
 
 
 def _worker(file: str, module: str | None = None, variable: str | None = None) -> None:

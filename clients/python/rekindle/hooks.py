@@ -1,12 +1,14 @@
-"""Functions that run before a role's code: once per process, or after a restart."""
+"""Functions that run before or around the code of roles and steps."""
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, NamedTuple
 
 from .errors import AppError
+from .interactive import allows_redefinition
 
 Hook = Callable[..., Any]
 
@@ -40,6 +42,44 @@ class Recovery(NamedTuple):
         return cls(start["session"], start["role"], keys["reason"], keys["cause"], from_checkpoint, keys["replay"])
 
 
+class Current(NamedTuple):
+    """Where code runs. It is for logs, metrics and error reports, and must not influence a role's calls.
+
+    Attributes:
+        app: The app's name.
+        workflow: The workflow's name; None in a session of the app's own protocol.
+        session: The session's id.
+        role: The role's name.
+        step: The step's name; None in the role's own code.
+        attempt: The value of `step_attempt()`; None in the role's own code.
+        replaying: Whether the role repeats code that has run before. It is false in a step.
+    """
+
+    app: str
+    workflow: str | None
+    session: str
+    role: str
+    step: str | None
+    attempt: int | None
+    replaying: bool
+
+
+Around = Callable[[Current], AbstractContextManager[Any]]
+
+
+def around(decorator: str, function: Hook) -> Around:
+    """Accepts a generator function, or a function that returns a context manager."""
+    try:
+        inspect.signature(function).bind(None)
+        inner = inspect.unwrap(function)
+        is_valid = not (inspect.iscoroutinefunction(inner) or inspect.isasyncgenfunction(inner))
+    except TypeError:
+        is_valid = False
+    if not is_valid:
+        raise AppError(f"a function for `app.{decorator}` must be a plain `def hook(current)` that yields once")
+    return contextmanager(function) if inspect.isgeneratorfunction(function) else function
+
+
 class Hooks:
     """The functions of one decorator, by role."""
 
@@ -63,14 +103,14 @@ class Hooks:
             expected = f"def {getattr(function, '__name__', 'hook')}({', '.join(self._parameters)})"
             raise AppError(f"a function for `app.{self._decorator}` must be declared as `{expected}`") from None
         for role in roles or (None,):
-            if role in self._functions:
+            if role in self._functions and not allows_redefinition():
                 raise AppError(f"`app.{self._decorator}` is used twice for {f'role `{role}`' if role else 'all roles'}")
             self._functions[role] = function
         return function
 
-    def get(self, role: str) -> Hook | None:
+    def get(self, role: str, or_general: bool = True) -> Hook | None:
         """The role's own function, or else the one for all roles."""
-        return self._functions.get(role) or self._functions.get(None)
+        return self._functions.get(role) or (self._functions.get(None) if or_general else None)
 
     def check(self, roles: Collection[str]) -> None:
         """Verifies that each function belongs to one of these roles."""

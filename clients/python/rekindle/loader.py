@@ -33,6 +33,25 @@ def load(file: str, module_name: str | None = None, variable: str | None = None)
     return _named_app(file, module, variable) if variable else _only_app(file, path, module)
 
 
+def load_target(target: str) -> App:
+    """Loads `FILE`, `FILE:VARIABLE`, `MODULE` or `MODULE:VARIABLE`. A module is installed, or in the current directory."""
+    source, _, variable = target.rpartition(":")
+    if not (source and variable.isidentifier()):
+        source, variable = target, ""
+    if source.endswith(".py") or not all(part.isidentifier() for part in source.split(".")):
+        packages = _package_path(os.path.dirname(os.path.abspath(source)))[1]
+        name = ".".join([*packages, os.path.splitext(os.path.basename(source))[0]]).removesuffix(".__init__")
+        return load(source, name if packages else None, variable or None)
+    try:
+        module = import_module(source)
+    except RekindleError:
+        raise
+    except Exception as error:
+        is_missing = isinstance(error, ModuleNotFoundError) and f"{source}.".startswith(f"{error.name}.")
+        raise AppError(f"cannot import {source}: {summary(error)}") from None if is_missing else error
+    return _named_app(source, module, variable) if variable else _only_app(source, module.__file__ or "", module)
+
+
 def _import_from_package(file: str, path: str, name: str) -> ModuleType:
     root = path
     for _ in range(name.count(".") + 1 + (os.path.basename(path) == "__init__.py")):

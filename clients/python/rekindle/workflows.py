@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .errors import AppError
+from .interactive import allows_redefinition
 
 if TYPE_CHECKING:
     from .app import App
@@ -85,7 +86,7 @@ def add(parent: App, name: str, protocol: Protocol | str | os.PathLike[str] | No
         raise AppError(f"`{parent.name}` is a workflow itself: declare `{name}` on its app")
     if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_-]{1,64}", name):
         raise AppError(f"{name!r} is not a workflow name: use 1 to 64 letters, digits, `-` or `_`")
-    if name in parent.workflows:
+    if name in parent.workflows and not allows_redefinition():
         raise AppError(f"app `{parent.name}` declares the workflow `{name}` twice")
     _check_options(name, options, _keywords(type(parent).__init__))
     if protocol is not None and not isinstance(protocol, Protocol):
@@ -94,6 +95,7 @@ def add(parent: App, name: str, protocol: Protocol | str | os.PathLike[str] | No
     app.name, app.parent, app.source, app.is_plain = f"{parent.name}.{name}", parent, parent.source, protocol is None
     app.settings = {key: it for key, it in app.settings.items() if key in options or it != defaults.get(key)}
     app.load_hooks, app.recovery_hooks = parent.load_hooks, parent.recovery_hooks
+    app.step_hooks, app.role_hooks = parent.step_hooks, parent.role_hooks
     app._role_defaults = parent._role_defaults | app._role_defaults
     if "cancel_grace" not in options:
         app.cancel_grace_ms = parent.cancel_grace_ms

@@ -14,7 +14,7 @@ MAX_CYCLE_FILES = 5
 
 # From the bottom up. A module belongs to its longest prefix, and to the application's API if it has none.
 LAYERS = {
-    "values": "codecs durations errors hooks retry roles tracebacks tracing worker.undo client.models client.rollbacks "
+    "values": "codecs durations errors hooks interactive masking retry roles tracebacks tracing worker.undo client.models client.rollbacks "
     "client.apps_pb2",
     "transport": "worker.transport",
     "replay": "worker.replay",
@@ -22,7 +22,7 @@ LAYERS = {
     "diagnostics": "worker.diagnostics",
     "api": "",
     "instance": "worker",
-    "entry points": "__init__ __main__ ai langgraph mcp openai_agents pydantic_ai steps testing",
+    "entry points": "__init__ __main__ ai langgraph mcp openai_agents pydantic_ai serving sql steps testing",
 }
 
 

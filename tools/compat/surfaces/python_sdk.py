@@ -28,7 +28,7 @@ _INTERNAL = {
 # Programs only construct these. Their other members and their bases follow the framework's version.
 _PLUGINS = {"rekindle.pydantic_ai.Durability", "rekindle.pydantic_ai.ProtocolTools"}
 # The bases of these only divide the implementation.
-_COMPOSED = {"rekindle.Context"}
+_COMPOSED = {"rekindle.App", "rekindle.Context"}
 # Generated code calls these.
 _PROTECTED = {"__init__", "_leave", "_receive", "_send"}
 

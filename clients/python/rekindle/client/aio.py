@@ -63,8 +63,10 @@ class AsyncClient:
         token_file: File | None = None,
         secret_file: File | None = None,
         tls_dir: File | None = None,
+        tls_ca: File | None = None,
     ) -> None:
-        self._router = Router(settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir), grpc.aio)
+        resolved = settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir, tls_ca)
+        self._router = Router(resolved, grpc.aio)
 
     @overload
     async def start(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -25,6 +27,8 @@ class Settings:
     timeout: float
     metadata: tuple[tuple[str, str], ...] = field(repr=False)
     tls: grpc.ChannelCredentials | None
+    authority: bytes | None = field(repr=False)
+    """The CA certificates."""
 
 
 def resolve(
@@ -34,15 +38,20 @@ def resolve(
     token_file: File | None,
     secret_file: File | None,
     tls_dir: File | None,
+    tls_ca: File | None = None,
 ) -> Settings:
     """Arguments take precedence over the environment."""
-    endpoints = endpoints or os.environ.get("REKINDLE_ENDPOINTS") or _DEFAULT_ENDPOINTS
+    if not (token or token_file or secret_file):
+        token_file, secret_file = os.environ.get("REKINDLE_TOKEN_FILE"), os.environ.get("REKINDLE_SECRET_FILE")
+        token = None if token_file or secret_file else os.environ.get("REKINDLE_TOKEN")
+    endpoints = endpoints or os.environ.get("REKINDLE_ENDPOINTS")
+    if not (endpoints or token or token_file or secret_file) and (embedded := _embedded()):
+        endpoints, secret_file = embedded
+    endpoints = endpoints or _DEFAULT_ENDPOINTS
     listed = endpoints.split(",") if isinstance(endpoints, str) else endpoints
     addresses = [address.strip().rpartition("://")[2] for address in listed if address.strip()]
     if not addresses or not all(address.rpartition(":")[2].isdigit() and ":" in address for address in addresses):
         raise InvalidRequest(f"{endpoints!r} are not endpoints: use host:port, separated by commas")
-    if not (token or token_file or secret_file):
-        token_file, secret_file = os.environ.get("REKINDLE_TOKEN_FILE"), os.environ.get("REKINDLE_SECRET_FILE")
     metadata: tuple[tuple[str, str], ...] = ()
     if token:
         metadata = (("authorization", f"Bearer {_credential(token.encode(), '`token`')}"),)
@@ -53,22 +62,43 @@ def resolve(
         lines = _read(secret_file).split() or [b""]
         metadata = tuple(("rekindle-secret", _credential(line, secret_file)) for line in lines)
     limit = timeout if timeout is not None else os.environ.get("REKINDLE_TIMEOUT") or 30
-    return Settings(addresses, seconds(limit), metadata, _tls(tls_dir))
+    return Settings(addresses, seconds(limit), metadata, *_tls(tls_dir, tls_ca))
 
 
-def _tls(directory: File | None) -> grpc.ChannelCredentials | None:
+def _embedded() -> tuple[list[str], str] | None:
+    """The endpoints and the secret's file of this directory's embedded cluster, while its server holds the lock."""
+    directory = Path(os.environ.get("REKINDLE_DIR") or ".rekindle", "cluster")
+    with contextlib.suppress(ImportError, OSError, ValueError), open(directory / "running", "rb") as lock:
+        import fcntl
+
+        try:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            address = json.loads((directory / "address.json").read_bytes())
+            return address["endpoints"], address["secret_file"]
+    return None
+
+
+def _tls(directory: File | None, authority: File | None) -> tuple[grpc.ChannelCredentials | None, bytes | None]:
     directory = directory or os.environ.get("REKINDLE_TLS_DIR")
     ca, cert, key = (
         os.environ.get(f"REKINDLE_TLS_{name.upper()}") or (directory and Path(directory, f"{name}.pem"))
         for name in ("ca", "cert", "key")
     )
-    if ca and cert and key:
-        return grpc.ssl_channel_credentials(_read(ca), _read(key), _read(cert))
-    if ca or cert or key:
+    ca = authority or ca
+    # With a worker token, a directory needs only `ca.pem`.
+    if all(isinstance(file, Path) and not os.path.lexists(file) for file in (cert, key)):
+        cert = key = None
+    if ca and bool(cert) == bool(key):
+        certificates = _read(ca)
+        identity = (_read(key), _read(cert)) if cert and key else (None, None)
+        return grpc.ssl_channel_credentials(certificates, *identity), certificates
+    if cert or key:
         raise InvalidRequest(
-            "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY"
+            "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY; "
+            "a worker token needs only REKINDLE_TLS_CA"
         )
-    return None
+    return None, None
 
 
 def _credential(content: bytes, source: File) -> str:

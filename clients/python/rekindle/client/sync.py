@@ -32,12 +32,14 @@ class Client:
     """Starts and finds sessions. It is thread-safe, connects on first use, and retries across changes of leader.
 
     Args:
-        endpoints: `host:port` of any nodes. Default: `REKINDLE_ENDPOINTS`, else 127.0.0.1:7101 to 7103.
+        endpoints: `host:port` of any nodes. Default: `REKINDLE_ENDPOINTS`, else this directory's running embedded
+            cluster, else 127.0.0.1:7101 to 7103.
         timeout: How long a call tries to reach a leader. Default: `REKINDLE_TIMEOUT`, else 30 seconds.
-        token: An access token.
+        token: An access token. Default: `REKINDLE_TOKEN`.
         token_file: A file with a token. Default: `REKINDLE_TOKEN_FILE`.
         secret_file: A file with the cluster's secret. Default: `REKINDLE_SECRET_FILE`.
         tls_dir: A directory with `ca.pem`, `cert.pem` and `key.pem`. Default: `REKINDLE_TLS_DIR`.
+        tls_ca: The CA certificates, which are all that a worker token needs. Default: `REKINDLE_TLS_CA`.
     """
 
     def __init__(
@@ -49,8 +51,10 @@ class Client:
         token_file: File | None = None,
         secret_file: File | None = None,
         tls_dir: File | None = None,
+        tls_ca: File | None = None,
     ) -> None:
-        self._router = Router(settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir), grpc)
+        resolved = settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir, tls_ca)
+        self._router = Router(resolved, grpc)
 
     @overload
     def start(

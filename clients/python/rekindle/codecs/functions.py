@@ -13,12 +13,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, lru_cache, partial
 from hashlib import blake2b
-from importlib import import_module
 from types import CellType, CodeType, FunctionType
 from typing import Any
 
 from ..errors import PayloadError
-from .references import resolve
+from .references import module_with, resolve
 
 _Node = ast.Lambda | ast.FunctionDef | ast.AsyncFunctionDef
 _LAMBDA = "<lambda>"
@@ -106,7 +105,7 @@ def build(
     Raises:
         PayloadError: The module has neither the same function, nor an edited one that certainly replaces it.
     """
-    variables = vars(import_module(module))
+    variables = vars(module_with(module, place))
     file = variables.get("__file__") or ""
     linecache.lazycache(file, variables)
     definitions = [it for group in _definitions(file).values() for it in group]

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from importlib import import_module
+from types import ModuleType
 from typing import Any
 
 from ..errors import PayloadError
+
+_aliases: dict[str, ModuleType] = {}
 
 local_objects: ContextVar[dict[str, Any] | None] = ContextVar("rekindle_local_objects", default=None)
 """Set by `rekindle.testing` for an app that is declared inside a test function, and so is never loaded by another
@@ -60,9 +64,27 @@ def resolve(name: str) -> Any:
         return local[name]
     module, _, path = name.partition(":")
     try:
-        target = sys.modules.get(module) or import_module(module)
+        target: Any = module_with(module, path)
         for attribute in path.split("."):
             target = getattr(target, attribute)
     except (ImportError, AttributeError) as error:
         raise PayloadError(f"a recorded value refers to `{name}`, which cannot be imported: {error}") from None
     return target
+
+
+def note_script(source: str | None) -> None:
+    """Lets an app's file read what it recorded as `python app.py` when it is imported, and the reverse."""
+    if source is None:
+        return
+    stem = os.path.splitext(os.path.basename(source))[0]
+    for name, module in sys.modules.copy().items():
+        if name.rpartition(".")[2] in (stem, "__main__") and getattr(module, "__file__", None) == source:
+            _aliases.update(dict.fromkeys(("__main__", "__mp_main__", getattr(module.__spec__, "name", stem)), module))
+
+
+def module_with(name: str, path: str) -> ModuleType:
+    """Imports the module in which a value was recorded under this qualified name."""
+    module = sys.modules.get(name)
+    if name in _aliases and not hasattr(module, path.partition(".")[0]):
+        return _aliases[name]
+    return module or import_module(name)

@@ -8,6 +8,7 @@ from typing import Any
 from .. import codecs
 from ..errors import UsageError
 from ..worker.steps import current_attempt
+from ..worker.transport import loops
 from .base import Base
 
 
@@ -29,6 +30,8 @@ class Outputs(Base):
         Readers are told if a recovery or retry retracts it.
         """
         run = self._run
+        if run.resources.lease is not None and asyncio.get_running_loop() is not run.loop:
+            return await loops.run_on(run.loop, lambda: self.stream(value))
         encoded = codecs.check_size(codecs.encode(value), "the streamed value", codecs.LOGGED_BYTES)
         fields = '"type":"stream"'
         if (attempt := current_attempt.get()) is None:

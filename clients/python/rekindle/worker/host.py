@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from ..app import App
 from ..codecs.envelope import Body
+from .diagnostics import logs
 from .idle import IdleSweeper
 from .instance import Instance
 from .loading import Loader
@@ -36,7 +37,7 @@ class Host:
         self.idle = IdleSweeper(self.instances, loop, self.context)
         self.loader = Loader(app.load_hooks, loop, self.context)
         self.on_exception: Callable[[Instance, BaseException], None] | None = None
-        self.resources = Resources(app.settings, app.source)
+        self.resources = Resources(app.name, app.settings, app.source, app.step_hooks)
         self._checkpoints: dict[int, tuple[str, Body]] = {}
         self._adopted: dict[int, list[tuple[Header, Body]]] = {}
         self._failures: dict[int, str] = {}
@@ -45,6 +46,7 @@ class Host:
         tasks.order_as_completed()
         primitives.track()
         timers.track(loop)
+        logs.observe()
 
     def receive(self, id: int, header: Header, body: Body) -> None:
         """Handles a frame from the agent."""
@@ -57,6 +59,9 @@ class Host:
             link = Link(id, header, self.write, self.idle.watch)
             run = RoleRun(link, header, self.loop, self.resources)
             self.instances[id] = Instance(self, run, body, checkpoint, adopted)
+        elif kind == "stopping":
+            if (stopping := self.instances.get(header["instance"])) is not None:
+                stopping.steps.attempts.is_stopping = True
         elif kind == "restore":
             self._checkpoints[id] = (header.get("content_type", ""), body)
         elif kind == "adopt":
@@ -69,6 +74,11 @@ class Host:
             # The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.
             self.write(id, '{"type":"cancelled"}', ())
             self.write(id, self._failures.pop(id, '{"type":"done","compensations":false}'), ())
+
+    def abandon(self) -> None:
+        """Stops all instances, because their connection is lost."""
+        for instance in list(self.instances.values()):
+            instance.receive("abort", {"abandoned": True, "stopping": True}, b"")
 
     def remove(self, instance: Instance, failure: str | None = None) -> None:
         """Forgets an instance. `failure` is the `failed` header with which it ended."""

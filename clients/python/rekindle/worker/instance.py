@@ -18,8 +18,10 @@ from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary, terminal_error
 from ..roles import Role
 from .diagnostics import mistakes
+from .replay import hash_order
 from .replay.cancellation import Cancellation
 from .replay.mailbox import Delivery
+from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
@@ -58,6 +60,7 @@ class Instance:
         self.context: Context | None = None
         """None until the role's function is called. Its calls raise once the role has ended."""
         self._in_role = False
+        self._observation: Observation | None = None
         self._has_crashed = False
         self._cancellation: Cancellation | None = None
         context = host.context.copy()
@@ -103,6 +106,7 @@ class Instance:
             run.now_ms = now_ms
         if run.span is not None:
             run.span.note_frame(kind)
+        run.cursor.note_frame(kind)
         if run.lineage.originals:
             run.lineage.note_frame(kind)
         if kind != "run":
@@ -207,6 +211,8 @@ class Instance:
             raise
         except BaseException as error:
             failure = error
+        if failure is not None or self._observation is not None:
+            self._observe_end(failure)
         if self.link.is_aborted:
             raise Aborted
         terminal = None if failure is None else terminal_error(failure)
@@ -243,6 +249,16 @@ class Instance:
             self.link.log("error", failures.format_traceback(failure))
         return result, None if terminal is None else summary(terminal).removeprefix("TerminalError: ")
 
+    def _observe_end(self, error: BaseException | None) -> None:
+        """Shows the end of the role's function to the user's tools."""
+        is_stopped = self.link.is_aborted or (self.link.is_cancelled and isinstance(error, asyncio.CancelledError))
+        if error is None or is_stopped or not self.run.cursor.note_failure(error):
+            error = None
+        elif not failures.is_recorded(error):
+            log_failure(describe(self.run), error)
+        if self._observation is not None:
+            self._observation.end(error)
+
     def _role(self) -> Role:
         role = self._app.roles.get(self.run.start["role"].partition("[")[0])
         if role is None:
@@ -256,6 +272,8 @@ class Instance:
         except PayloadError as error:
             raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
         self.run.progress.source = role.source
+        if self.run.resources.lease is not None:
+            hash_order.watch(self.run.tasks, role)
         restored = None
         if checkpoint is not None:
             restored, saved, self.run.now_ms = self.run.progress.restore(*checkpoint)
@@ -277,6 +295,9 @@ class Instance:
             if recovery is not None and (hook := self._app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, recovery)
             self.run.context = self.context = Context(self.run, self.steps, recovery, restored)
+            self.run.cursor.begin()
+            if self._app.role_hooks:
+                self._observation = Observation(self._app.role_hooks, describe(self.run), self.link.warn_once)
             value = await role.function(self.context, *arguments)
         finally:
             self._in_role, self.run.tasks.record_timer = False, None

@@ -4,15 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from .. import hooks
+from .diagnostics import logs
 
 
 class Loader:
     """Holds what the functions returned. One that raised is called again for the next instance."""
 
-    def __init__(self, functions: hooks.Hooks, loop: asyncio.AbstractEventLoop, context: contextvars.Context) -> None:
+    def __init__(
+        self,
+        functions: hooks.Hooks,
+        loop: asyncio.AbstractEventLoop,
+        context: contextvars.Context,
+        state: Any = None,
+        call: Callable[[hooks.Hook], Coroutine[Any, Any, Any]] = hooks.call,
+    ) -> None:
+        """`state` takes the place of the function for all roles."""
+        self._state = state
+        self._call = call
         self._functions = functions
         self._loop = loop
         self._context = context
@@ -20,11 +32,15 @@ class Loader:
 
     async def load(self, role: str) -> Any:
         """Returns the value of `ctx.loaded`."""
-        function = self._functions.get(role)
+        function = self._functions.get(role, or_general=self._state is None)
         if function is None:
-            return None
+            return self._state
         call = self._calls.get(function)
         if call is None or (call.done() and (call.cancelled() or call.exception() is not None)):
             # The task belongs to no instance, so it outlives the one that asked first.
-            call = self._calls[function] = self._context.copy().run(asyncio.Task, hooks.call(function), loop=self._loop)
+            call = self._calls[function] = self._context.copy().run(asyncio.Task, self._run(function), loop=self._loop)
         return call.result() if call.done() else await asyncio.shield(call)
+
+    async def _run(self, function: hooks.Hook) -> Any:
+        with logs.configurable():
+            return await self._call(function)

@@ -35,7 +35,7 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     # The app may import the function by name.
     tasks.order_as_completed()
     app = load(file, module, variable)
-    logs.install(loop)
+    logs.install()
     mistakes.report_missing_awaits()
     connection = Connection(stream, loop, selector.wait_for_input)
     host = Host(app, loop, connection.write)

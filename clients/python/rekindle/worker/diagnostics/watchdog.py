@@ -13,10 +13,13 @@ import threading
 import time
 import traceback
 from types import FrameType
+from typing import NamedTuple
 
-from ...tracebacks import PACKAGE_DIRECTORY
+from ...tracebacks import PACKAGE_DIRECTORY, user_paths
+from ..replay.run import RoleRun
 from ..replay.scope import current_run
 from ..steps import current_attempt
+from ..steps.breakpoints import stops
 from ..transport import introspection
 
 _PROBE_INTERVAL = 0.25
@@ -55,6 +58,12 @@ class WatchedSelector(selectors.DefaultSelector):
         finally:
             self._end_wait()
 
+    def close(self) -> None:
+        """Also closes the second descriptor of the epoll set."""
+        super().close()
+        if self._epoll is not None:
+            self._epoll.close()
+
     def _end_wait(self) -> None:
         self.is_waiting = False
         self.iterations += 1
@@ -83,7 +92,8 @@ def _watch(loop: asyncio.AbstractEventLoop, selector: WatchedSelector, thread: i
         probes = probes + 1 if iteration == selector.iterations else 0
         iteration = selector.iterations
         # Several short waits, because one long one also ends when the whole process was frozen.
-        if probes == _PROBES_PER_STALL:
+        # A breakpoint may follow a stall that has been reported.
+        if probes == _PROBES_PER_STALL or (probes % _PROBES_PER_STALL == 0 and thread in stops.threads):
             frame = sys._current_frames().get(thread)
             if frame is not None and loop.is_running():
                 with contextlib.suppress(OSError):
@@ -92,23 +102,35 @@ def _watch(loop: asyncio.AbstractEventLoop, selector: WatchedSelector, thread: i
         time.sleep(_PROBE_INTERVAL)
 
 
-def _report(innermost: FrameType) -> bytes:
-    report: dict[str, object] = {}
+class Stall(NamedTuple):
+    """The role that blocks the loop, and its stack, innermost first."""
+
+    run: RoleRun | None
+    entries: list[str]
+
+
+def examine(innermost: FrameType) -> Stall:
+    """Reads the stack of the loop's thread."""
+    run = None
     frames = []
     for frame, line in traceback.walk_stack(innermost):
         if frame.f_globals.get("__name__") in ("bdb", "pdb"):
             # An empty stack tells the agent that a debugger has stopped the loop.
-            return b'rekindle-stall {"stack": ""}\n'
+            return Stall(None, [])
         if (context := introspection.callback_context(frame)) is not None:
             attempt = context.get(current_attempt)
-            if (run := attempt.call.run if attempt else context.get(current_run)) is not None:
-                report["instance"] = run.link.id
+            run = attempt.call.run if attempt else context.get(current_run)
             break
         if frame is innermost or not frame.f_code.co_filename.startswith(PACKAGE_DIRECTORY):
             frames.append((frame, line))
-    entries = traceback.StackSummary.extract(frames, limit=40).format()
+    return Stall(run, traceback.StackSummary.extract(frames, limit=40).format())
+
+
+def _report(innermost: FrameType) -> bytes:
+    run, entries = examine(innermost)
+    report: dict[str, object] = {} if run is None else {"instance": run.link.id}
     while True:
-        report["stack"] = "".join(reversed(entries)).rstrip()
+        report["stack"] = user_paths("".join(reversed(entries))).rstrip()
         text = f"rekindle-stall {json.dumps(report)}\n".encode()
         if len(text) <= _LINE_BYTES:
             return text

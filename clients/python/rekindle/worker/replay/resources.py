@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import os
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor
 from functools import cached_property
 from typing import Any, Protocol
 
-_MAX_THREADS = 1024
+from ...hooks import Around
+from ..transport.lease import Lease
+
+MAX_THREADS = 1024
 
 
 class Mocks(Protocol):
@@ -20,9 +24,14 @@ class Mocks(Protocol):
 class Resources:
     """The deployed app's settings and source file, and the threads."""
 
-    def __init__(self, settings: Mapping[str, Any], source: str | None) -> None:
+    def __init__(self, app: str, settings: Mapping[str, Any], source: str | None, step_hooks: Sequence[Around]) -> None:
+        self.app = app
+        self.step_hooks = step_hooks
+        self.process = os.getpid()
         self.settings = settings
         self.source = source
+        self.lease: Lease | None = None
+        """Only an attached worker has one."""
         self.mocks: Mocks | None = None
         """Is set in a test."""
 
@@ -31,7 +40,7 @@ class Resources:
         """Runs synchronous steps. They mostly wait for I/O, so the pool is large; threads start on demand."""
         from concurrent.futures import ThreadPoolExecutor
 
-        return ThreadPoolExecutor(_MAX_THREADS, "rekindle-step")
+        return ThreadPoolExecutor(MAX_THREADS, "rekindle-step")
 
     def close(self) -> None:
         """Releases the threads once they are idle."""

@@ -44,6 +44,8 @@ class Tasks:
         """Several requests may be pending, even if the role has only one task."""
         self.is_unordered = False
         """A replay may make its calls in another order, as it does if a task's exception does not recur."""
+        self.has_hash_order = False
+        """The role uses sets, and their order in this process is random."""
         self.awaits_foreign_futures = False
         """It has passed `asyncio.as_completed` a future that is not a task, and that a thread may resolve."""
         self.framework_waits = 0
@@ -89,8 +91,7 @@ class Tasks:
         self.running.discard(task)
         if self._link.is_aborted and not task.cancelled():
             task.exception()
-        # Unlike `exception()`, this keeps asyncio's warning about an exception that nobody retrieves.
-        if not self._link.is_closed and getattr(task, "_exception", None) is not None:
+        if not self._link.is_closed and introspection.has_raised(task):
             self.is_unordered = True
             self._link.hold_effects().note_failure()
         if not self._link.is_gone:

@@ -17,6 +17,7 @@ from .attempt import Attempt, Attempts
 from .call import Call
 from .compensations import Compensation
 from .fingerprint import captured, fingerprint
+from .residents import Residents
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
@@ -90,6 +91,7 @@ class Step:
             call.was_interrupted = bool(header.get("unknown"))
             in_doubt = (self._in_doubt or bool(header.get("unknown"))) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
+            self.attempt.true_number += header.get("reruns", 0)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
         elif kind == "result":
             try:
@@ -167,6 +169,8 @@ class Step:
         call, run = self.call, self.call.run
         fields = ',"readonly":true' * call.readonly + ',"marker":true' * call.is_marker
         fields += ',"unordered":true' * run.tasks.is_unordered
+        if run.tasks.has_hash_order and run.start.get("replay") and not self._takes_process_state():
+            fields += ',"hashed":true'
         if intent := intents.describe(call):
             fields += f',"intent":{intent}'
         is_exposed = "exposed" in run.start
@@ -181,6 +185,13 @@ class Step:
         if request.tokens:
             fields += f',"tokens":{json.dumps(sorted(request.tokens))}'
         return fields
+
+    def _takes_process_state(self) -> bool:
+        """Whether an argument, such as `ctx.loaded` or a global cache, may rightly differ in another process."""
+        call = self.call
+        known = Residents(call.run, call.function)
+        values = (*call.arguments, *call.keywords.values(), *captured(call.function))
+        return any(type(it).__hash__ is None and (it is call.run.loaded or known.path(it)) for it in values)
 
     def _conclude(self, header: Header, body: Body) -> None:
         """Uses only what was recorded, so that the first run and a replay behave alike."""

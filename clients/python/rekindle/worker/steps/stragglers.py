@@ -7,9 +7,10 @@ import contextvars
 import inspect
 import json
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ...errors import summary
+from ...errors import Aborted, summary
 from . import current_attempt
 
 if TYPE_CHECKING:
@@ -34,7 +35,8 @@ class Straggler:
     def end(self, value: Any, error: BaseException | None) -> None:
         """Takes what the code returned or raised."""
         call, run = self.call, self.call.run
-        if error is not None:
+        # Without the lease, another worker may already rely on the effect.
+        if error is not None or (run.resources.lease is not None and not run.resources.lease.is_valid()):
             self._settle()
             return
         fate = "reported as failed" if self._has_failed else "abandoned"
@@ -56,9 +58,9 @@ class Straggler:
         for delay in _COMPENSATION_DELAYS:
             await asyncio.sleep(delay)
             try:
-                result = await run.loop.run_in_executor(run.resources.threads, contextvars.copy_context().run, undo)
-                if inspect.isawaitable(result):
-                    await result
+                await self._call(undo)
+            except Aborted:
+                break
             except Exception as error:
                 failure = error
             else:
@@ -75,6 +77,13 @@ class Straggler:
             assert failure is not None
             run.link.warn(f"the late effect of step `{call.name}` remains: its compensation raised {summary(failure)}")
         self._settle()
+
+    async def _call(self, undo: Callable[[], Any]) -> None:
+        run, lease = self.call.run, self.call.run.resources.lease
+        body = undo if lease is None else partial(lease.call, undo)
+        result = await run.loop.run_in_executor(run.resources.threads, contextvars.copy_context().run, body)
+        if inspect.isawaitable(result):
+            await (result if lease is None else lease.wait(lambda: result))
 
     def _settle(self) -> None:
         self._timer.cancel()

@@ -42,6 +42,7 @@ class Connection:
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 << 20)
         self.closed: asyncio.Future[None] = loop.create_future()
         self._socket = stream
+        self._transmit: Callable[[bytes | memoryview], int] = stream.send
         self._loop = loop
         self._wait_for_input = wait_for_input
         self._buffer = memoryview(bytearray(_READ_BYTES))
@@ -114,7 +115,7 @@ class Connection:
             self._batch.clear()
             self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
             try:
-                sent = self._socket.send(data)
+                sent = self._transmit(data)
             except OSError:
                 sent = 0
             if sent == len(data):
@@ -169,7 +170,7 @@ class Connection:
         unsent = self._unsent
         try:
             while unsent:
-                sent = self._socket.send(unsent[0])
+                sent = self._transmit(unsent[0])
                 if sent < len(unsent[0]):
                     unsent[0] = unsent[0][sent:]
                     return False
@@ -194,10 +195,7 @@ class Connection:
         self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
         is_last_callback = not has_ready_callbacks(self._loop)
         try:
-            if self._large is None:
-                self._read_frames()
-            if self._large is not None:
-                self._read_large(*self._large)
+            self._read()
         except BlockingIOError:
             pass
         except (EOFError, ConnectionError):
@@ -212,6 +210,12 @@ class Connection:
         elif not self._flush_scheduled:
             self._schedule_flush()
         return is_last_callback
+
+    def _read(self) -> None:
+        if self._large is None:
+            self._read_frames()
+        if self._large is not None:
+            self._read_large(*self._large)
 
     def _read_into(self, buffer: memoryview) -> int:
         count = self._socket.recv_into(buffer)

@@ -1,0 +1,66 @@
+"""`rekindle worker`: an attached worker that owns its process, and so handles signals and configures logging."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import io
+import logging
+import os
+import signal
+import sys
+import time
+from typing import Any
+
+from ..durations import seconds
+from ..errors import Unavailable, UsageError
+from ..loader import load, load_target
+from ..worker.diagnostics import mistakes
+from ..worker.replay import tasks
+from .app import App
+
+_logger = logging.getLogger("rekindle")
+
+
+def serve(target: str, module: str | None, variable: str | None, grace: str, **options: Any) -> None:
+    """Serves until SIGTERM or SIGINT. A second signal ends the grace period. `options` are those of `App.serve`."""
+    try:
+        grace_seconds = seconds(grace)
+    except ValueError:
+        raise UsageError(f"--grace takes a duration, such as `25s`, but got `{grace}`") from None
+    _fix_hash_seed()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
+    tasks.order_as_completed()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.default_int_handler)
+    with contextlib.suppress(KeyboardInterrupt):
+        app = load(target, module, variable) if module or variable else load_target(target)
+        if not isinstance(app, App):
+            raise UsageError(f"app `{app.name}` must be created with `rekindle.App`")
+        for name, value in app.settings["environment"].items():
+            os.environ.setdefault(name, value)
+        logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+        mistakes.report_missing_awaits()
+        _serve_until_interrupted(app, grace=grace_seconds, **options)
+
+
+def _serve_until_interrupted(app: App, **options: Any) -> None:
+    while True:
+        try:
+            with app.serve(**options):
+                gc.freeze()
+                _logger.info("serving app `%s`, version `%s`", app.name, options["version"] or "default")
+                while True:
+                    # Python handles a signal that another thread has received only when this one wakes.
+                    time.sleep(0.5)
+        except Unavailable as error:
+            if not (options["endpoints"] or os.environ.get("REKINDLE_ENDPOINTS")):
+                raise
+            _logger.warning("%s; retrying", error)
+
+
+def _fix_hash_seed() -> None:
+    """Starts the interpreter again, so that sets have the same order as in every other worker."""
+    if "PYTHONHASHSEED" not in os.environ and os.name == "posix" and sys.gettrace() is None:
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], os.environ | {"PYTHONHASHSEED": "0"})

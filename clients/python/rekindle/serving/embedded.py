@@ -1,0 +1,91 @@
+"""Uses the cluster of the current directory. `rekindle embedded` starts it, shares it and restarts it."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import logging
+import os
+import subprocess
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from ..errors import AppError, Unavailable, UsageError
+from ..machines import find_binary
+from . import forks
+
+_CREDENTIALS = ("token", "token_file", "secret_file", "tls_dir", "tls_ca")
+_EXIT_TIMEOUT = 30
+
+
+class EmbeddedCluster:
+    """Holds the cluster through a pipe, which the kernel closes however this process ends."""
+
+    @classmethod
+    def unless_configured(cls, client: Mapping[str, Any]) -> EmbeddedCluster | None:
+        """Returns None if these arguments of `Client`, or the environment, name a cluster."""
+        if client["endpoints"] or os.environ.get("REKINDLE_ENDPOINTS"):
+            return None
+        for name in _CREDENTIALS:
+            if client[name] or os.environ.get(f"REKINDLE_{name.upper()}"):
+                given = f"`{name}`" if client[name] else f"REKINDLE_{name.upper()}"
+                raise UsageError(f"{given} is set, but no cluster is named\nhint: set REKINDLE_ENDPOINTS")
+        return cls()
+
+    def __init__(self) -> None:
+        binary = _binary()
+        # An empty variable means "unset" here, and the binary would reject it.
+        environment = {name: value for name, value in os.environ.items() if value or not name.startswith("REKINDLE_")}
+        try:
+            # In its own session it outlives the Ctrl-C after which this process finishes its steps.
+            self._process = subprocess.Popen(
+                [binary, "embedded", "--for-parent", "-o", "json"],
+                env=environment,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise AppError(f"cannot run {binary}: {error.strerror}") from None
+        assert self._process.stdin is not None
+        forks.parent_only.add(self._process.stdin)
+
+    def wait(self) -> dict[str, Any]:
+        """Returns the arguments of `Client` once the cluster is ready."""
+        assert self._process.stdout is not None
+        try:
+            address = json.loads(self._process.stdout.readline())
+            client = {"endpoints": address["endpoints"], "secret_file": address["secret_file"]}
+        except (ValueError, KeyError, TypeError):
+            raise Unavailable(self.leave() or "the embedded cluster did not start") from None
+        _announce(address["directory"], address["web"])
+        return client
+
+    def leave(self) -> str:
+        """If no other process uses the cluster, waits until it has stopped. Returns the command's error message."""
+        if self._process.returncode is None:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                _, errors = self._process.communicate(b"\n", _EXIT_TIMEOUT)
+                return errors.decode(errors="replace").strip().removeprefix("error: ")
+        return ""
+
+
+def _binary() -> str:
+    try:
+        return find_binary()
+    except AppError:
+        linux = "install the wheel for Linux, or set REKINDLE to the binary"
+        remedy = linux if sys.platform == "linux" else "it runs only on Linux, so start a cluster with Docker Compose"
+        raise AppError(
+            f"REKINDLE_ENDPOINTS names no cluster, and an embedded one needs the `rekindle` binary\nhint: {remedy}"
+        ) from None
+
+
+@functools.cache
+def _announce(directory: str, web: str) -> None:
+    # A warning, because a container that lacks its endpoints would otherwise use a temporary disk unnoticed.
+    message = "REKINDLE_ENDPOINTS is not set, so sessions are kept in %s (web UI: %s)"
+    logging.getLogger("rekindle").warning(message, directory, web)

@@ -1,0 +1,16 @@
+"""The arguments of `App.serve`."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+
+class Options(NamedTuple):
+    """An empty version is the default one, and no roles stand for all."""
+
+    state: Any
+    version: str
+    roles: list[str]
+    grace_seconds: float
+    client: dict[str, Any]
+    """The arguments of `Client`."""

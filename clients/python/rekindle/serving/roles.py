@@ -1,0 +1,113 @@
+"""The private thread on which an attached worker's roles run."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import logging
+import socket
+import sys
+import threading
+import time
+from functools import partial
+from typing import Any
+
+from .. import hooks
+from ..app import App
+from ..codecs import failures
+from ..errors import terminal_error
+from ..worker.diagnostics import mistakes, watchdog
+from ..worker.host import Host
+from ..worker.instance import Instance
+from ..worker.loading import Loader
+from ..worker.replay.resources import MAX_THREADS
+from ..worker.transport import loops
+from ..worker.transport.lease import Lease
+from .connection import LeasedConnection
+from .threads import DaemonThreads
+
+_STALL_SECONDS = 1.0
+_UNWIND_TIMEOUT = 1.0
+_logger = logging.getLogger("rekindle")
+
+
+class RoleThread:
+    """One event loop, with a `Host` for each connection. Other threads call the public methods."""
+
+    def __init__(self, app: App, state: Any, step_loop: asyncio.AbstractEventLoop | None) -> None:
+        self.step_loop = step_loop
+        self._app = app
+        self._context = contextvars.copy_context()
+        self._selector = watchdog.WatchedSelector()
+        self._loop = mistakes.WorkerLoop(self._selector)
+        self._loader = Loader(app.load_hooks, self._loop, self._context, state, self._call_load_hook)
+        self._threads = DaemonThreads(MAX_THREADS)
+        self._progress = (-1, 0.0)
+        self._is_closing = False
+        self._thread = threading.Thread(target=self._run, name="rekindle-roles", daemon=True)
+        self._thread.start()
+
+    def host(self, stream: socket.socket, lease: Lease, changed: threading.Event) -> LeasedConnection:
+        """Runs the instances that arrive on a socket, until it closes."""
+        connection = LeasedConnection(stream, self._loop, self._selector.wait_for_input, lease, changed)
+        self._loop.call_soon_threadsafe(self._listen, connection, context=self._context.copy())
+        return connection
+
+    def stall(self) -> watchdog.Stall | None:
+        """What blocks the loop, if it has made no progress since a call a second ago."""
+        iterations, since = self._progress
+        if self._selector.is_waiting or iterations != self._selector.iterations:
+            self._progress = (self._selector.iterations, time.monotonic())
+        elif time.monotonic() - since > _STALL_SECONDS and (frame := sys._current_frames().get(self._thread.ident or 0)):
+            return watchdog.examine(frame)
+        return None
+
+    def close(self) -> None:
+        """Ends the thread, unless a role blocks it."""
+        self._is_closing = True
+        loops.post(self._loop, self._loop.stop)
+        self._thread.join(2 * _UNWIND_TIMEOUT)
+
+    def _run(self) -> None:
+        loop = self._loop
+        asyncio.set_event_loop(loop)
+        while True:
+            try:
+                loop.run_forever()
+            except (SystemExit, KeyboardInterrupt):
+                # The task that raised it also passes it to the role that awaits it.
+                _logger.exception("a task of app `%s` tried to end the process", self._app.name)
+            if self._is_closing:
+                break
+        loop.run_until_complete(self._unwind())
+        loop.set_exception_handler(lambda _loop, _context: None)
+        loop.close()
+        self._threads.shutdown()
+
+    async def _unwind(self) -> None:
+        for _ in range(2):
+            await asyncio.sleep(0)
+            if tasks := [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.cancel()]:
+                await asyncio.wait(tasks, timeout=_UNWIND_TIMEOUT / 2)
+
+    def _listen(self, connection: LeasedConnection) -> None:
+        host = Host(self._app, self._loop, connection.write)
+        host.loader, host.on_exception = self._loader, _log_exception
+        host.resources.lease, host.resources.threads = connection.lease, self._threads
+        connection.closed.add_done_callback(lambda _: host.abandon())
+        connection.listen(host.receive)
+
+    async def _call_load_hook(self, function: hooks.Hook) -> Any:
+        """A pool that it opens must belong to the loop of the steps."""
+        if self.step_loop is not None and inspect.iscoroutinefunction(function):
+            return await loops.run_on(self.step_loop, partial(hooks.call, function))
+        return await hooks.call(function)
+
+
+def _log_exception(instance: Instance, error: BaseException) -> None:
+    if terminal_error(error) is None:
+        start = instance.run.start
+        details = (start["role"], start["session"], failures.format_traceback(error).rstrip())
+        # The session's log has the traceback already.
+        contextvars.Context().run(_logger.error, "role `%s` of session `%s` failed:\n%s", *details)

@@ -1,0 +1,85 @@
+"""The context manager that `App.serve` returns."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from ..app import App
+from ..errors import UsageError
+from . import manifest
+from .embedded import EmbeddedCluster
+from .options import Options
+
+if TYPE_CHECKING:
+    from ..client.aio import AsyncClient
+    from ..client.sync import Client
+    from .worker import Worker
+
+
+class Serving:
+    """Nothing connects until the block is entered, so a server may create it before it forks."""
+
+    def __init__(self, app: App, options: Options) -> None:
+        manifest.check(app, options.roles)
+        self._app = app
+        self._options = options
+        self._worker: Worker | None = None
+
+    def __enter__(self) -> Client:
+        with self._starting(None) as worker:
+            from ..client.sync import Client
+
+            self._client = Client(**worker.ready.result())
+        return self._client
+
+    def __exit__(self, *_exception: object) -> None:
+        if worker := self._stop():
+            try:
+                worker.stopped.result()
+            finally:
+                worker.stop(0)
+                self._client.close()
+
+    async def __aenter__(self) -> AsyncClient:
+        with self._starting(asyncio.get_running_loop()) as worker:
+            from ..client.aio import AsyncClient
+
+            self._async_client = AsyncClient(**await asyncio.wrap_future(worker.ready))
+        return self._async_client
+
+    async def __aexit__(self, *_exception: object) -> None:
+        if worker := self._stop():
+            try:
+                await asyncio.wrap_future(worker.stopped)
+            finally:
+                worker.stop(0)
+                await self._async_client.close()
+
+    @contextlib.contextmanager
+    def _starting(self, loop: asyncio.AbstractEventLoop | None) -> Iterator[Worker]:
+        if self._worker is not None and self._worker.process == os.getpid():
+            raise UsageError("this `app.serve(...)` is already running")
+        revision = manifest.describe(self._app, self._options.roles)
+        # The cluster starts while gRPC is imported.
+        embedded = EmbeddedCluster.unless_configured(self._options.client)
+        from .worker import Worker
+
+        worker = self._worker = Worker(self._app, self._options, revision, embedded, loop)
+        try:
+            yield worker
+        except BaseException:
+            self._worker = None
+            worker.stop(0)
+            raise
+
+    def _stop(self) -> Worker | None:
+        """Returns None in a forked child, which has none of the worker's threads."""
+        worker, self._worker = self._worker, None
+        if worker is None or worker.process != os.getpid():
+            return None
+        worker.stop(self._options.grace_seconds)
+        return worker

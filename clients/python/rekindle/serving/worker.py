@@ -1,0 +1,152 @@
+"""The life of an attached worker: it registers, follows the list of agents, and drains."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import os
+import threading
+from concurrent.futures import Future
+from typing import Any
+
+from ..app import App
+from ..codecs import references
+from ..errors import ClientError, Unavailable
+from ..worker.transport.lease import now
+from .agents import CANCEL_TIMEOUT, AgentLink
+from .embedded import EmbeddedCluster
+from .manifest import Revision
+from .options import Options
+from .registry import Registry
+from .roles import RoleThread
+
+_MIN_INTERVAL = 0.02
+_LOCATE_INTERVAL = 2.0
+_SLOW_STOP_SECONDS = 1.0
+_MAX_GRACE_SECONDS = 365 * 86400.0
+_logger = logging.getLogger("rekindle")
+
+
+class Worker:
+    """Starts when it is created. All that blocks happens in its threads, so callers may wait in any way."""
+
+    def __init__(
+        self,
+        app: App,
+        options: Options,
+        revision: Revision,
+        embedded: EmbeddedCluster | None,
+        step_loop: asyncio.AbstractEventLoop | None,
+    ) -> None:
+        self.process = os.getpid()
+        self.ready: Future[dict[str, Any]] = Future()
+        """Gets the arguments of `Client` once an agent can give this worker sessions."""
+        self.stopped: Future[None] = Future()
+        for future in (self.ready, self.stopped):
+            future.set_running_or_notify_cancel()
+        self._embedded = embedded
+        self._registry: Registry | None = None
+        self._links: dict[str, AgentLink] = {}
+        self._news = threading.Event()
+        self._stop_at = math.inf
+        self._problem = ""
+        references.note_script(app.source)
+        self._roles = RoleThread(app, options.state, step_loop)
+        threading.Thread(target=self._run, args=(options, revision), name="rekindle-worker", daemon=True).start()
+
+    def stop(self, grace_seconds: float) -> None:
+        """Begins the shutdown, or shortens it."""
+        self._stop_at = min(self._stop_at, now() + min(grace_seconds, _MAX_GRACE_SECONDS))
+        for link in self._links.copy().values():
+            link.stop(self._stop_at)
+        self._news.set()
+        if self._registry is not None:
+            self._registry.close()
+
+    def _run(self, options: Options, revision: Revision) -> None:
+        failure: BaseException = Unavailable("the worker was stopped before it had attached")
+        try:
+            with contextlib.ExitStack() as cleanup:
+                if self._embedded is not None:
+                    cleanup.callback(self._embedded.leave)
+                cleanup.callback(self._roles.close)
+                cleanup.callback(self._drain, options.grace_seconds)
+                client = options.client | (self._embedded.wait() if self._embedded else {})
+                self._registry = Registry(revision, options, client)
+                self._attach(self._registry)
+                self.ready.set_result(client)
+                self._follow(self._registry)
+        except BaseException as error:
+            failure = error
+        if not self.ready.done():
+            self.ready.set_exception(failure)
+        self.stopped.set_result(None)
+
+    def _attach(self, registry: Registry) -> None:
+        deadline, interval = now() + registry.settings.timeout, _MIN_INTERVAL
+        registry.is_outdated.set()
+        while self._stop_at == math.inf and not self._is_attached():
+            for link in self._links.values():
+                if link.refusal is not None:
+                    raise link.refusal
+            try:
+                self._refresh(registry)
+            except ClientError as error:
+                # A new cluster raises its feature level when its nodes have met.
+                if error.code != "LEVEL" or now() > deadline:
+                    raise
+            if now() > deadline:
+                _logger.warning("no agent has accepted this worker yet, so sessions stay queued; retrying")
+                return
+            interval = self._wait(interval)
+
+    def _follow(self, registry: Registry) -> None:
+        interval = _MIN_INTERVAL
+        while self._stop_at == math.inf:
+            if self._is_attached():
+                interval = _MIN_INTERVAL
+                self._wait(_LOCATE_INTERVAL)
+            else:
+                interval = self._wait(interval)
+            # An embedded cluster has one agent.
+            if self._stop_at != math.inf or (self._embedded and self._is_attached()):
+                continue
+            try:
+                self._refresh(registry)
+                self._problem = ""
+            except Exception as error:
+                if self._stop_at == math.inf and str(error) != self._problem:
+                    _logger.warning("cannot look up the agents: %s; retrying", error)
+                self._problem = str(error)
+                registry.reload_credentials()
+
+    def _refresh(self, registry: Registry) -> None:
+        if registry.is_outdated.is_set():
+            registry.register()
+        agents = registry.locate()
+        links = self._links = {name: link for name, link in self._links.items() if link.thread.is_alive()}
+        for name, link in links.items():
+            link.address = agents.pop(name, None)
+        for name, address in agents.items():
+            links[name] = AgentLink(name, address, registry, self._roles, self._news)
+
+    def _drain(self, grace_seconds: float) -> None:
+        self.stop(grace_seconds)
+        warn_at = now() + _SLOW_STOP_SECONDS
+        for link in self._links.values():
+            while (lease := link.lease) is not None and now() < self._stop_at + 2 * CANCEL_TIMEOUT:
+                link.thread.join(_SLOW_STOP_SECONDS)
+                if warn_at < now() < self._stop_at and lease.running_steps:
+                    warn_at = math.inf
+                    _logger.warning("waiting up to %.0f s for running steps to finish", self._stop_at - now())
+
+    def _is_attached(self) -> bool:
+        return any(link.lease is not None for link in self._links.values())
+
+    def _wait(self, interval: float) -> float:
+        """Waits for news of a link, and returns the next interval."""
+        if self._news.wait(interval):
+            self._news.clear()
+        return min(2 * interval, _LOCATE_INTERVAL)

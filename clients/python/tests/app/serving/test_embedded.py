@@ -1,0 +1,216 @@
+"""`app.run` and `app.serve` without a cluster, in programs of their own."""
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+
+from tools.cluster import TIMEOUT, Commands, until
+
+pytestmark = pytest.mark.independent
+
+PROLOGUE = """
+import dataclasses, os, sys, time, rekindle
+app = rekindle.App("shop")
+
+@dataclasses.dataclass
+class Receipt:
+    name: str
+
+@rekindle.step(idempotent=True)
+def act(name):
+    with open("effects", "a") as file:
+        print(name, file=file)
+    while os.path.exists(f"hold-{name}"):
+        time.sleep(0.01)
+    return Receipt(name)
+
+@app.workflow
+async def order(ctx) -> str:
+    return "".join([(await act(name)).name for name in "abc"])
+"""
+RUN = 'if __name__ == "__main__": print(app.run(order, id="order-1"))'
+
+
+class Project(Commands):
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.environment["REKINDLE_DIR"] = ".rekindle"
+        self.started = []
+        (directory / "effects").touch()
+
+    def write(self, source):
+        (self.cwd / "app.py").write_text(PROLOGUE + textwrap.dedent(source))
+
+    def python(self, *arguments, **variables):
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        command = [sys.executable, "-u", *(arguments or ["app.py"])]
+        self.started.append(subprocess.Popen(command, cwd=self.cwd, env=self.environment | variables, text=True, **pipes))
+        return self.started[-1]
+
+    def held_at(self, name, *arguments, **variables):
+        (self.cwd / f"hold-{name}").touch()
+        process = self.python(*arguments, **variables)
+        until(lambda: name in self.effects() or process.poll() is not None)
+        assert process.poll() is None, process.communicate()
+        return process
+
+    def release(self, name):
+        (self.cwd / f"hold-{name}").unlink()
+
+    def effects(self):
+        return (self.cwd / "effects").read_text().split()
+
+    def processes(self):
+        """The command lines of the processes in this directory, by their ids."""
+        found = {}
+        for entry in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                if (entry / "cwd").readlink().is_relative_to(self.cwd):
+                    found[int(entry.name)] = (entry / "cmdline").read_text()
+        return found
+
+
+def finish(process, stdin="", status=0):
+    output, errors = process.communicate(stdin, TIMEOUT)
+    assert process.returncode == status, errors
+    return output, errors
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = Project(tmp_path)
+    yield project
+    for process in project.started:
+        with process:
+            process.kill()
+    until(lambda: not project.processes(), "the end of the embedded cluster")
+    shutil.rmtree(tmp_path / ".rekindle", ignore_errors=True)
+
+
+def test_a_killed_program_leaves_nothing_running_and_continues(project):
+    project.write(RUN)
+    project.held_at("b").kill()
+    until(lambda: not project.processes())
+    project.release("b")
+    output, errors = finish(project.python())
+    assert (output, project.effects()) == ("abc\n", ["a", "b", "b", "c"])
+    assert errors.count(str(project.cwd / ".rekindle")) == 1
+    assert not any("--server" in command for command in project.processes().values())
+    assert project.json("session", "show", "order-1")["status"] == "completed"
+
+
+@pytest.mark.slow
+def test_a_worker_shares_the_cluster_and_continues_the_session_of_an_interrupted_script(project):
+    project.write(f"import signal; signal.signal(signal.SIGINT, signal.default_int_handler)\n{RUN}")
+    script = project.held_at("b")
+    worker = project.python("-m", "rekindle", "worker", "app:app")
+    assert any("serving app `shop`" in line for line in worker.stderr)
+    script.send_signal(signal.SIGINT)
+    assert any("running steps" in line for line in script.stderr)
+    project.release("b")
+    finish(script, status=-signal.SIGINT)
+    client = "import rekindle; print(rekindle.Client().session('order-1').result(or_paused=True))"
+    assert finish(project.python("-c", client))[0] == "abc\n"
+    assert project.effects() == ["a", "b", "c"]
+    worker.terminate()
+    finish(worker)
+
+
+@pytest.mark.slow
+def test_a_killed_cluster_is_started_again(project):
+    project.write(RUN)
+    script = project.held_at("b")
+    [server] = [id for id, command in project.processes().items() if "--server" in command]
+    os.kill(server, signal.SIGKILL)
+    until(lambda: server not in project.processes())
+    project.release("b")
+    assert finish(script)[0] == "abc\n"
+    assert project.effects() == ["a", "b", "b", "c"]
+
+
+@pytest.mark.slow
+def test_a_forked_child_does_not_keep_the_cluster(project):
+    project.write("""
+        with app.serve():
+            if os.fork():
+                os._exit(0)
+            print(os.getpid())
+            sys.stdin.read()
+        print("left")
+        os._exit(0)
+    """)
+    parent = project.python()
+    child = int(parent.stdout.readline())
+    until(lambda: list(project.processes()) == [child])
+    assert finish(parent)[0] == "left\n"
+
+
+@pytest.mark.slow
+def test_a_replay_with_another_hash_order_stops_before_any_step(project):
+    project.write("""
+        @app.workflow
+        async def unordered(ctx):
+            await act("".join(set("abcdefghijklmnop")))
+            await act("last")
+        app.run(unordered, id="order-1")
+    """)
+    first = project.held_at("last", PYTHONHASHSEED="1")
+    first.kill()
+    first.wait()
+    project.release("last")
+    _, errors = finish(project.python(PYTHONHASHSEED="2"), status=1)
+    assert "SessionPaused" in errors and "PYTHONHASHSEED" in errors
+    assert len(project.effects()) == 2
+
+
+@pytest.mark.slow
+def test_a_breakpoint_uses_the_terminal(project):
+    project.write("""
+        @app.workflow
+        async def debugged(ctx, number):
+            breakpoint()
+            return ctx.incarnation
+        print("incarnation", app.run(debugged, 21))
+    """)
+    output, _ = finish(project.python(), "p 2 * number\ncontinue\n")
+    assert "(Pdb) 42" in output and "incarnation 1" in output
+
+
+@pytest.mark.slow
+def test_a_notebook_runs_an_edited_cell(project):
+    from jupyter_client import KernelManager
+
+    kernel = KernelManager(connection_file=str(project.cwd / "kernel.json"), transport="ipc", ip=str(project.cwd / "k"))
+    kernel.start_kernel(cwd=str(project.cwd), env=project.environment | {"IPYTHONDIR": str(project.cwd / "ipython")})
+    client = kernel.client()
+    try:
+        client.start_channels()
+        client.wait_for_ready(TIMEOUT)
+
+        def cell(source):
+            reply = client.execute(source, user_expressions={"it": "result"}, reply=True, timeout=TIMEOUT)["content"]
+            assert reply["status"] == "ok", json.dumps(reply)
+            return reply["user_expressions"]["it"]["data"]["text/plain"]
+
+        edited = "@app.workflow\nasync def order(ctx):\n    return (await act('edited')).name\nresult = app.run(order)"
+        served = "async with app.serve() as flows:\n    result = [await (await flows.start(order)).result()]"
+        assert cell(PROLOGUE + "result = app.run(order)") == "'abc'"
+        assert cell(edited) == "'edited'"
+        assert cell(served) == "['edited']"
+    finally:
+        client.stop_channels()
+        kernel.shutdown_kernel(now=True)
+
+
+def test_a_directory_that_cannot_be_used_is_reported(project):
+    project.write(RUN)
+    _, errors = finish(project.python(REKINDLE_DIR="effects"), status=1)
+    assert "cannot use the directory" in errors and "REKINDLE_DIR" in errors

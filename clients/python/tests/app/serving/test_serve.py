@@ -1,0 +1,112 @@
+"""`app.serve` in the test's own process, on a real cluster."""
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+import threading
+import warnings
+
+import pytest
+import uvloop
+
+import rekindle
+from tools.cluster import TIMEOUT, Cluster, until
+
+
+def process_settings():
+    root = logging.getLogger()
+    handlers = [signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)]
+    return handlers, root.level, list(root.handlers), sys.breakpointhook, sys.stdout, warnings.showwarning
+
+
+def test_async_steps_run_on_the_callers_loop_and_the_process_is_left_as_it_was(cluster):
+    app, before, threads = rekindle.App("served-loops"), process_settings(), set(threading.enumerate())
+
+    @app.workflow
+    async def flow(ctx):
+        async def use_pool():
+            await ctx.stream("token")
+            return asyncio.get_running_loop() is ctx.loaded
+
+        with pytest.raises(rekindle.StepTimeout):
+            await ctx.step("hang", asyncio.sleep, TIMEOUT, timeout=0.01)
+        steps = await asyncio.gather(ctx.step("direct", use_pool), ctx.step("wrapped", lambda: use_pool()))
+        return [asyncio.get_running_loop() is ctx.loaded, *steps]
+
+    async def main():
+        async with app.serve(state=asyncio.get_running_loop(), endpoints=cluster.endpoints) as client:
+            assert process_settings() == before
+            return await (await client.start(flow)).result(TIMEOUT, or_paused=True)
+
+    loop = uvloop.new_event_loop()
+    try:
+        assert loop.run_until_complete(main()) == [False, True, True]
+    finally:
+        loop.close()
+    until(lambda: not any(it.name.startswith("rekindle") for it in set(threading.enumerate()) - threads))
+
+
+def test_a_map_runs_with_its_own_load_function(cluster):
+    app = rekindle.App("served-map")
+
+    @app.map(load=lambda: 10, workers=2)
+    def scale(item, factor):
+        return item * factor
+
+    assert app.run(scale, [1, 2, 3], state="unused", endpoints=cluster.endpoints).results == [10, 20, 30]
+
+
+def test_two_services_share_a_protocol_with_imports(cluster, tmp_path):
+    (tmp_path / "pay").mkdir()
+    (tmp_path / "pay/Parts.scr").write_text("module pay.Parts; aux global protocol Ask(role a, role b) { ok() from b to a; }")
+    (tmp_path / "pay/Main.scr").write_text(
+        "// module x;\nmodule pay.Main; import pay.Parts as P; global protocol Pay(role shop, role bank) { do P.Ask(shop, bank); }"
+    )
+    shop, bank = (rekindle.App("served-services", tmp_path / "pay/Main.scr") for _ in range(2))
+
+    @shop.role("shop")
+    async def buy(ctx):
+        return (await ctx.receive("bank")).label
+
+    @bank.role("bank")
+    async def approve(ctx):
+        await ctx.send("shop", "ok")
+
+    with bank.serve(roles=["bank"], endpoints=cluster.endpoints):
+        assert shop.run(roles=["shop"], endpoints=cluster.endpoints, timeout=TIMEOUT) == "ok"
+
+
+async def echo(ctx, data: bytes) -> bytes:
+    return data
+
+
+def test_mistakes_are_refused_by_name(cluster):
+    app = rekindle.App("served-mistakes")
+    app.workflow(hosting="process")(echo)
+    with pytest.raises(rekindle.InvalidRequest, match="hosting"):
+        app.run(echo, endpoints=cluster.endpoints)
+    with pytest.raises(rekindle.AppError, match="no code for the role `bank`"):
+        app.serve(roles=["bank"])
+    with pytest.raises(rekindle.UsageError, match="42 is not a workflow"):
+        app.run(42)
+    with pytest.raises(rekindle.UsageError, match="REKINDLE_ENDPOINTS"):
+        app.run(echo, token="a token without a cluster")
+    with pytest.raises(rekindle.AppError, match="set SERVED_COLOUR"):
+        rekindle.App("other", environment={"SERVED_COLOUR": "red"}).serve()
+
+
+@pytest.mark.slow
+def test_a_worker_with_only_a_token_and_the_ca_follows_its_agent(tmp_path):
+    app, data = rekindle.App("secure"), os.urandom(3 << 20)
+    app.workflow(echo)
+    with Cluster(tmp_path, nodes=1, secure=True) as cluster:
+        until(lambda: not cluster.run("cluster", "token", "create", "pod", "token", "--worker", "secure").returncode)
+        options = {"endpoints": cluster.endpoints, "tls_ca": tmp_path / "tls/client/ca.pem"}
+        with app.serve(token_file=tmp_path / "token", **options) as client:
+            assert client.start(echo, data).result(TIMEOUT) == data
+            cluster.restart_agent()
+            assert client.start(echo, b"again").result(TIMEOUT) == b"again"
+        with pytest.raises(rekindle.Unauthenticated):
+            app.run(echo, token="wrong", **options)
