@@ -45,8 +45,12 @@ jobs:
           path: target/dist/rekindle[-_]*
           if-no-files-found: error
 
+  # macOS and Windows.
+  portable:
+    uses: ./.github/workflows/portable.yml
+
   release:
-    needs: build
+    needs: [build, portable]
     if: github.ref_type == 'tag'
     runs-on: ubuntu-latest
     permissions:

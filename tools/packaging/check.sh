@@ -32,9 +32,10 @@ in_container() {
 
 # pip's downloads are not part of the measured time.
 check_wheel() {
-    python3 -m pip download --quiet --only-binary=:all: --python-version 3.11 --dest "$work/wheels" "$dist"/rekindle-*.whl
+    python3 -m pip download --quiet --only-binary=:all: --python-version 3.11 --dest "$work/wheels" "$dist"/rekindle-*linux*.whl
     in_container 'python3 -m venv venv; . venv/bin/activate; pip install -q --no-index /wheels/*.whl
-        python -c "import rekindle, rekindle_worker; rekindle.Client"'
+        python -c "import rekindle, rekindle_worker; rekindle.Client"
+        rekindle init own > /dev/null; [ "$(python own/app.py)" = "book: paid 42" ]'
 }
 
 check_tarball() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Usage: dist.sh BINARY DIRECTORY [wheel] [tarball] [deb] [image]
-# Packages a built `rekindle` binary, by default in all four ways, and writes SHA256SUMS. Compiles nothing.
+# Usage: dist.sh BINARY DIRECTORY [wheel] [pure] [tarball] [deb] [image]
+# Packages a built `rekindle` binary, by default in all five ways, and writes SHA256SUMS. Compiles nothing.
 # Needs maturin in PATH. The image needs the wheel, and is tagged $IMAGE (default: rekindle:VERSION).
 set -euo pipefail
 [ $# -ge 2 ] || { sed -n 's/^# //; 2,4p' "$0" >&2; exit 2; }
@@ -40,9 +40,17 @@ make_wheel() {
     copy_python "$work/wheel/clients/python"
     cp "$root"/{pyproject.toml,README.md,LICENSE} "$work/LICENSE-THIRD-PARTY" "$work/wheel"
     sed -i "s|^manifest-path = \"|&$root/|" "$work/wheel/pyproject.toml"
-    rm -f "$out"/rekindle-*.whl
+    rm -f "$out"/rekindle-*linux*.whl
     (cd "$work/wheel" && CARGO=$root/tools/packaging/prebuilt-cargo PREBUILT=$binary \
         maturin build --auditwheel check --target-dir "$work/maturin" --out "$out")
+}
+
+# The package without the binary, for every platform. On Linux, pip prefers the other wheel.
+make_pure() {
+    copy_python "$work/pure"
+    cp "$root"/clients/python/{pyproject.toml,README.md} "$root/LICENSE" "$work/pure"
+    rm -f "$out"/rekindle-*-any.whl
+    python3 -m pip wheel --quiet --no-deps --wheel-dir "$out" "$work/pure"
 }
 
 make_tarball() {
@@ -86,13 +94,13 @@ make_image() {
     base=$("$root/docker/base-image.sh")
     python=3.11 # That of the base image.
     python3 -m pip download --quiet --only-binary=:all: --python-version "$python" --dest "$work/image/wheels" \
-        "$out"/rekindle-*.whl uv
+        "$out"/rekindle-*linux*.whl uv
     cp "$root/tools/packaging/Dockerfile" "$work/image"
     docker build --quiet --build-arg "BASE=$base" --build-arg "VERSION=$version" --tag "$image" "$work/image" > /dev/null
     docker save "$image" | gzip > "$out/rekindle-$version-$(uname -m)-image.tar.gz"
 }
 
-[ $# -gt 0 ] || set -- wheel tarball deb image
+[ $# -gt 0 ] || set -- wheel pure tarball deb image
 for part; do
     "make_$part"
 done

@@ -1,0 +1,53 @@
+# Builds the pure wheel, and tests its client and attached worker on the systems that have no `rekindle` binary.
+name: portable
+
+on:
+  pull_request:
+    paths: ["clients/python/**"]
+  workflow_call:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  wheel:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: cp LICENSE clients/python && python3 -m pip wheel --no-deps --wheel-dir dist ./clients/python
+      - uses: actions/upload-artifact@v4
+        with:
+          name: pure-wheel
+          path: dist/rekindle-*-any.whl
+          if-no-files-found: error
+
+  test:
+    needs: wheel
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-latest, windows-latest]
+        python: ["3.10", "3.13"]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 15
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          sparse-checkout: /clients/python/tests/portable/
+          sparse-checkout-cone-mode: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/download-artifact@v4
+        with:
+          name: pure-wheel
+          path: dist
+      - run: python -m pip install dist/*.whl pytest
+      - run: python -m pytest clients/python/tests/portable
