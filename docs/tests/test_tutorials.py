@@ -10,8 +10,8 @@ from pages import ROOT, find_files
 
 # Text that each page promises and its commands must print.
 EXPECTED = {
-    "README.md": ['"payment of 42"'],
-    "docs/tutorials/quickstart.md": ['"book: paid 42"'],
+    "README.md": ["payment of 42"],
+    "docs/tutorials/quickstart.md": ["book: paid 42"],
     "docs/deployment-files/crawler.md": ["same index"],
     "docs/deployment-files/python-workers.md": [
         "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"

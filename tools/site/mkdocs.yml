@@ -88,16 +88,19 @@ nav:
       - concepts/failures.md
       - concepts/glossary.md
   - Writing apps:
+      - guides/writing/own-process.md
       - guides/writing/errors.md
       - guides/writing/sagas.md
       - guides/writing/signals.md
+      - guides/writing/callbacks.md
       - guides/writing/outputs.md
       - guides/writing/child-sessions.md
       - guides/writing/flow-control.md
-      - guides/writing/map.md
+      - guides/map.md
       - guides/writing/ai-agents.md
       - guides/writing/testing.md
       - guides/writing/existing-service.md
+      - guides/writing/sql.md
       - guides/writing/from-dbos.md
   - Several roles:
       - guides/roles/protocols.md
@@ -141,6 +144,7 @@ nav:
   - Reference:
       - reference/workflows.md
       - reference/python-sdk.md
+      - reference/python-values.md
       - api/python.md
       - reference/typescript-sdk.md
       - api/typescript.md
