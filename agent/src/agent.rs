@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use futures::Stream;
+use futures::{FutureExt, Stream, TryStreamExt};
 use rekindle_blobs::{Blobs, Janitor};
 use rekindle_deployment::{
     AgentStats, Carriers, ChannelService, Host, MAX_MESSAGE_BYTES, Sessions, SpaceMonitor, Store, Versions, signals,
@@ -44,7 +44,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::{Apps, Inventory, WorkerService};
+use crate::apps::{Apps, Inventory};
 use crate::dispatch::{Engines, Uplink};
 use crate::error::{AgentError, StartError};
 use crate::link::{ClusterIdentity, Link, LinkSetup};
@@ -205,8 +205,7 @@ impl Agent {
         let engines = Engines { apps: Arc::new(apps.with_blobs(blobs.clone())), deployment: Sessions::new(host) };
 
         let incoming = transport.secured(listener, config.connections.connections);
-        let service = (ChannelService::new(engines.deployment.clone()), engines.apps.worker_service());
-        tasks.spawn(serve(service, Guard::new(config.secret), incoming, stop.clone(), Arc::clone(&failure)));
+        tasks.spawn(serve(engines.clone(), Guard::new(config.secret), incoming, stop.clone(), Arc::clone(&failure)));
 
         let setup = LinkSetup {
             agent: config.id,
@@ -426,15 +425,21 @@ fn open_data_dir(folder: &Path) -> Result<(File, WorkerRecords), StartError> {
     Ok((lock, records))
 }
 
-/// Serves other agents until this agent stops. A failure of the server stops the agent.
+/// Serves other agents and attached workers until this agent stops. A failure of the server stops the agent.
 async fn serve(
-    (service, workers): (ChannelService, WorkerService),
+    Engines { apps, deployment }: Engines,
     guard: Guard,
     incoming: impl Stream<Item = io::Result<AcceptedStream<Connection>>> + Send + 'static,
     stop: CancellationToken,
     failure: Arc<OnceLock<AgentError>>,
 ) {
-    let service = ChannelsServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let (workers, for_workers) = (apps.worker_service(), guard.clone());
+    // The listener limits the number of connections.
+    let incoming = incoming
+        .map_ok(move |socket| Arc::clone(&apps).intercept(socket, for_workers.clone()).map(Ok))
+        .try_buffer_unordered(usize::MAX)
+        .try_filter_map(futures::future::ok);
+    let service = ChannelsServer::new(ChannelService::new(deployment)).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let known = guard.clone();
     let arriving = RequestLimitLayer::new(
         Memory::default(),

@@ -11,7 +11,7 @@
 //! Invariants
 //! * no message is delivered before the monitor has checked it;
 //! * a step runs only after every choice that led to it is durable, and a role sees an outcome only after that is durable;
-//! * a role's next instance starts only after the previous one has confirmed `abort`, or its process has exited.
+//! * a role's next instance starts only after the previous one has confirmed `abort`, or its process has exited or lost its lease.
 
 mod channels;
 mod hosting;
@@ -20,4 +20,4 @@ mod journal;
 mod recovery;
 mod session;
 
-pub use hosting::{Effect, Engine, ProcessId, Remote, handover};
+pub use hosting::{Disconnection, Effect, Engine, ProcessId, Remote, handover};

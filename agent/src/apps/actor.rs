@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
+use super::attached::{Bridge, Roster};
 use super::code::CodeDir;
 use super::delegated::{Delegations, Exit};
 use super::process::{self, Event, Process};
@@ -26,7 +27,7 @@ use super::shared::{BufferId, SharedBodies};
 use super::socket::{Outgoing, ToProcess};
 use super::store::Store;
 use super::values::{Ready, Values};
-use super::{Environment, memory};
+use super::{Environment, echo, memory};
 
 const INPUT_QUEUE_CAPACITY: usize = 256;
 /// Deadlines further away are reached in several sleeps.
@@ -47,6 +48,7 @@ pub(super) struct Actor {
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     processes: HashMap<ProcessId, Process>,
     remote: RemoteWorkers,
+    attached: Bridge,
     delegations: Delegations,
     is_draining: bool,
     code: BTreeMap<RevisionId, Arc<CodeDir>>,
@@ -58,9 +60,20 @@ pub(super) struct Actor {
     origin: (Instant, Duration),
 }
 
+fn time_since((instant, unix_time): (Instant, Duration)) -> EntryTime {
+    EntryTime((unix_time + instant.elapsed()).as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+impl Drop for Actor {
+    fn drop(&mut self) {
+        self.attached.abort(self.engine.instances());
+    }
+}
+
 impl Actor {
     pub(super) fn new(
         host: &Host,
+        roster: &Roster,
         environment: Arc<Environment>,
         store: Option<Arc<Store>>,
         tasks: TaskTracker,
@@ -73,6 +86,7 @@ impl Actor {
             engine: engine.on_agent(&host.agent.0).with_probes(),
             delegations: Delegations::new(host.agent.clone(), environment.grants.clone(), tasks.clone()),
             remote: RemoteWorkers::new(environment.dialer.clone(), events.0.clone()),
+            attached: Bridge::new(roster),
             is_draining: false,
             environment,
             tasks,
@@ -90,7 +104,7 @@ impl Actor {
     }
 
     fn now(&self) -> EntryTime {
-        EntryTime((self.origin.1 + self.origin.0.elapsed()).as_millis().try_into().unwrap_or(u64::MAX))
+        time_since(self.origin)
     }
 
     /// Runs until it is dropped, which kills its workers.
@@ -102,6 +116,9 @@ impl Actor {
             tokio::select! {
                 Some(input) = self.inputs.recv() => self.input(input),
                 Some(event) = self.events.1.recv() => self.event(event),
+                Some(notice) = self.attached.notices.recv() => {
+                    self.attached.apply(notice, &mut self.engine, || time_since(self.origin));
+                }
                 Some(ready) = self.values.next() => self.resume(ready),
                 Some(buffer) = self.shared.1.recv() => self.release(buffer),
                 Some(handover) = self.remote.next_handover() => self.inherit(handover),
@@ -255,13 +272,15 @@ impl Actor {
         match (self.processes.get(&process), outgoing) {
             (Some(local), outgoing) => local.write(outgoing),
             (None, Outgoing::Frames(frames)) if self.remote.contains(process) => self.remote.write(process, frames),
-            (None, _) => {}
+            (None, Outgoing::Frames(frames)) => self.attached.write(process, frames),
+            (None, Outgoing::Process(_)) => {}
         }
     }
 
     fn kill(&mut self, process: ProcessId) {
         if self.processes.remove(&process).is_none() {
             self.remote.kill(process);
+            self.attached.kill(process, &self.engine);
         }
     }
 
@@ -306,6 +325,7 @@ impl Actor {
                     tracing::warn!("{report}");
                 }
                 Effect::SendToLeader(ToLeader::Report(report)) => {
+                    echo::failures(&self.engine, &report, &self.environment.log);
                     if let Some(report) = self.values.report(report) {
                         self.send_to_leader(ToLeader::Report(report));
                     }

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::batches::{self, Assembler};
 use rekindle_proto::v1::app_hosts_client::AppHostsClient;
-use rekindle_statemachine::apps::directive::ToLeader;
+use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
@@ -59,12 +59,19 @@ async fn serve(workplace: &Workplace, route: Route, inputs: &mpsc::Sender<Input>
     let mut client = AppHostsClient::with_interceptor(route.channel, route.credential);
     let mut incoming = client.host(outgoing).await?.into_inner();
     let stopped = |_| Status::cancelled("the agent is stopping");
+    workplace.roster.follow(leader.clone());
     inputs.send(Input::Connected(leader)).await.map_err(stopped)?;
     let mut assembler = Assembler::default();
     while let Some(piece) = incoming.message().await? {
         if let Some(directives) = assembler.add(&piece)? {
-            let directives = directives.into_iter().filter_map(|directive| trials.intercept(directive)).collect();
-            inputs.send(Input::Directives(directives)).await.map_err(stopped)?;
+            let mut for_engine = Vec::new();
+            for directive in directives {
+                match directive {
+                    ToAgent::Worker(connection, answer) => workplace.roster.answer(connection, answer),
+                    directive => for_engine.extend(trials.intercept(directive)),
+                }
+            }
+            inputs.send(Input::Directives(for_engine)).await.map_err(stopped)?;
         }
     }
     Ok(())

@@ -3,8 +3,10 @@
 //! Invariant: an engine belongs to one lease. When the lease ends, its workers are killed and it is dropped with all its state.
 
 mod actor;
+mod attached;
 mod code;
 mod delegated;
+pub(crate) mod echo;
 mod link;
 mod mask;
 mod memory;
@@ -23,18 +25,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_blobs::Blobs;
-use rekindle_net::secret::Credential;
-use rekindle_net::transport::Dialer;
+use rekindle_net::attachment::{ATTACH_TIMEOUT, Close, Code, FIRST_BYTE};
+use rekindle_net::secret::{Credential, Guard};
+use rekindle_net::server::incoming::ConnectionInfo;
+use rekindle_net::transport::{ByteStream, Dialer, PrefixedStream};
 use rekindle_processes::launcher::Launcher;
 use rekindle_processes::log::LogSink;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_wire::limits::Limits;
+use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
+use tonic::transport::server::Connected;
 
 use self::actor::Actor;
+use self::attached::Roster;
 use self::code::CodeStore;
 use self::delegated::Grants;
 pub(crate) use self::delegated::WorkerService;
@@ -76,6 +83,7 @@ pub(crate) struct Apps {
 
 struct Lease {
     route: watch::Sender<Route>,
+    roster: Arc<Roster>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -121,16 +129,48 @@ impl Apps {
         }
         let (route, routes) = watch::channel(route);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let (actor, inputs) =
-            Actor::new(&host, Arc::clone(&self.environment), self.store.clone(), tasks.clone(), self.sessions.clone());
+        let roster = Roster::new(host.agent.clone(), self.environment.launcher.watch_lease());
+        let (actor, inputs) = Actor::new(
+            &host,
+            &roster,
+            Arc::clone(&self.environment),
+            self.store.clone(),
+            tasks.clone(),
+            self.sessions.clone(),
+        );
         tasks.spawn(stop.clone().run_until_cancelled_owned(actor.run(self.draining.subscribe())));
         if let Some(store) = self.store.clone() {
             tasks.spawn(stop.clone().run_until_cancelled_owned(link::values(store, routes.clone())));
         }
         let (environment, store) = (Arc::clone(&self.environment), self.store.clone());
-        let workplace = trials::Workplace { host, environment, store, tasks: tasks.clone() };
+        let workplace =
+            trials::Workplace { host, roster: Arc::clone(&roster), environment, store, tasks: tasks.clone() };
         tasks.spawn(stop.clone().run_until_cancelled_owned(link::sessions(workplace, routes, inputs)));
-        *lease = Some(Lease { route, stop, tasks });
+        *lease = Some(Lease { route, roster, stop, tasks });
+    }
+
+    /// Takes over a new connection if it is an attached worker's. Returns any other, unless it is silent or lacks a certificate.
+    pub(crate) async fn intercept<IO>(self: Arc<Self>, mut socket: IO, guard: Guard) -> Option<PrefixedStream<IO>>
+    where
+        IO: ByteStream + Connected<ConnectInfo = ConnectionInfo> + 'static,
+    {
+        let first = tokio::time::timeout(ATTACH_TIMEOUT, socket.read_u8()).await.ok()?.ok()?;
+        let info = socket.connect_info();
+        let socket = PrefixedStream::new(vec![first].into(), socket);
+        if first != FIRST_BYTE {
+            return (!info.is_uncertified).then_some(socket);
+        }
+        if let Some(Lease { roster, stop, tasks, .. }) = &*self.lease() {
+            tasks.spawn(stop.clone().run_until_cancelled_owned(attached::serve(
+                socket,
+                info,
+                Arc::clone(roster),
+                guard,
+            )));
+            return None;
+        }
+        Close::new(Code::Unavailable, "cannot attach, because the agent has no lease").send(socket).await;
+        None
     }
 
     /// Kills every worker and waits until they are gone.

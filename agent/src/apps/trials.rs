@@ -1,4 +1,4 @@
-//! Runs the trials that the leader asks for. Each revision on trial has an engine and workers of its own, apart from real sessions.
+//! Runs the trials that the leader asks for. Each revision on trial has an engine of its own, and shares only attached workers with real sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use super::Environment;
 use super::actor::{Actor, Input};
+use super::attached::Roster;
 use super::store::Store;
 
 /// How long to wait for a trial's result. The first trial may have to wait for dependencies to be installed.
@@ -22,6 +23,7 @@ const FINDING_TIMEOUT: Duration = Duration::from_mins(10);
 /// The dependencies of a trial's engine.
 pub(super) struct Workplace {
     pub(super) host: Host,
+    pub(super) roster: Arc<Roster>,
     pub(super) environment: Arc<Environment>,
     pub(super) store: Option<Arc<Store>>,
     pub(super) tasks: TaskTracker,
@@ -62,8 +64,9 @@ impl<'a> Trials<'a> {
         if self.queues.contains_key(&revision) {
             return;
         }
-        let Workplace { host, environment, store, tasks } = self.workplace;
-        let (actor, inputs) = Actor::new(host, Arc::clone(environment), store.clone(), tasks.clone(), <_>::default());
+        let Workplace { host, roster, environment, store, tasks } = self.workplace;
+        let (actor, inputs) =
+            Actor::new(host, roster, Arc::clone(environment), store.clone(), tasks.clone(), <_>::default());
         let (queue, sessions) = mpsc::unbounded_channel();
         self.queues.insert(revision, queue);
         let feeding = feed(inputs, (revision, spec), sessions, self.leader.clone());

@@ -5,9 +5,11 @@
 //! * [`pki`]: the built-in certificate authority, and join tokens.
 //! * [`server`]: limits on connections and on partly received requests.
 //! * [`relaying`]: request metadata for calls that a node forwards to the leader.
+//! * [`attachment`]: how an attached worker's connection begins and ends.
 //! * [`backoff`]: delays between retries.
 //! * [`log_throttle`]: rate-limited logging of rejected requests.
 
+pub mod attachment;
 pub mod backoff;
 pub mod log_throttle;
 pub mod pki;

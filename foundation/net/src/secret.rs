@@ -15,7 +15,7 @@ use std::{fmt, io};
 
 use rand::RngCore;
 use subtle::ConstantTimeEq;
-use tonic::codegen::http::HeaderMap;
+use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -30,8 +30,12 @@ use crate::relaying::{origin, set_origin};
 const SECRET_BYTES: usize = 32;
 /// The length of the text form: two hex digits per byte.
 const SECRET_HEX_DIGITS: usize = 2 * SECRET_BYTES;
-const SECRET_HEADER: &str = "rekindle-secret";
-const TOKEN_HEADER: &str = "authorization";
+pub(crate) const SECRET_HEADER: &str = "rekindle-secret";
+pub(crate) const TOKEN_HEADER: &str = "authorization";
+/// Marks a call that came over TLS without a client certificate. It only removes rights, so a relay forwards it like any header.
+const UNCERTIFIED_HEADER: &str = "rekindle-uncertified";
+/// The problem of such a call, unless it has a worker token.
+pub const NO_CERTIFICATE: &str = "no client certificate, and no worker token";
 /// The prefix of a token in a header.
 const BEARER: &[u8] = b"Bearer ";
 
@@ -233,6 +237,15 @@ impl Interceptor for Credential {
     }
 }
 
+pub(crate) fn mark_uncertified(headers: &mut HeaderMap) {
+    headers.insert(UNCERTIFIED_HEADER, HeaderValue::from_static("1"));
+}
+
+/// Whether a call came over TLS without a client certificate.
+pub fn is_uncertified(headers: &HeaderMap) -> bool {
+    headers.contains_key(UNCERTIFIED_HEADER)
+}
+
 /// The credential that a call presents.
 #[derive(Clone, Debug)]
 pub enum CallCredential {
@@ -266,6 +279,10 @@ impl Guard {
 
     /// The credential that a call with these headers presents.
     pub fn inspect_headers(&self, headers: &HeaderMap) -> CallCredential {
+        if is_uncertified(headers) {
+            let token = headers.get(TOKEN_HEADER).and_then(|it| Token::parse(it.as_bytes().strip_prefix(BEARER)?));
+            return token.map_or(CallCredential::Invalid(NO_CERTIFICATE), CallCredential::Token);
+        }
         let Some(secret) = &self.secret else { return CallCredential::NotRequired };
         if headers.contains_key(SECRET_HEADER) {
             let (accepted, mut presented) = (secret.current(), headers.get_all(SECRET_HEADER).iter().take(MAX_SECRETS));

@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! * over TLS, a peer whose certificate has expired or comes from another CA is rejected;
+//! * a connection without a client certificate is marked in its [`ConnectionInfo`], and serves only the bearers of worker tokens;
 //! * every handshake has a timeout;
 //! * a rejected peer is told the reason, and the rejecting side logs it;
 //! * changed certificate files apply to new connections; unusable files change nothing.
@@ -11,6 +12,7 @@ mod files;
 mod network;
 mod prefixed;
 
+use std::any::Any;
 use std::fmt;
 use std::io::{self, Read};
 use std::pin::Pin;
@@ -39,6 +41,7 @@ pub use self::network::{ByteStream, Network};
 pub use self::prefixed::PrefixedStream;
 use crate::log_throttle::LogThrottle;
 use crate::secret::Credential;
+use crate::server::incoming::ConnectionInfo;
 
 /// Time allowed for the mutual TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -125,6 +128,19 @@ impl Transport {
         }
     }
 
+    /// Connects to `host:port`, for a protocol other than gRPC.
+    pub async fn open(&self, address: &str) -> io::Result<Box<dyn ByteStream>> {
+        match &self.0 {
+            Kind::Plain => {
+                let stream = TcpStream::connect(address).await?;
+                stream.set_nodelay(true)?;
+                Ok(Box::new(stream))
+            }
+            Kind::Tls(tls) => Ok(Box::new(tls.dial(&address.parse().map_err(io::Error::other)?).await?)),
+            Kind::Other(network) => network.connect(address).await,
+        }
+    }
+
     /// A channel that connects on first use, and reconnects as needed. TLS rejections are logged.
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
         match &self.0 {
@@ -144,6 +160,9 @@ impl Transport {
     {
         let Kind::Tls(tls) = &self.0 else { return Some(AcceptedStream::Plain(io)) };
         let refused = match timeout(HANDSHAKE_TIMEOUT, tls.accept(io)).await {
+            Ok(Ok(stream)) if is_uncertified(&stream) && ConnectionInfo::of(stream.get_ref().0).is_none() => {
+                Some("it presented no certificate")
+            }
             Ok(Ok(stream)) => return Some(AcceptedStream::Tls(Box::new(stream))),
             Ok(Err(error)) => errors::why(&error),
             Err(_) => Some("the TLS handshake timed out"),
@@ -313,11 +332,15 @@ fn tls_connector(tls: Arc<Tls>, logs_errors: bool) -> ServiceFn<impl Fn(Uri) -> 
     })
 }
 
+fn is_uncertified<IO>(stream: &server::TlsStream<IO>) -> bool {
+    stream.get_ref().1.peer_certificates().is_none()
+}
+
 /// An accepted connection, plain or over TLS.
 pub enum AcceptedStream<IO> {
     /// Without encryption.
     Plain(IO),
-    /// Mutual TLS.
+    /// With TLS.
     Tls(Box<server::TlsStream<PrefixedStream<IO>>>),
 }
 
@@ -327,7 +350,13 @@ impl<IO: Connected> Connected for AcceptedStream<IO> {
     fn connect_info(&self) -> IO::ConnectInfo {
         match self {
             AcceptedStream::Plain(io) => io.connect_info(),
-            AcceptedStream::Tls(stream) => stream.get_ref().0.connect_info(),
+            AcceptedStream::Tls(stream) => {
+                let mut info = stream.get_ref().0.connect_info();
+                if let Some(info) = <dyn Any>::downcast_mut::<ConnectionInfo>(&mut info) {
+                    info.is_uncertified = is_uncertified(stream);
+                }
+                info
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use std::{error, io};
 
 use bytes::Buf;
 use futures::{Stream, StreamExt};
+use rekindle_net::attachment;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::transport::{AcceptedStream, PrefixedStream, Transport};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -41,10 +42,11 @@ type Classified<IO> = PrefixedStream<AcceptedStream<IO>>;
 /// The classified connections for one server.
 pub(crate) type Incoming<IO> = mpsc::Receiver<io::Result<Classified<IO>>>;
 
-/// Incoming connections, split into those of nodes and those of clients.
+/// Incoming connections, split into those of nodes, clients and attached workers.
 pub(crate) struct SplitIncoming<IO> {
     pub(crate) nodes: Incoming<IO>,
     pub(crate) clients: Incoming<IO>,
+    pub(crate) workers: Incoming<IO>,
 }
 
 /// Classifies connections until `stop` is cancelled or `incoming` ends. Spawns its tasks on the current runtime.
@@ -60,6 +62,7 @@ where
 {
     let (to_nodes, nodes) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
     let (to_clients, clients) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
+    let (to_workers, workers) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
     let each = tasks.clone();
     let over = stop.clone();
     let accept = async move {
@@ -79,7 +82,7 @@ where
                 }
             };
             backoff.reset();
-            let (to_nodes, to_clients) = (to_nodes.clone(), to_clients.clone());
+            let (to_nodes, to_clients, to_workers) = (to_nodes.clone(), to_clients.clone(), to_workers.clone());
             let transport = transport.clone();
             let opening = async move {
                 let Some(io) = transport.accept(io).await else { return };
@@ -88,6 +91,7 @@ where
                 let queue = match purpose {
                     Purpose::Nodes => to_nodes,
                     Purpose::Clients => to_clients,
+                    Purpose::Workers => to_workers,
                 };
                 // Fails only if the server has stopped.
                 let _ = queue.send(Ok(opened)).await;
@@ -96,13 +100,14 @@ where
         }
     };
     tasks.spawn(stop.run_until_cancelled_owned(accept));
-    SplitIncoming { nodes, clients }
+    SplitIncoming { nodes, clients, workers }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Nodes,
     Clients,
+    Workers,
 }
 
 async fn open<IO: AsyncRead + Unpin>(mut io: IO) -> io::Result<(Purpose, PrefixedStream<IO>)> {
@@ -118,9 +123,12 @@ async fn open<IO: AsyncRead + Unpin>(mut io: IO) -> io::Result<(Purpose, Prefixe
     Ok((purpose, PrefixedStream::new(read.into(), io)))
 }
 
-/// Classifies a connection by its first bytes; `None` until its settings are complete. Anything other than HTTP/2 goes
+/// Classifies a connection by its first bytes; `None` until its settings are complete. An unknown protocol goes
 /// to the client server, which can respond to it.
 fn purpose(read: &[u8]) -> Option<Purpose> {
+    if read.first() == Some(&attachment::FIRST_BYTE) {
+        return Some(Purpose::Workers);
+    }
     let common = read.len().min(PREFACE.len());
     if read[..common] != PREFACE[..common] {
         return Some(Purpose::Clients);

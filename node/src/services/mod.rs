@@ -4,14 +4,18 @@
 //! [`deployment`].
 
 pub(crate) mod apps;
+pub(crate) mod audit;
 pub(crate) mod authorization;
 mod changes;
 pub(crate) mod cluster;
 mod deployment;
 mod dispatch;
+mod redaction;
 pub(crate) mod reflection;
 pub(crate) mod relay;
+pub(crate) mod replies;
 pub(crate) mod server;
+mod tunnel;
 
 /// The maximum message size in either direction. It fits a compiled protocol, a protocol's sources, or a directive with
 /// its checkpoint.

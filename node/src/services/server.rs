@@ -8,7 +8,7 @@ use rekindle_net::server::request_limits::{Limits as Memory, RequestLimitLayer};
 use rekindle_net::server::slots::PeerKind;
 use rekindle_net::transport::Transport;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -19,6 +19,7 @@ use tonic::transport::server::Connected;
 use crate::net::listener::{self, SplitIncoming};
 use crate::runtime::threads::Threads;
 use crate::services::authorization::Admission;
+use crate::services::tunnel;
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,10 +51,18 @@ where
     IO: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
-    let SplitIncoming { nodes, clients } = {
+    let SplitIncoming { nodes, clients, mut workers } = {
         let _context = threads.handle().enter();
-        listener::sort(incoming, transport, tasks, stop.clone())
+        listener::sort(incoming, transport.clone(), tasks, stop.clone())
     };
+    let for_workers = Arc::clone(&admission);
+    tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+        let mut tunnels = JoinSet::new();
+        while let Some(Ok(worker)) = workers.recv().await {
+            while tunnels.try_join_next().is_some() {}
+            tunnels.spawn(tunnel::relay(worker, transport.clone(), Arc::clone(&for_workers)));
+        }
+    }));
     let until = || stop.clone().cancelled_owned();
     let guard = admission.guard.clone();
     let from_nodes = RequestLimitLayer::new(

@@ -38,6 +38,7 @@ pub enum Effect {
     },
     /// Pass this to the agent of a remote process, ahead of the later frames.
     Mark(ProcessId, InstanceId, Mark),
+    /// For an attached worker: close its connection, and call `Engine::disconnect_worker`.
     Kill(ProcessId),
     /// Measure the memory of the process, which has this pid, and call `Engine::measured`.
     Measure(ProcessId, u32),

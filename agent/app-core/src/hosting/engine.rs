@@ -5,20 +5,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_protocol::mutants::Mutant;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::attachment::WorkerGrant;
 use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::{Release, Report};
 use rekindle_statemachine::apps::relocation::Relocations;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::spread::DelegationId;
 use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId};
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId};
 
+use super::attached::{Disconnection, Stage, Worker};
 use super::handover::{Heir, Item, WorkerInfo};
 use super::host::Host;
 use super::hosted::{Copies, HostedSession, Placement};
 use super::spread::Spread;
-use super::{Effect, ProcessId, copies, handover, inheritance, remote, stalls};
+use super::{Effect, ProcessId, copies, handover, inheritance, leases, remote, stalls, stragglers};
 use crate::recovery::Failure;
 use crate::session::{Output, Session};
 
@@ -60,6 +63,12 @@ impl Engine {
         self.host.pools.spec(revision)
     }
 
+    /// The id, protocol and revision of a session on this agent.
+    pub fn identify(&self, session: Generation) -> Option<(&SessionId, &Network, &RevisionSpec)> {
+        let hosted = self.host.sessions.get(&session)?;
+        Some((hosted.session.id(), hosted.session.network(), &*hosted.spec))
+    }
+
     pub fn handle_directive(&mut self, directive: ToAgent, now: EntryTime) {
         match directive {
             ToAgent::Revisions(live) => self.host.pools.retain_revisions(&live),
@@ -73,7 +82,8 @@ impl Engine {
                 self.follow_relocations((session, epoch), &relocations, now);
             }
             // Workers for the sessions of other agents do not pass through the engine.
-            ToAgent::Delegation(..) => {}
+            // Nor do the leader's answers about attached workers, which several engines share.
+            ToAgent::Delegation(..) | ToAgent::Worker(..) => {}
             ToAgent::Acknowledge { session, epoch, sequence } => {
                 self.change(session, epoch, |it| it.acknowledge(sequence));
             }
@@ -197,6 +207,9 @@ impl Engine {
 
     /// Handles a frame from a worker. Call [`Engine::poll`] after each batch of frames.
     pub fn accept(&mut self, process: ProcessId, frame: Frame<FromWorker>, now: EntryTime) {
+        if self.host.attached.is_disconnected(process) {
+            return;
+        }
         let Frame { instance, mut header, body } = frame;
         if let Some(header) = header.split_off_undone() {
             self.accept(process, Frame { instance, header, body: body.clone() }, now);
@@ -206,6 +219,9 @@ impl Engine {
         }
         if self.host.stalls.accept(process, instance, &header) {
             return;
+        }
+        if let FromWorker::Straggling { requests } = &header {
+            return stragglers::accept(&mut self.host, (process, instance), requests, now);
         }
         if matches!(header, FromWorker::Aborted) {
             self.host.remnants.note_aborted(process, instance);
@@ -249,6 +265,53 @@ impl Engine {
         self.host.exited(id, cause, now);
     }
 
+    /// Adds a worker that has connected by itself.
+    pub fn attach_worker(&mut self, grant: WorkerGrant) -> ProcessId {
+        let process = self.host.pools.attach();
+        self.host.attached.workers.insert(process, Worker { grant, stage: Stage::Serving });
+        self.host.attached.check_soon();
+        process
+    }
+
+    /// Changes which new instances an attached worker gets.
+    pub fn grant_worker(&mut self, process: ProcessId, grant: WorkerGrant) {
+        self.host.attached.workers.entry(process).and_modify(|worker| worker.grant = grant);
+        self.host.attached.check_soon();
+    }
+
+    /// Moves the instances off an attached worker, and then requests [`Effect::Kill`]. They may use half of the grace period to reach a
+    /// checkpoint, which leaves the other half for their last steps.
+    pub fn drain_worker(&mut self, process: ProcessId, grace_ms: u64, now: EntryTime) {
+        self.host.attached.set_stage(process, Stage::Draining(EntryTime(now.0.saturating_add(grace_ms / 2))));
+    }
+
+    /// Fences an attached worker. Its instances restart when its lease ends, or at [`Engine::confirm_worker`].
+    pub fn disconnect_worker(&mut self, process: ProcessId, disconnection: Disconnection) {
+        self.host.attached.set_stage(process, Stage::Disconnected(disconnection));
+    }
+
+    /// Handles a disconnected worker's confirmation that none of its code runs any more.
+    pub fn confirm_worker(&mut self, process: ProcessId, now: EntryTime) {
+        leases::end(&mut self.host, process, true, now);
+    }
+
+    /// Why [`Effect::Kill`] was requested for a process that still has instances. Completes the sentence "the worker …".
+    pub fn kill_cause(&self, process: ProcessId) -> Option<&str> {
+        self.host.pools.get(process).filter(|it| !it.instances.is_empty())?;
+        let verdict = self.host.stalls.verdict(process);
+        Some(verdict.map_or("did not confirm an abort in time", |verdict| &verdict.cause))
+    }
+
+    pub fn instances(&self) -> impl Iterator<Item = (ProcessId, InstanceId)> {
+        self.host.instances.iter().map(|(id, placed)| (placed.process, *id))
+    }
+
+    /// Whether the instance is another process's, or has never existed.
+    pub fn is_foreign(&self, process: ProcessId, instance: InstanceId) -> bool {
+        instance.0 > self.host.last_instance
+            || self.host.instances.get(&instance).is_some_and(|placed| placed.process != process)
+    }
+
     /// Replaces an instance that a test has stopped. That is no failure of its role, so no limit or branch counts it.
     pub fn restart(&mut self, id: InstanceId, now: EntryTime) {
         self.host.lose(id, None, now);
@@ -275,6 +338,8 @@ impl Engine {
             self.host.end_overdue(instance, now);
         }
         stalls::check_stalls(&mut self.host, now);
+        leases::check(&mut self.host, now);
+        stragglers::expire(&mut self.host, now);
         let mut outputs = Vec::new();
         let maintenance = loop {
             while let Some(generation) = self.host.dirty.pop_first() {
@@ -290,7 +355,13 @@ impl Engine {
         self.host.effects.extend(vacated.into_iter().map(Effect::SendToLeader));
         let firsts =
             [self.deadlines.first().map(|it| it.0), self.host.abort_deadlines.first().map(|it| it.0), maintenance];
-        let next = firsts.into_iter().flatten().chain(self.host.stalls.next_check(now)).min();
+        let next = firsts
+            .into_iter()
+            .flatten()
+            .chain(self.host.stalls.next_check(now))
+            .chain(leases::next_check(&mut self.host, now))
+            .chain(self.host.remnants.deadline())
+            .min();
         (std::mem::take(&mut self.host.effects), next)
     }
 
@@ -302,6 +373,7 @@ impl Engine {
         let (spreading, voting) =
             (remote::maintain_sites(&mut self.host, generation, now), copies::vote(&mut self.host, generation, now));
         let Some(hosted) = self.host.sessions.get_mut(&generation) else { return };
+        hosted.session.residence.has_stragglers = self.host.remnants.has_stragglers(generation);
         let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).chain(spreading).min();
         if let Some(old) = std::mem::replace(&mut hosted.deadline, deadline) {
             self.deadlines.remove(&(old, generation));
@@ -311,6 +383,7 @@ impl Engine {
         for output in outputs.drain(..) {
             self.apply_output(generation, output, now);
         }
+        stragglers::warn(&mut self.host, generation);
         if is_over {
             self.remove(generation, now);
         } else if inheritance::serve_survivors(&mut self.host, generation, now) {

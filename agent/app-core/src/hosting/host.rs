@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::spread::Delegation;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 use rekindle_wire::frames::{Frame, InstanceId, Restart, RestartKind, ToWorker};
 
+use super::attached::{Attached, Stage};
 use super::hosted::{Copies, HostedSession, PlacedInstance};
 use super::pools::{Change, Group, Pools};
 use super::remnants::Remnants;
@@ -20,7 +21,7 @@ use super::{Effect, ProcessId, Remote};
 use crate::journal::Mark;
 use crate::recovery::Failure;
 
-/// The placeholder process of an instance that waits for an agent. Real process ids start at 1.
+/// The placeholder process of an instance that waits for an agent or an attached worker. Real process ids start at 1.
 pub(super) const NO_PROCESS: ProcessId = ProcessId(0);
 /// An instance is a suspect after this many crashes of its process without progress in between.
 const SUSPECT_CRASH_THRESHOLD: u32 = 2;
@@ -37,6 +38,7 @@ pub(super) struct Host {
     pub(super) instances: BTreeMap<InstanceId, PlacedInstance>,
     pub(super) last_instance: u64,
     pub(super) pools: Pools,
+    pub(super) attached: Attached,
     pub(super) stalls: Stalls,
     pub(super) remnants: Remnants,
     /// Sessions that may be able to advance.
@@ -79,6 +81,7 @@ impl Host {
         let placed = self.instances.remove(&id)?;
         self.pools.remove(id, placed.process);
         self.stalls.forget_instance(id);
+        self.remnants.warned.remove(&id);
         if let Some(deadline) = placed.abort_deadline {
             self.abort_deadlines.remove(&(deadline, id));
         }
@@ -103,10 +106,10 @@ impl Host {
     }
 
     pub(super) fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
-        self.remnants.note_exit(id);
+        self.dirty.extend(self.remnants.note_exit(id));
         let Some((instances, was_ready)) = self.pools.mark_dead(id, now) else { return };
         let verdict = self.stalls.forget_process(id);
-        let cause = verdict.as_ref().map_or(cause, |verdict| &verdict.cause);
+        let cause = &*self.pools.cause_for_sessions(id, verdict.as_ref().map_or(cause, |verdict| &verdict.cause));
         let groups: [u64; SUSPECT_SPLIT_PROCESSES] = std::array::from_fn(|_| self.pools.new_isolation());
         let mut suspects = 0;
         for &instance in &instances {
@@ -168,11 +171,44 @@ impl Host {
         Some((id, process))
     }
 
-    /// Puts an instance into a process, unless its seat has no agent.
+    /// The least loaded of the attached workers that serve an instance. A stalled one is the last choice.
+    pub(super) fn attached_worker_for(&self, id: InstanceId) -> Option<ProcessId> {
+        let placed = self.instances.get(&id)?;
+        let hosted = self.sessions.get(&placed.session)?;
+        let role = declared_name(hosted.session.network().role_name(placed.role));
+        let serving =
+            self.attached.workers.iter().filter(|(_, worker)| {
+                matches!(worker.stage, Stage::Serving) && worker.grant.serves(&hosted.spec, role)
+            });
+        let rank = |process| Some((!self.stalls.is_responsive(process), self.pools.attached_load(process)?, process));
+        serving.filter_map(|(process, _)| rank(*process)).min().map(|(.., process)| process)
+    }
+
+    fn find_attached_worker(&mut self, id: InstanceId, now: EntryTime) -> Option<ProcessId> {
+        let process = self.attached_worker_for(id);
+        let placed = self.instances.get_mut(&id)?;
+        let app = &self.sessions.get(&placed.session)?.spec.app;
+        let sessions = |session| self.sessions.get(&session).map(|hosted| &hosted.session);
+        let Some(process) = process
+            .filter(|_| self.attached.suspects.admit(app, (placed.session, placed.role), sessions, &self.dirty, now))
+        else {
+            self.attached.waiting.insert(id);
+            return None;
+        };
+        placed.process = process;
+        self.attached.waiting.remove(&id);
+        self.pools.place_in(id, process);
+        Some(process)
+    }
+
+    /// Puts an instance into a process, unless it has to wait for an agent or an attached worker.
     pub(super) fn find_process(&mut self, id: InstanceId, now: EntryTime) -> Option<ProcessId> {
         let placed = self.instances.get_mut(&id)?;
         let (session, role, seat) = (placed.session, placed.role, placed.seat);
         let hosted = self.sessions.get_mut(&session)?;
+        if hosted.spec.is_attached() {
+            return self.find_attached_worker(id, now);
+        }
         let site = match hosted.spread.locate(placed.position()) {
             Location::Home => None,
             Location::Site(number) => Some((session, number)),

@@ -1,5 +1,6 @@
-//! Runs the sessions of one agent in worker processes: pools, replicated roles, and instances on other agents.
+//! Runs the sessions of one agent in worker processes: pools, attached workers, replicated roles, and instances on other agents.
 
+mod attached;
 mod copies;
 mod effect;
 mod engine;
@@ -7,13 +8,16 @@ pub mod handover;
 mod host;
 mod hosted;
 mod inheritance;
+mod leases;
 mod pools;
 mod remnants;
 mod remote;
 mod spread;
 mod stalls;
+mod stragglers;
 mod voting;
 
+pub use self::attached::Disconnection;
 pub use self::effect::{Effect, Remote};
 pub use self::engine::Engine;
 pub use self::pools::ProcessId;

@@ -78,7 +78,7 @@ pub(super) fn end_sites(host: &mut Host, session: Generation, sites: BTreeMap<u6
     }
 }
 
-fn unpark(host: &mut Host, session: Generation, id: InstanceId, now: EntryTime) -> Option<()> {
+pub(super) fn unpark(host: &mut Host, session: Generation, id: InstanceId, now: EntryTime) -> Option<()> {
     host.find_process(id, now)?;
     let ParkedInstance { marks, frames, .. } = host.sessions.get_mut(&session)?.spread.parked.remove(&id)?;
     for mark in marks {

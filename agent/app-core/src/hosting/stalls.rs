@@ -17,6 +17,8 @@ const CHECK_INTERVAL_MS: u64 = 500;
 /// A stall is logged after this time if the worker has reported its stack, and otherwise after [`SILENT_STALL_MS`].
 const LOGGED_STALL_MS: u64 = 1_500;
 const SILENT_STALL_MS: u64 = 10_000;
+/// An attached worker that neither answers nor reports a stack for this long is not reading its connection.
+const UNREAD_PROBE_MS: u64 = 30_000;
 /// A blocked process gets this long beyond a step's timeout, or [`SHARED_OVERRUN_MS`] if a kill would interrupt other steps.
 const OVERRUN_MS: u64 = 2_000;
 const SHARED_OVERRUN_MS: u64 = 10_000;
@@ -87,6 +89,10 @@ impl Stalls {
         self.warned.remove(&instance);
     }
 
+    pub(super) fn verdict(&self, process: ProcessId) -> Option<&Verdict> {
+        self.verdicts.get(&process)
+    }
+
     /// Stops watching a process that has exited. Returns the verdict if it was killed for a stall.
     pub(super) fn forget_process(&mut self, process: ProcessId) -> Option<Verdict> {
         self.watches.remove(&process);
@@ -109,6 +115,9 @@ pub(super) fn check_stalls(host: &mut Host, now: EntryTime) {
     }
     for (process, mut watch) in std::mem::take(&mut host.stalls.watches) {
         let Some(is_ready) = host.pools.get(process).map(|it| it.ready) else { continue };
+        if host.attached.has_no_lease(process) || host.attached.is_disconnected(process) {
+            continue;
+        }
         if watch.probe.is_some() {
             watch.stalled_ms += CHECK_INTERVAL_MS;
             handle_stall(host, process, &watch, now);
@@ -149,6 +158,12 @@ fn handle_stall(host: &mut Host, process: ProcessId, watch: &Watch, now: EntryTi
         let limit = Duration::from_millis(limit_ms);
         let cause = format!("was killed because its event loop was blocked for {limit:?} (`stall_timeout`)");
         (watch.stalled_ms >= limit_ms).then_some(Verdict { cause, culprit, is_step_timeout: false })
+    });
+    let is_unread =
+        host.attached.workers.contains_key(&process) && watch.stack.is_none() && watch.stalled_ms >= UNREAD_PROBE_MS;
+    let verdict = verdict.or_else(|| {
+        let cause = format!("was disconnected because it did not respond for {} s", UNREAD_PROBE_MS / 1_000);
+        is_unread.then_some(Verdict { cause, culprit: None, is_step_timeout: false })
     });
     let logged_after_ms = if watch.stack.is_some() { LOGGED_STALL_MS } else { SILENT_STALL_MS };
     if verdict.is_some() || watch.stalled_ms >= logged_after_ms {

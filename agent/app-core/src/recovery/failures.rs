@@ -12,6 +12,8 @@ use crate::channels::Channels;
 use crate::interactions::Cancel;
 use crate::journal::{Env, Reporter};
 
+/// The death of an attached worker counts as this many of `max_restarts`, because its process also has other duties.
+const ATTACHED_DEATH_WEIGHT: u32 = 4;
 const STEP_NOT_REPEATED_HINT: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
                             `retry=` or more attempts, or make it idempotent and without a compensation";
 
@@ -56,7 +58,8 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     let (error, cause, charged, allowed) = match &failure {
         Failure::Exception { error, .. } => (error.clone(), format!("role `{name}` raised {error}"), true, u32::MAX),
         Failure::Process { cause, charged } => {
-            (format!("the worker {cause}"), format!("the worker of role `{name}` {cause}"), *charged, u32::MAX)
+            let allowed = if env.spec.is_attached() { env.spec.max_restarts / ATTACHED_DEATH_WEIGHT } else { u32::MAX };
+            (format!("the worker {cause}"), format!("the worker of role `{name}` {cause}"), *charged, allowed)
         }
         // The same code would repeat the violation, so one retry is enough.
         Failure::Violation(what) => (what.clone(), format!("role `{name}` was stopped: {what}"), true, 1),
@@ -115,6 +118,10 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         let retried = slot.track.retractable(repeatable.map(|step| step.order));
         if is_running && failures == 1 && failed_steps.iter().any(|step| !step.is_repeatable) {
             stores.reporter.log(id, "warning", STEP_NOT_REPEATED_HINT.to_owned(), env);
+        }
+        if let Some(role) = slot.role.as_mut().filter(|_| env.has_ledger && !failed_steps.is_empty()) {
+            role.steps.reruns.note(id, slot.track.events(), &retried);
+            role.waited_at = Some(slot.track.end().saturating_sub(retried.len() as u64));
         }
         record(slot, &mut stores.reporter, retried);
     }

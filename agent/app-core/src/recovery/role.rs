@@ -43,6 +43,8 @@ pub(crate) struct Role {
     pub(crate) held_at: Option<u64>,
     /// The session was evicted while the role waited, and the role has made no progress since, so its log lines are duplicates.
     pub(crate) repeats_logs: bool,
+    /// A position from which an earlier instance has run until it had to wait, or had handled a failed step.
+    pub(crate) waited_at: Option<u64>,
     /// Whether an instance has run since the journal was last truncated to a checkpoint.
     pub(crate) has_run: bool,
     pub(crate) setback: Option<Setback>,
@@ -187,6 +189,7 @@ impl Role {
         }
         self.instance.is_rolled_back = !matches!(self.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished);
         (self.instance.held, self.has_run, self.retracts_stream, self.repeats_logs) = (false, false, true, false);
+        self.waited_at = None;
         self.steps.take_open_attempts()
     }
 
@@ -230,6 +233,7 @@ impl Role {
 
     pub(crate) fn return_credit(&mut self) {
         let bytes = std::mem::take(&mut self.instance.spent);
+        self.instance.backlog_bytes = 0;
         self.instance.outbox.write(ToWorker::Credit { bytes });
     }
 
@@ -291,6 +295,9 @@ impl Role {
     /// Cleans up after an instance that no longer exists.
     pub(crate) fn lose_instance(&mut self, track: &Track, env: &Env, reporter: &mut Reporter) {
         let instance = self.replace_instance();
+        if instance.pending() > 0 && track.recorded().is_none() && !instance.is_rolled_back && !instance.is_abandoned {
+            self.waited_at = Some(track.end());
+        }
         self.steps.abandon(track.role, &instance, env, reporter);
         self.lifecycle = match self.lifecycle {
             Lifecycle::Running => Lifecycle::Absent(env.now),

@@ -5,9 +5,25 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 
 use super::runner::Violation;
-use crate::interactions::{Action, CallLog, Cancel, StepTag, requests, signals};
+use crate::interactions::{Action, CallLog, Cancel, Instance, StepTag, requests, signals};
 use crate::journal::{Env, Reporter, Track};
 use crate::recovery::{Lifecycle, Role};
+
+/// An SDK that respects its credit stays far below this, even with bodies of the largest size.
+const MAX_BACKLOG_BYTES: usize = 1 << 30;
+/// The memory that a queued frame is assumed to take, apart from its body and its text.
+const FRAME_BYTES: usize = 1 << 10;
+
+/// Stops an instance that keeps sending while its earlier frames cannot be processed.
+fn check_backlog(instance: &mut Instance, header: &FromWorker, body: &Bytes) -> Result<(), Violation> {
+    let earlier = if instance.actions.is_empty() { 0 } else { instance.backlog_bytes };
+    let text = if let FromWorker::Log { text, .. } = header { text.len() } else { 0 };
+    instance.backlog_bytes = earlier + FRAME_BYTES + text + body.len();
+    if instance.backlog_bytes > MAX_BACKLOG_BYTES && !matches!(header, FromWorker::Complete { .. }) {
+        return Err(format!("it sent more than {} MiB without waiting for credit", MAX_BACKLOG_BYTES >> 20));
+    }
+    Ok(())
+}
 
 /// Handles a frame other than `failed` and `aborted`.
 pub(super) fn accept(
@@ -22,6 +38,9 @@ pub(super) fn accept(
     let instance = &mut role.instance;
     instance.outbox.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
     instance.spent += credit_cost(&header, &data);
+    if env.spec.is_attached() {
+        check_backlog(instance, &header, &data)?;
+    }
     if let FromWorker::Undone { key } = &header {
         calls.note_undone(track.role, key, reporter);
         return Ok(());
@@ -96,6 +115,8 @@ pub(super) fn accept(
         FromWorker::Withdraw { .. }
         | FromWorker::Label { .. }
         | FromWorker::DeadLetters { .. }
+        | FromWorker::Expect { .. }
+        | FromWorker::Unread { .. }
         | FromWorker::Callback { .. } => {
             return signals::accept(instance, env, header, Payload::default());
         }

@@ -28,7 +28,7 @@ use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_wire::frames::{FromWorker, Restart, RestartKind, ToWorker};
 
 use self::launch::Identity;
@@ -89,6 +89,11 @@ impl Session {
                 Some(role) => {
                     role.restart = restart.clone().or_else(|| lineage::first_restart(id, &rollbacks, &network, epoch));
                     role.repeats_logs = assignment.follows_eviction;
+                    role.steps.reruns = assignment.reruns.of_role(id);
+                    let was_in_step = role.steps.has_open_attempts() || role.steps.reruns.is_pending(track.events());
+                    // A lost agent cannot tell, but roles spend nearly all their time waiting.
+                    let was_lost = restart.is_some() && track.len() > 0;
+                    role.waited_at = (role.repeats_logs || was_in_step || was_lost).then(|| track.end());
                 }
                 None => {}
             }
@@ -268,6 +273,16 @@ impl Session {
         role.steps.time_out(&role.instance, due)
     }
 
+    /// Keeps the permits of a role's attempts for as long as the session has stragglers.
+    pub(crate) fn hold_permits(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool) {
+        self.stores.permits.hold(role, is_running);
+    }
+
+    /// Whether its running steps are to be told that the session is stopping.
+    pub(crate) fn announces_stop(&self) -> bool {
+        self.env.has_ledger && self.env.stop.is_some()
+    }
+
     pub(crate) fn acknowledge(&mut self, sequence: u64) {
         self.stores.reporter.acknowledge(sequence);
     }
@@ -289,6 +304,10 @@ impl Session {
     }
 
     /// The protocol, instantiated with the session's family sizes.
+    pub(crate) fn id(&self) -> &SessionId {
+        &self.env.id
+    }
+
     pub(crate) fn network(&self) -> &Network {
         &self.env.network
     }
@@ -352,6 +371,26 @@ impl Session {
             self.relocate(id, restart);
         } else if role.lifecycle == Lifecycle::Running && self.residence.is_running() {
             role.instance.evacuate(|| Relocation::new(restart), relocation::deadline(track, &self.env, now));
+        }
+    }
+
+    /// Whether the role would lose no work with its instance.
+    pub(crate) fn is_at_checkpoint(&self, id: RoleId) -> bool {
+        stability::is_at_checkpoint(&self.slots[id.index()], &self.stores.calls)
+    }
+
+    /// Like [`Session::evacuate`], but at the deadline even a nondeterministic role leaves. Call it until the instance has left.
+    pub(crate) fn vacate(&mut self, id: RoleId, restart: Restart, deadline: EntryTime, now: EntryTime) {
+        let would_roll_back = !self.is_at_checkpoint(id);
+        let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
+        if role.lifecycle != Lifecycle::Running || role.compensation.is_some() {
+            return;
+        }
+        if would_roll_back && now < deadline {
+            self.relocate(id, restart);
+        } else {
+            let deadline = deadline.min(relocation::deadline(track, &self.env, now));
+            role.instance.evacuate(|| Relocation::new(restart), deadline);
         }
     }
 
@@ -465,6 +504,9 @@ impl Session {
             Some((&role.instance, matches!(role.lifecycle, Lifecycle::Draining(_) | Lifecycle::Aborting(_))))
         };
         let now = self.env.now;
+        if !self.residence.has_stragglers {
+            permits.release_held(reporter);
+        }
         let next_start = permits.settle(instance_of, now, reporter);
         let keeps =
             |it: &Grant| self.slots.get_mut(it.role.index()).is_some_and(|slot| slot.keeps_permit(&it.attempt, now));
@@ -498,7 +540,7 @@ impl Session {
             compensation::advance(&mut self.slots, &self.env, &mut self.stores);
             before.2 = self.compensation_turn();
             reshaping::hold_instead_of_restarts(&mut self.slots, &self.env);
-            launch::launch(&mut self.slots, &self.identity, &self.env, &self.stores, out);
+            launch::launch(&mut self.slots, &self.identity, self.trial.is_some(), &self.env, &self.stores, out);
             for at in 0..self.slots.len() {
                 let slot = &mut self.slots[at];
                 if slot.role.is_none() {

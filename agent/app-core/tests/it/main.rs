@@ -1,9 +1,11 @@
 //! The replicated state machine and agents' engines together, with model workers in a deterministic world of faults.
 
 mod agent;
+mod attached;
 mod audit;
 mod delegates;
 mod jobs;
+mod races;
 mod remnants;
 mod replays;
 mod replication;

@@ -19,6 +19,7 @@ use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 
 use crate::agent::{Agent, Workers, send_directives};
+use crate::attached::Fleet;
 use crate::audit;
 use crate::delegates::Delegates;
 use crate::worker::{GLITCH, Instance, LIMIT, Outside};
@@ -36,6 +37,18 @@ pub(crate) struct Process {
     pub(crate) instances: BTreeMap<InstanceId, Instance>,
 }
 
+impl Process {
+    /// Handles the next frame. Returns whether there was one.
+    pub(crate) fn read(&mut self, outside: &mut Outside) -> bool {
+        let Some(Frame { instance, header, body }) = self.inbox.pop_front() else { return false };
+        let begins = matches!(header, ToWorker::Restore { .. } | ToWorker::Start { .. } | ToWorker::Abort { .. });
+        if begins || self.instances.get(&instance).is_some_and(|it| !it.gone) {
+            self.instances.entry(instance).or_default().take(header, &body, outside);
+        }
+        true
+    }
+}
+
 pub(crate) type Processes = BTreeMap<ProcessId, Process>;
 
 struct World {
@@ -49,6 +62,8 @@ struct World {
     has_standby: bool,
     /// Set if sessions are spread.
     delegates: Option<Delegates>,
+    /// Set if the workers are attached.
+    fleet: Option<Fleet>,
 }
 
 impl Workers for Processes {
@@ -89,6 +104,7 @@ impl World {
             is_replicated,
             has_standby: spec.has_standby(),
             delegates,
+            fleet: spec.is_attached().then(Fleet::default),
         }
     }
 
@@ -111,26 +127,31 @@ impl World {
         if let Some(delegates) = &mut self.delegates {
             delegates.step(&mut self.cluster, &mut self.agents, faulty, &mut self.random);
         }
+        if let Some(fleet) = &mut self.fleet {
+            fleet.step(&self.cluster, &mut self.agents, &mut self.outside, faulty, &mut self.random);
+        }
         send_directives(&mut self.cluster, &mut self.agents);
         self.agents[at].poll(&self.cluster);
-        if self.has_standby || self.delegates.is_some() {
+        if self.has_standby || self.delegates.is_some() || self.fleet.is_some() {
             self.require_single_instances();
         }
-        let instances =
-            self.agents.iter().flat_map(|agent| agent.workers.values()).flat_map(|it| it.instances.values());
-        if self.outside.has_limit && instances.filter(|it| !it.gone && it.runs_limited_step()).count() > 1 {
+        if self.outside.has_limit && self.instances().filter(|it| it.runs_limited_step()).count() > 1 {
             self.outside.complaints.push("two steps run under a limit of one".to_owned());
         }
     }
 
-    fn require_single_instances(&mut self) {
+    /// The instances that may still act.
+    fn instances(&self) -> impl Iterator<Item = &Instance> {
         let connected = self.agents.iter().flat_map(|agent| agent.workers.values());
-        let processes = connected.chain(self.delegates.iter().flat_map(Delegates::orphans));
-        let instances = processes.flat_map(|process| process.instances.values());
+        let late = self.fleet.iter().flat_map(|fleet| fleet.leased(self.cluster.now));
+        let processes = connected.chain(self.delegates.iter().flat_map(Delegates::orphans)).chain(late);
+        processes.flat_map(|process| process.instances.values()).filter(|it| !it.gone)
+    }
+
+    fn require_single_instances(&mut self) {
         let mut acting = BTreeSet::new();
-        if let Some(twice) =
-            instances.filter(|it| !it.gone).filter_map(|it| it.identity.as_ref()).find(|it| !acting.insert(*it))
-        {
+        let twice = self.instances().filter_map(|it| it.identity.as_ref()).find(|it| !acting.insert(*it)).cloned();
+        if let Some(twice) = twice {
             self.outside.complaints.push(format!("{twice:?} runs twice at once"));
         }
     }
@@ -149,13 +170,7 @@ impl World {
         let busy =
             processes.iter_mut().filter(|(_, process)| !process.inbox.is_empty() || !process.instances.is_empty());
         let Some((id, process)) = busy.choose(&mut self.random) else { return };
-        if self.random.random_bool(0.6)
-            && let Some(Frame { instance, header, body }) = process.inbox.pop_front()
-        {
-            let begins = matches!(header, ToWorker::Restore { .. } | ToWorker::Start { .. } | ToWorker::Abort { .. });
-            if begins || process.instances.get(&instance).is_some_and(|it| !it.gone) {
-                process.instances.entry(instance).or_default().take(header, &body, &mut self.outside);
-            }
+        if self.random.random_bool(0.6) && process.read(&mut self.outside) {
             return;
         }
         process.instances.retain(|_, instance| !instance.gone || !instance.out.is_empty());
@@ -183,6 +198,9 @@ impl World {
     fn wake(&mut self, at: usize) {
         let sessions = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
         if let Some(session) = sessions.map(|session| session.generation).choose(&mut self.random) {
+            if let Some(fleet) = &self.fleet {
+                fleet.vacate(&mut self.cluster, session);
+            }
             let host = self.delegates.is_none().then(|| self.agents[at].host.clone());
             drop(self.cluster.apply(AppCommand::Wake { session, host }));
         }
@@ -222,6 +240,9 @@ impl World {
             delegates.lose_agent(&mut self.agents, at);
         }
         let agent = &mut self.agents[at];
+        if let Some(fleet) = self.fleet.as_mut().filter(|_| (10..13).contains(&fault)) {
+            fleet.lose_agent(agent, self.cluster.now, &mut self.random);
+        }
         match fault {
             0..10 => {
                 if let Some(process) = agent.workers.keys().copied().choose(&mut self.random) {

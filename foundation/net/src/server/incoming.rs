@@ -8,6 +8,7 @@
 //! * while the OS cannot accept connections, retries back off;
 //! * such an outage is logged once when it starts and once when it ends, however often a slot frees up in between.
 
+use std::any::Any;
 use std::io;
 use std::os::fd::AsFd;
 use std::pin::Pin;
@@ -23,7 +24,7 @@ use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use super::slots::{Slot, SlotHandle, SlotPool};
+use super::slots::{PeerKind, Slot, SlotHandle, SlotPool};
 use crate::backoff::Backoff;
 use crate::log_throttle::LogThrottle;
 
@@ -153,6 +154,20 @@ pub struct ConnectionInfo {
     /// The addresses, for logs.
     pub(super) tcp: TcpConnectInfo,
     pub(super) slot_handle: SlotHandle,
+    /// The connection uses TLS, and the peer has presented no certificate.
+    pub is_uncertified: bool,
+}
+
+impl ConnectionInfo {
+    /// `None` for a connection of a simulated network.
+    pub fn of(io: &impl Connected) -> Option<Self> {
+        <dyn Any>::downcast_ref(&io.connect_info()).cloned()
+    }
+
+    /// Protects an authenticated connection that carries no calls from eviction.
+    pub fn keep_slot(&self) {
+        self.slot_handle.mark_authenticated(PeerKind::Client);
+    }
 }
 
 /// The part of the HTTP/2 preface that the peer has yet to send, and its deadline.
@@ -195,7 +210,7 @@ impl Connected for Connection {
     type ConnectInfo = ConnectionInfo;
 
     fn connect_info(&self) -> ConnectionInfo {
-        ConnectionInfo { tcp: self.stream.connect_info(), slot_handle: self.slot.slot_handle() }
+        ConnectionInfo { tcp: self.stream.connect_info(), slot_handle: self.slot.slot_handle(), is_uncertified: false }
     }
 }
 
@@ -260,7 +275,6 @@ mod tests {
     use futures::StreamExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    use super::super::slots::PeerKind;
     use super::*;
 
     async fn listen(

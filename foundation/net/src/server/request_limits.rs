@@ -28,6 +28,7 @@ use tower::Layer;
 
 use super::incoming::ConnectionInfo;
 use super::slots::PeerKind;
+use crate::secret::mark_uncertified;
 
 /// The compression flag and length that precede every gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -103,8 +104,11 @@ impl RequestLimitLayer {
     /// The budget for a call's messages. Checked per call, because an authenticated connection may also carry other
     /// callers.
     fn admit<B>(&self, request: &mut Request<B>) -> Budget {
+        if request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.is_uncertified) {
+            mark_uncertified(request.headers_mut());
+        }
         let is_known = (self.is_authenticated)(request.headers());
-        if let Some(ConnectionInfo { tcp, slot_handle }) = request.extensions_mut().remove::<ConnectionInfo>() {
+        if let Some(ConnectionInfo { tcp, slot_handle, .. }) = request.extensions_mut().remove::<ConnectionInfo>() {
             request.extensions_mut().insert(tcp);
             if is_known {
                 // If no slot is left for this kind of peer, the connection is closed, which ends the call.

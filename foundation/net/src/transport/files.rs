@@ -146,7 +146,8 @@ fn configure(
     let client = client.map_err(|error| error.to_string())?.with_root_certificates(Arc::clone(&roots));
     let client = client.with_client_auth_cert(chain.clone(), key.clone_key());
     let mut client = client.map_err(|error| error.to_string())?;
-    let known = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider)).build();
+    let known =
+        WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider)).allow_unauthenticated().build();
     let known = known.map_err(|error| error.to_string())?;
     let server = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);
     let server = server.map_err(|error| error.to_string())?.with_client_cert_verifier(known);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
 use rekindle_statemachine::ids::{EntryTime, Generation};
-use rekindle_wire::frames::InstanceId;
+use rekindle_wire::frames::{InstanceId, STDERR_HEADING};
 
 use self::spares::Spares;
 use self::wear::Usage;
@@ -74,6 +74,8 @@ enum ProcessState {
     Serving(Group),
     /// The process gets no new instance, and ends with its last one. No other process of its role is replaced before this time.
     Retiring(Group, EntryTime),
+    /// An attached worker, which belongs to no pool and to no revision.
+    Attached,
     Killed,
 }
 
@@ -105,6 +107,17 @@ impl Pools {
         self.processes.get(&id)
     }
 
+    /// The cause of a process's death as its sessions may see it: without output that another session may have written.
+    pub(crate) fn cause_for_sessions(&self, id: ProcessId, cause: &str) -> String {
+        let is_shared = self.get(id).is_some_and(|process| process.ready && process.wear.is_shared());
+        match cause.split_once(STDERR_HEADING).filter(|_| is_shared) {
+            Some((end, _)) => {
+                format!("{end}; it has served other sessions, so its standard error is only in the agent's log")
+            }
+            None => cause.to_owned(),
+        }
+    }
+
     pub(crate) fn at_site(&self, site: SiteId) -> Vec<ProcessId> {
         self.processes.iter().filter(|(_, process)| process.site == Some(site)).map(|(id, _)| *id).collect()
     }
@@ -124,7 +137,7 @@ impl Pools {
 
     pub(crate) fn retain_revisions(&mut self, live: &BTreeSet<RevisionId>) {
         self.revisions.retain(|id, _| live.contains(id));
-        self.kill_all(|process| !live.contains(&process.revision));
+        self.kill_all(|process| process.state != ProcessState::Attached && !live.contains(&process.revision));
     }
 
     /// Puts an instance into the least loaded of at most `size` processes of a group.
@@ -168,6 +181,23 @@ impl Pools {
         id
     }
 
+    pub(crate) fn attach(&mut self) -> ProcessId {
+        self.numbers += 1;
+        let (id, state) = (ProcessId(self.numbers), ProcessState::Attached);
+        let (revision, instances, site, session, wear) = Default::default();
+        self.processes.insert(id, Process { revision, state, instances, site, ready: true, pid: None, session, wear });
+        id
+    }
+
+    /// The number of instances in an attached worker, unless it is being stopped.
+    pub(crate) fn attached_load(&self, id: ProcessId) -> Option<usize> {
+        self.get(id).filter(|process| process.state == ProcessState::Attached).map(|process| process.instances.len())
+    }
+
+    pub(crate) fn place_in(&mut self, instance: InstanceId, id: ProcessId) {
+        self.processes.entry(id).and_modify(|process| _ = process.instances.insert(instance));
+    }
+
     /// Adds a process to a group: a spare if there is one.
     fn add(&mut self, group: Group) -> ProcessId {
         let is_ready = |id: ProcessId| self.processes.get(&id).is_some_and(|process| process.ready);
@@ -203,7 +233,7 @@ impl Pools {
                     self.groups.remove(&group);
                 }
             }
-            ProcessState::Retiring(..) | ProcessState::Killed => {}
+            ProcessState::Retiring(..) | ProcessState::Attached | ProcessState::Killed => {}
         }
         if let ProcessState::Serving(group) = state {
             self.groups.entry(group).or_default().push(id);
@@ -312,7 +342,9 @@ impl Pools {
                 process.instances.is_empty() && !awaited.contains(&group)
             }
             ProcessState::Serving(group) => idle.contains(&group.revision),
-            ProcessState::Spare(_) | ProcessState::Retiring(..) | ProcessState::Killed => false,
+            ProcessState::Spare(_) | ProcessState::Retiring(..) | ProcessState::Attached | ProcessState::Killed => {
+                false
+            }
         });
     }
 

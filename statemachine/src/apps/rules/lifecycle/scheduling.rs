@@ -15,13 +15,32 @@ use crate::apps::rules::{children, flow, observations};
 use crate::apps::state::buckets::Reservations;
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
-use crate::ids::{EntryTime, Generation};
+use crate::ids::{EntryTime, Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
 
 pub(crate) fn wake(
     context: &mut ApplyContext<'_>,
     generation: Generation,
     host: Option<&Host>,
+) -> Result<AppReply, Refusal> {
+    advance(context, generation, host, false)
+}
+
+/// Records that no code of the session runs for this agent any more. Only this takes an attached session from a lost agent, because its
+/// workers outlive that agent's lease.
+pub(crate) fn vacate(context: &mut ApplyContext<'_>, generation: Generation, host: &Host) -> Result<AppReply, Refusal> {
+    let session = context.state.session(generation).filter(|session| session.host() == Some(host));
+    if session.is_some_and(|it| context.state.spec_of(it).is_attached()) && !context.leases.holds_lease(host) {
+        return advance(context, generation, None, true);
+    }
+    flow::remnants::clear(context, generation, host)
+}
+
+fn advance(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    host: Option<&Host>,
+    is_vacated: bool,
 ) -> Result<AppReply, Refusal> {
     let now = context.now;
     children::start_next(context, generation)?;
@@ -36,6 +55,7 @@ pub(crate) fn wake(
     let may_run = !session.lifecycle.admitted
         && context.index.admissions.may_admit(context.state, session, app, context.index.active(app));
     let lost = session.host().filter(|host| !context.leases.holds_lease(host)).map(|host| host.agent.clone());
+    let lost = lost.filter(|_| is_vacated || !context.state.spec_of(session).is_attached());
     let host = host.filter(|host| {
         context.leases.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
     });
@@ -88,6 +108,7 @@ pub(crate) fn wake(
         flow::pass_turn(context, generation)?;
     }
     flow::grant(context, generation)?;
+    flow::deadlocks::detect(context, generation);
     children::follow_stop(context, generation);
     Ok(AppReply::Done)
 }
@@ -117,6 +138,17 @@ pub(crate) fn finish(
     reason: String,
     result: Option<Payload>,
 ) {
+    finish_as(context, (generation, None), status, reason, result);
+}
+
+/// With `new_id`, the session's own id becomes free.
+pub(super) fn finish_as(
+    context: &mut ApplyContext<'_>,
+    (generation, new_id): (Generation, Option<SessionId>),
+    status: Status,
+    reason: String,
+    result: Option<Payload>,
+) {
     let Some(session) = context.state.sessions.remove(&Reverse(generation)) else { return };
     let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(&session)) else { return };
     context.state.ids.remove(&session.id);
@@ -131,6 +163,10 @@ pub(crate) fn finish(
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
     details.close_inbox(&session, context.now);
+    if context.level.has(Feature::Successors) {
+        details.unread = session.signals.buffered.iter().map(|signal| signal.number).collect();
+    }
+    summary.id = new_id.unwrap_or(summary.id);
     orphans::report(context, &session, &mut summary, &mut details);
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
     let journal_bytes: usize = session.roles.iter().map(|role| role.journal.bytes()).sum();
@@ -141,7 +177,7 @@ pub(crate) fn finish(
     let mut journals = can_fork.then(|| copy(&session, &revision.spec));
     if keeps_blobs {
         let values = journals.iter_mut().flat_map(Saved::values_mut).map(|value| &*value);
-        context.state.history.borrow_blobs(generation, values.chain([&session.input]));
+        context.state.history.borrow_blobs((generation, summary.id != session.id), values.chain([&session.input]));
     }
     context.state.history.add((&summary, &details, journals.as_ref()), session.spilled_bytes, expires, context.effects);
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
@@ -154,6 +190,10 @@ pub(crate) fn finish(
 
 /// Begins a graceful stop. It overrides a pause, because cleanup has to run.
 fn stop(session: &mut AppSession, status: Status, reason: String, level: Level, effects: &mut Vec<AppEffect>) {
+    if status == Status::Cancelled && session.lifecycle.stop.is_none() {
+        // The signals so far are cancelled with the session.
+        session.signals.successor = None;
+    }
     let stop = session.lifecycle.stop.get_or_insert(Box::new(Stop::new(status, reason)));
     stop.cuts_replay |= session.roles.iter().any(|role| role.journal.failures.is_violation);
     lift_pause(session);

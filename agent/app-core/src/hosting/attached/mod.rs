@@ -1,0 +1,71 @@
+//! Workers that run in their owners' processes. The agent can neither start nor kill one, so instances wait for a worker and for its lease.
+//!
+//! Invariant: the instances of a disconnected worker count as running until it confirms their end or its lease expires. Its frames are ignored.
+
+mod suspects;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_statemachine::apps::attachment::WorkerGrant;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::InstanceId;
+
+pub(super) use self::suspects::Suspects;
+use super::ProcessId;
+
+#[derive(Debug, Default)]
+pub(super) struct Attached {
+    pub(super) workers: BTreeMap<ProcessId, Worker>,
+    /// The instances that have no worker yet.
+    pub(super) waiting: BTreeSet<InstanceId>,
+    /// Those of them whose wait has been logged.
+    pub(super) reported: BTreeSet<InstanceId>,
+    pub(super) suspects: Suspects,
+    pub(super) check_at: Option<EntryTime>,
+}
+
+#[derive(Debug)]
+pub(super) struct Worker {
+    pub(super) grant: WorkerGrant,
+    pub(super) stage: Stage,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    Serving,
+    /// Until this time, its instances may continue to a checkpoint.
+    Draining(EntryTime),
+    Disconnected(Disconnection),
+}
+
+/// The end of an attached worker's connection.
+#[derive(Clone, Debug)]
+pub struct Disconnection {
+    /// Completes the sentence "the worker …".
+    pub cause: String,
+    pub lease_ends: EntryTime,
+    /// Whether a session's code may be the cause even if the process turns out to be alive.
+    pub is_fault: bool,
+}
+
+impl Attached {
+    pub(super) fn is_disconnected(&self, process: ProcessId) -> bool {
+        self.workers.get(&process).is_some_and(|worker| matches!(worker.stage, Stage::Disconnected(_)))
+    }
+
+    /// Whether the process may stop at a breakpoint for any length of time.
+    pub(super) fn has_no_lease(&self, process: ProcessId) -> bool {
+        self.workers.get(&process).is_some_and(|worker| worker.grant.lease_ms == 0)
+    }
+
+    pub(super) fn set_stage(&mut self, process: ProcessId, stage: Stage) {
+        if !self.is_disconnected(process) {
+            self.workers.entry(process).and_modify(|worker| worker.stage = stage);
+            self.check_soon();
+        }
+    }
+
+    pub(super) fn check_soon(&mut self) {
+        self.check_at = Some(EntryTime(0));
+    }
+}

@@ -1,0 +1,132 @@
+//! Moves instances off attached workers that drain or whose leases end, and onto those that arrive.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::journal::Release;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{InstanceId, Restart, RestartKind};
+
+use super::attached::{Stage, Worker};
+use super::host::{Host, NO_PROCESS};
+use super::{ProcessId, remote};
+use crate::recovery::Failure;
+
+const CHECK_INTERVAL_MS: u64 = 20;
+/// A session whose role has had no worker for this long returns to the leader, which knows the workers of other agents and versions.
+const WORKER_TIMEOUT_MS: u64 = 1_000;
+
+/// Does what is due.
+pub(super) fn check(host: &mut Host, now: EntryTime) {
+    if host.attached.check_at.take_if(|at| *at <= now).is_none() {
+        return;
+    }
+    for process in host.attached.workers.keys().copied().collect::<Vec<_>>() {
+        match &host.attached.workers[&process].stage {
+            Stage::Draining(deadline) => drain(host, process, *deadline, now),
+            Stage::Disconnected(it) if it.lease_ends <= now || Mutant::ClosedSocketIsDeath.is_injected() => {
+                end(host, process, false, now);
+            }
+            Stage::Serving | Stage::Disconnected(_) => {}
+        }
+    }
+    // An instance that still finds no worker joins the set again.
+    for id in std::mem::take(&mut host.attached.waiting) {
+        let Some(session) = host.instances.get(&id).map(|placed| placed.session) else { continue };
+        if remote::unpark(host, session, id, now).is_none() && host.attached_worker_for(id).is_none() {
+            give_back(host, id, now);
+        }
+    }
+    let attached = &mut host.attached;
+    attached.reported.retain(|id| attached.waiting.contains(id));
+}
+
+/// When to call [`check`] again.
+pub(super) fn next_check(host: &mut Host, now: EntryTime) -> Option<EntryTime> {
+    let attached = &mut host.attached;
+    let soon = EntryTime(now.0 + CHECK_INTERVAL_MS);
+    let of_workers = attached.workers.values().filter_map(|worker| match &worker.stage {
+        Stage::Serving => None,
+        Stage::Draining(_) => Some(soon),
+        Stage::Disconnected(disconnection) => Some(disconnection.lease_ends),
+    });
+    attached.check_at = of_workers.chain(attached.waiting.first().map(|_| soon)).chain(attached.check_at).min();
+    attached.check_at
+}
+
+fn drain(host: &mut Host, process: ProcessId, deadline: EntryTime, now: EntryTime) {
+    let Some(instances) = host.pools.get(process).map(|it| &it.instances) else { return };
+    if instances.is_empty() {
+        return host.pools.kill(process);
+    }
+    for placed in instances.iter().filter_map(|id| host.instances.get(id)) {
+        if let Some(hosted) = host.sessions.get_mut(&placed.session).filter(|_| placed.abort_deadline.is_none()) {
+            let restart = Restart::new(RestartKind::Rejuvenation, "its worker is shutting down");
+            hosted.session.vacate(placed.role, restart, deadline, now);
+            host.dirty.insert(placed.session);
+        }
+    }
+}
+
+/// Releases the session of an instance that no worker serves, unless that would roll back a role which has one.
+fn give_back(host: &mut Host, id: InstanceId, now: EntryTime) -> Option<()> {
+    let placed = host.instances.get(&id)?;
+    let hosted = host.sessions.get_mut(&placed.session)?;
+    hosted.spread.parked.get(&id).filter(|parked| parked.since.0 + WORKER_TIMEOUT_MS <= now.0)?;
+    let network = hosted.session.network();
+    let reason = format!("no worker serves role `{}`", network.role_name(placed.role));
+    let has_worker = |id: InstanceId| host.instances.get(&id).is_some_and(|it| it.process != NO_PROCESS);
+    let mut served = network.role_ids().filter(|role| hosted.roles[role.index()].instance.is_some_and(has_worker));
+    let may_leave = served.all(|role| hosted.session.is_at_checkpoint(role));
+    drop(served);
+    if hosted.session.is_trial() {
+        hosted.session.residence.release(Release::Paused { reason, retry: None });
+    } else if may_leave {
+        hosted.session.residence.release(Release::Moved);
+    } else if host.attached.reported.insert(id) {
+        hosted.session.log(placed.role, "warning", reason, now);
+    } else {
+        return None;
+    }
+    host.dirty.insert(placed.session);
+    Some(())
+}
+
+/// Restarts the instances of a disconnected worker, because it has confirmed their end or its lease has expired.
+pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: EntryTime) -> Option<()> {
+    host.attached.is_disconnected(process).then_some(())?;
+    let Worker { stage: Stage::Disconnected(disconnection), .. } = host.attached.workers.remove(&process)? else {
+        return None;
+    };
+    host.dirty.extend(host.remnants.note_exit(process));
+    let (instances, _) = host.pools.mark_dead(process, now)?;
+    let verdict = host.stalls.forget_process(process);
+    let charged = match &verdict {
+        Some(verdict) if verdict.is_step_timeout || verdict.culprit.is_some() => verdict.culprit.into_iter().collect(),
+        _ if is_confirmed && !disconnection.is_fault => BTreeSet::new(),
+        _ => blame(host, &instances),
+    };
+    let cause = verdict.map_or(disconnection.cause, |verdict| verdict.cause);
+    for id in instances {
+        host.lose(id, Some(Failure::Process { cause: cause.clone(), charged: charged.contains(&id) }), now);
+    }
+    host.pools.forget(process);
+    Some(())
+}
+
+/// Counts a death against each busy instance. Returns the earlier suspects among them, if they are all of one session.
+fn blame(host: &mut Host, instances: &BTreeSet<InstanceId>) -> BTreeSet<InstanceId> {
+    let (mut blamed, mut sessions) = (BTreeSet::new(), BTreeSet::new());
+    for (id, placed) in instances.iter().filter_map(|id| host.instances.get_key_value(id)) {
+        let Some(session) = host.sessions.get(&placed.session).map(|hosted| &hosted.session) else { continue };
+        if session.is_blocked(placed.role) {
+            continue;
+        }
+        if host.attached.suspects.is_suspect(placed.session, session, placed.role) {
+            blamed.insert(*id);
+            sessions.insert(placed.session);
+        }
+        host.attached.suspects.note_death(placed.session, session, placed.role);
+    }
+    if sessions.len() == 1 { blamed } else { BTreeSet::new() }
+}

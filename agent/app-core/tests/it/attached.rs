@@ -1,0 +1,194 @@
+//! The simulation with attached workers, which nothing can kill: they are cut off or frozen, and act afterwards.
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
+use rekindle_app_core::{Disconnection, ProcessId};
+use rekindle_protocol::mutants::{self, Mutant};
+use rekindle_statemachine::apps::Quarantine;
+use rekindle_statemachine::apps::attachment::WorkerGrant;
+use rekindle_statemachine::apps::command::{AppCommand, Host, Start};
+use rekindle_statemachine::apps::flow::permits::Limit;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::revision::attached::Service;
+use rekindle_statemachine::apps::summary::Status;
+use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_testkit::seeds;
+use rekindle_wire::frames::{Frame, FromWorker};
+
+use crate::agent::{Agent, Workers, send_directives};
+use crate::simulation::{Process, Processes, simulate};
+use crate::worker::{Instance, LIMIT, Outside};
+use crate::world::{self, Cluster};
+
+const LEASE_MS: u64 = 600;
+const WORKERS_PER_AGENT: usize = 2;
+const CUT_OFF: &str = "was cut off";
+/// The error that instances report after their disconnection. No session may record it.
+const LATE_ERROR: &str = "a late frame";
+
+/// A worker without a connection.
+struct LateWorker {
+    host: Host,
+    id: ProcessId,
+    process: Process,
+    lease_ends: EntryTime,
+    wakes_at: EntryTime,
+}
+
+#[derive(Default)]
+pub(crate) struct Fleet {
+    late: Vec<LateWorker>,
+    quarantine: Quarantine,
+}
+
+impl Fleet {
+    pub(crate) fn step(
+        &mut self,
+        cluster: &Cluster,
+        agents: &mut [Agent<Processes>],
+        outside: &mut Outside,
+        faulty: bool,
+        random: &mut StdRng,
+    ) {
+        let lost = cluster.machine.app_index().hosts().filter(|host| !cluster.machine.holds_lease(host));
+        self.quarantine.observe(lost, cluster.now.0, LEASE_MS);
+        for agent in &mut *agents {
+            for id in agent.disconnecting.replace(Vec::new()).unwrap_or_default() {
+                self.cut_off(agent, id, cluster.now, random);
+            }
+            if agent.workers.len() < WORKERS_PER_AGENT && random.random_bool(0.01) {
+                agent.workers.spawn(agent.engine.attach_worker(grant(cluster)));
+            }
+            if let Some(id) = agent.workers.keys().choose(random).filter(|_| faulty && random.random_bool(0.001)) {
+                agent.engine.drain_worker(*id, random.random_range(0..LEASE_MS), cluster.now);
+            }
+        }
+        for worker in self.late.extract_if(.., |worker| worker.wakes_at <= cluster.now) {
+            let agent = agents.iter_mut().find(|agent| agent.host == worker.host);
+            worker.act(agent, outside, cluster.now, random);
+        }
+    }
+
+    fn cut_off(&mut self, agent: &mut Agent<Processes>, id: ProcessId, now: EntryTime, random: &mut StdRng) {
+        let Some(process) = agent.workers.remove(&id) else { return };
+        let lease_ends = EntryTime(now.0 + LEASE_MS);
+        let wakes_at = EntryTime(now.0 + random.random_range(0..LEASE_MS * 3 / 2));
+        agent.engine.disconnect_worker(id, Disconnection { cause: CUT_OFF.to_owned(), lease_ends, is_fault: false });
+        self.late.push(LateWorker { host: agent.host.clone(), id, process, lease_ends, wakes_at });
+    }
+
+    pub(crate) fn lose_agent(&mut self, agent: &mut Agent<Processes>, now: EntryTime, random: &mut StdRng) {
+        for id in agent.workers.keys().copied().collect::<Vec<_>>() {
+            self.cut_off(agent, id, now, random);
+        }
+    }
+
+    /// The leader takes the session from its agent if that is lost, and the leases of its workers have ended.
+    pub(crate) fn vacate(&self, cluster: &mut Cluster, session: Generation) {
+        let host = cluster.machine.apps().session(session).and_then(|it| it.host().cloned());
+        if let Some(host) = host.filter(|host| !self.quarantine.covers(host)) {
+            drop(cluster.apply(AppCommand::Vacated(session, host)));
+        }
+    }
+
+    /// The disconnected workers whose steps may still run.
+    pub(crate) fn leased(&self, now: EntryTime) -> impl Iterator<Item = &Process> {
+        self.late.iter().filter(move |worker| now < worker.lease_ends).map(|worker| &worker.process)
+    }
+}
+
+impl LateWorker {
+    /// Runs the steps that it was granted before the cut, sends their outcomes, and may confirm its end.
+    fn act(mut self, agent: Option<&mut Agent<Processes>>, outside: &mut Outside, now: EntryTime, random: &mut StdRng) {
+        // One that was frozen beyond its lease is stopped only by the keys at the destination.
+        let mut rejecting = Outside::default();
+        while self.process.read(if now < self.lease_ends { &mut *outside } else { &mut rejecting }) {}
+        let Some(Agent { engine, .. }) = agent else { return };
+        let failed =
+            FromWorker::Failed { error: LATE_ERROR.to_owned(), traceback: None, crashed: false, diverged: false };
+        for (instance, model) in self.process.instances {
+            for (header, body) in model.out.into_iter().chain([(failed.clone(), <_>::default())]) {
+                engine.accept(self.id, Frame { instance, header, body }, now);
+            }
+        }
+        if random.random() {
+            engine.confirm_worker(self.id, now);
+        }
+    }
+}
+
+fn grant(cluster: &Cluster) -> WorkerGrant {
+    let (_, revision) = cluster.machine.apps().revisions().next().expect("a revision");
+    WorkerGrant { service: Service::of(&revision.spec), lease_ms: LEASE_MS }
+}
+
+fn spec() -> RevisionSpec {
+    world::spec().into_attached("1", &<_>::default())
+}
+
+#[test]
+fn orders_are_charged_once_although_workers_act_late() {
+    let mut limited = spec();
+    limited.limits.insert(LIMIT.to_owned(), Limit { rate: None, concurrent: Some(1) });
+    let (unlimited, mut cuts) = (spec(), 0);
+    for seed in seeds(12, 150) {
+        let spec = if seed % 3 == 0 { &limited } else { &unlimited };
+        let (_, causes) = simulate(seed, spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        assert!(!causes.iter().any(|cause| cause.contains(LATE_ERROR)), "seed {seed}: {causes:?}");
+        cuts += causes.iter().filter(|cause| cause.contains(CUT_OFF)).count();
+    }
+    assert!(cuts > 0, "no role lost its worker");
+}
+
+#[test]
+fn a_restart_before_the_end_of_a_lease_is_caught() {
+    let spec = spec();
+    let is_caught = |seed| simulate(seed, &spec).is_err_and(|error| error.contains("twice"));
+    for mutant in [Mutant::ClosedSocketIsDeath, Mutant::WorkersDieWithAgent] {
+        assert!(mutants::with(mutant, || (0..100).any(is_caught)), "{mutant:?} was not caught");
+    }
+}
+
+/// A worker dies as soon as it gets the poisoned session, before its other sessions have made progress.
+#[test]
+fn only_the_session_that_kills_its_workers_pauses() {
+    let mut cluster = Cluster::with(spec());
+    let mut agents = [Agent::<Processes>::new(cluster.register("east", 1))];
+    let names = ["first", "poison", "last"];
+    for name in names {
+        cluster.start(Start { host: Some(agents[0].host.clone()), ..world::start(name) }).expect("started");
+    }
+    let mut deaths = 0;
+    for _ in 0..1_000 {
+        cluster.now.0 += 20;
+        send_directives(&mut cluster, &mut agents);
+        let [agent] = &mut agents;
+        while !agent.from_leader.is_empty() {
+            agent.handle_directive(&cluster);
+        }
+        if agent.workers.is_empty() {
+            agent.workers.spawn(agent.engine.attach_worker(grant(&cluster)));
+        }
+        agent.poll(&cluster);
+        agent.report(&mut cluster);
+        let (&id, process) = agent.workers.iter_mut().next().expect("a worker");
+        while process.read(&mut Outside::default()) {}
+        let is_poisoned = |it: &Instance| it.identity.as_ref().is_some_and(|(session, ..)| session == "poison");
+        if process.instances.values().any(is_poisoned) {
+            deaths += 1;
+            agent.workers.clear();
+            let cause = CUT_OFF.to_owned();
+            agent.engine.disconnect_worker(id, Disconnection { cause, lease_ends: cluster.now, is_fault: false });
+        } else {
+            for (&instance, model) in &mut process.instances {
+                model.idle();
+                for (header, body) in model.out.drain(..) {
+                    agent.engine.accept(id, Frame { instance, header, body }, cluster.now);
+                }
+            }
+        }
+    }
+    let is_paused = names.map(|name| cluster.get(name).expect("it exists").0.status == Status::Paused);
+    assert_eq!((is_paused, deaths), ([false, true, false], 4));
+}

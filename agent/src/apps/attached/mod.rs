@@ -1,0 +1,10 @@
+//! Workers that connect to this agent from their owners' processes. They are not trusted.
+
+mod bridge;
+mod connection;
+mod frames;
+mod roster;
+
+pub(super) use self::bridge::Bridge;
+pub(super) use self::connection::serve;
+pub(super) use self::roster::Roster;
