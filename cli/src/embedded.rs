@@ -5,5 +5,8 @@ use rekindle_agent::python::Files;
 /// The Python package, for interpreters in which it is not installed.
 pub(crate) static PYTHON_PACKAGE: Files = include!(concat!(env!("OUT_DIR"), "/python_package.rs"));
 
+/// Declares the extras of the Python package.
+pub(crate) static PYTHON_PROJECT: &str = include_str!("../../clients/python/pyproject.toml");
+
 /// The directories of `cli/templates` and some examples, by name.
 pub(crate) static TEMPLATES: &[(&str, Files)] = include!(concat!(env!("OUT_DIR"), "/templates.rs"));

@@ -1,12 +1,15 @@
 //! The dependencies that a project declares in `uv.lock`, `requirements.txt` or `pyproject.toml`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use toml::Value;
 
+use super::pip_config::UV_INDEX_KEYS;
+use super::poetry_lock::{self, Origin};
 use super::project::{Project, Settings, package_name, read_optional};
-use super::{Variables, poetry, uv_lock, variable};
+use super::{Variables, poetry, sdk, uv_lock, variable};
 
 /// Setting this variable to `0`, in the environment of an app or an agent, disables dependency installation.
 pub const INSTALL_VARIABLE: &str = "REKINDLE_INSTALL_DEPENDENCIES";
@@ -22,16 +25,24 @@ pub(super) enum Source {
     Poetry,
 }
 
+/// Where an installer takes the packages from.
+pub(super) enum Plan {
+    /// It resolves the requirements: only against this index, or else as it is configured.
+    Resolve(Option<String>),
+    /// It installs the packages of `poetry.lock`, which must then meet the `roots` within the `pins`.
+    Locked { batches: BTreeMap<Origin, Vec<String>>, roots: Vec<String>, pins: Vec<String> },
+}
+
 #[derive(Debug)]
 pub struct Dependencies {
     pub(super) project: Project,
     pub(super) source: Source,
     /// The requirements, in the format of `requirements.txt`, without `rekindle`.
     pub(super) lines: Vec<String>,
-    /// The versions that `poetry.lock` allows, in the same format.
-    pub(super) pins: Vec<String>,
-    /// Whether the declared requirements included `rekindle`.
-    pub(super) names_rekindle: bool,
+    /// The requirements of `rekindle` and its extras, unless the project has locked them.
+    pub(super) implied: Vec<String>,
+    /// The declared requirements that name `rekindle` with extras.
+    sdk_lines: Vec<String>,
     /// The local files and directories that the requirements refer to, as seen from the project's directory.
     paths: Vec<String>,
     /// The digest of the declaring files.
@@ -39,7 +50,7 @@ pub struct Dependencies {
 }
 
 impl Dependencies {
-    /// `None` if the project declares nothing but `rekindle`, or if installation is turned off.
+    /// `None` if the project declares nothing but `rekindle` without extras, or if installation is turned off.
     pub fn read(project: &Project, variables: &Variables) -> io::Result<Option<Self>> {
         if variable(INSTALL_VARIABLE, variables).is_some_and(|value| value == "0") {
             return Ok(None);
@@ -48,34 +59,42 @@ impl Dependencies {
         let (lock, requirements) = (read_optional(root, "uv.lock")?, read_optional(directory, "requirements.txt")?);
         let (settings, workspace) =
             (Settings::read(directory, "pyproject.toml")?, Settings::read(root, "pyproject.toml")?);
-        let declared = settings.all(&["project", "dependencies", "*"]);
-        let declared: Vec<String> = declared.into_iter().filter_map(|it| Some(it.as_str()?.into())).collect();
+        let declared = declared(&settings);
         let is_poetry = settings.get(&["tool", "poetry"]).is_some() || directory.join("poetry.lock").is_file();
-        let mut pins = Vec::new();
+        let mut poetry_lock = Settings::default();
         let (source, mut lines) = match &requirements {
             _ if lock.is_some() && !declared.is_empty() => (Source::Lock, declared),
             Some(text) => (Source::Requirements, logical_lines(text)),
             None if is_poetry && settings.get(&["tool", "uv", "sources"]).is_none() => {
-                let lock = Settings::read(directory, "poetry.lock")?;
-                pins = poetry::pins(&lock);
-                (Source::Poetry, poetry::requirements(&settings, &declared, &lock))
+                poetry_lock = Settings::read(directory, "poetry.lock")?;
+                (Source::Poetry, poetry::requirements(&settings, &declared, &poetry_lock))
             }
             None => (Source::Project, declared),
         };
-        let names_rekindle = lines.extract_if(.., |line| is_rekindle(line)).count() > 0;
-        if lines.is_empty() {
+        let (mut sdk_lines, others): (Vec<_>, Vec<_>) =
+            with_included(directory, &lines).into_iter().partition(|line| is_rekindle(line));
+        lines.retain(|line| !is_rekindle(line));
+        let mut implied: Vec<String> = sdk_lines.iter().flat_map(|line| sdk::extra_requirements(line)).collect();
+        if lines.is_empty() && implied.is_empty() {
             return Ok(None);
         }
+        if !sdk_lines.is_empty() && !others.iter().any(|line| line.starts_with("grpcio")) {
+            implied.extend(sdk::CLIENT_REQUIREMENTS.map(str::to_owned));
+        }
+        // A file with hashes is complete, and pip would reject a further requirement.
+        let is_complete = others.iter().any(|line| line.contains("--hash"));
+        implied.retain(|line| !is_complete && !is_rekindle(line));
+        sdk_lines.retain(|line| line.contains('['));
         let mut paths: Vec<String> = lines.iter().filter_map(|line| local_path(line)).map(str::to_owned).collect();
         match source {
-            Source::Poetry => lines.extend(poetry::indexes(&settings)),
             Source::Lock | Source::Project => paths.extend(uv_paths(project, &settings, &workspace)),
-            Source::Requirements => {}
+            Source::Requirements | Source::Poetry => {}
         }
         // A project's version and tool settings change more often than its dependencies.
         let uv = [&settings, &workspace].map(|it| it.get(&["tool", "uv"]).map(ToString::to_string));
-        let digest = blake3::hash(format!("{:?}", (source, &lines, &pins, names_rekindle, lock, uv)).as_bytes());
-        Ok(Some(Dependencies { project: project.clone(), source, lines, pins, names_rekindle, paths, digest }))
+        let poetry = (poetry_lock, settings.get(&["tool", "poetry", "source"]), poetry::assignments(&settings));
+        let digest = blake3::hash(format!("{:?}", (source, &lines, &implied, lock, uv, poetry)).as_bytes());
+        Ok(Some(Dependencies { project: project.clone(), source, lines, implied, sdk_lines, paths, digest }))
     }
 
     /// The name of the file that declares the dependencies.
@@ -96,14 +115,93 @@ impl Dependencies {
         self.project.directory.strip_prefix(&self.project.root).unwrap_or(Path::new(""))
     }
 
-    /// Fails if `uv.lock` is out of date with respect to `pyproject.toml`.
+    /// Fails if a package could come from another index than the project declares.
+    pub(super) fn plan(&self) -> io::Result<Plan> {
+        let settings = Settings::read(&self.project.directory, "pyproject.toml")?;
+        if self.source != Source::Poetry {
+            return self.check_unread_sources(&settings).map(|()| Plan::Resolve(None));
+        }
+        let lock = Settings::read(&self.project.directory, "poetry.lock")?;
+        if lock.get(&[]).is_none() {
+            return poetry::only_index(&settings).map(Plan::Resolve);
+        }
+        let mut roots = poetry::named_requirements(&settings, &declared(&settings), &lock);
+        let batches = poetry_lock::select(&settings, &lock, &roots)?;
+        roots.retain(|line| !is_rekindle(line));
+        Ok(Plan::Locked { batches, roots, pins: poetry::pins(&lock) })
+    }
+
+    /// Fails if the source of a requirement is in a table that no installer reads for this kind of project.
+    fn check_unread_sources(&self, settings: &Settings) -> io::Result<()> {
+        let lines = with_included(&self.project.directory, &self.lines);
+        let options = ["-i", "--index-url", "--extra-index-url", "--no-index", "-f", "--find-links"];
+        if self.source == Source::Lock || lines.iter().any(|line| options.iter().any(|it| line.starts_with(it))) {
+            return Ok(());
+        }
+        let (uv, poetry) = (self.uv_sources()?, poetry::assignments(settings));
+        let has_pdm_sources = self.source == Source::Project && settings.get(&["tool", "pdm", "source"]).is_some();
+        let by_name =
+            lines.iter().filter(|line| !line.starts_with('-') && !line.contains('/') && !line.contains("--hash"));
+        for name in by_name.map(|line| package_name(line)) {
+            let is_private = |(bound, source): &(String, &str)| *bound == name && !source.eq_ignore_ascii_case("PyPI");
+            let table = match uv.contains(&name) {
+                true if self.source == Source::Requirements => "tool.uv.sources",
+                false if poetry.iter().any(is_private) => "tool.poetry.source",
+                false if has_pdm_sources => "tool.pdm.source",
+                _ => continue,
+            };
+            return Err(io::Error::other(format!(
+                "`{table}` does not apply to an installation from {}, so `{name}` could come from the wrong index\n\
+                 hint: deploy with uv.lock, or with a requirements.txt that has the index and hashes",
+                self.file()
+            )));
+        }
+        Ok(())
+    }
+
+    /// The packages in `tool.uv.sources` of the project and its workspace.
+    fn uv_sources(&self) -> io::Result<BTreeSet<String>> {
+        let mut names = BTreeSet::new();
+        for directory in [&self.project.directory, &self.project.root] {
+            let settings = Settings::read(directory, "pyproject.toml")?;
+            names.extend(settings.entries(&["tool", "uv", "sources"]).iter().map(|(name, _)| package_name(name)));
+        }
+        Ok(names)
+    }
+
+    /// A setting that decides where packages come from, and that only uv reads.
+    pub(super) fn uv_only_setting(&self) -> io::Result<Option<String>> {
+        let sources = self.uv_sources()?;
+        if self.source == Source::Project && self.lines.iter().any(|line| sources.contains(&package_name(line))) {
+            return Ok(Some("`tool.uv.sources`".to_owned()));
+        }
+        if self.source == Source::Poetry || self.lines.iter().any(|line| line.contains("--hash")) {
+            return Ok(None);
+        }
+        let is_explicit = |index: &Value| index.get("explicit").and_then(Value::as_bool) == Some(true);
+        let is_searched = |value: &Value| !value.as_array().is_some_and(|all| all.iter().all(is_explicit));
+        for directory in [&self.project.directory, &self.project.root] {
+            for (file, keys) in [("pyproject.toml", &["tool", "uv"][..]), ("uv.toml", &[])] {
+                let settings = Settings::read(directory, file)?;
+                let tables = [settings.get(keys), settings.get(keys).and_then(|table| table.get("pip"))];
+                let is_set = |key: &&str| tables.iter().flatten().filter_map(|table| table.get(*key)).any(is_searched);
+                if let Some(key) = UV_INDEX_KEYS.into_iter().find(is_set) {
+                    return Ok(Some(format!("uv's `{key}` in {file}")));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails if the lock file is out of date with respect to `pyproject.toml`, or if the project's sources need one.
     pub fn check_lock(&self) -> io::Result<()> {
         if self.source != Source::Lock {
-            return Ok(());
+            return self.plan().map(drop);
         }
         let lock = Settings::read(&self.project.root, "uv.lock")?;
         let settings = Settings::read(&self.project.directory, "pyproject.toml")?;
-        let Some(line) = uv_lock::first_unlocked(&lock, settings.name().unwrap_or_default(), &self.lines) else {
+        let lines = [&self.lines[..], &self.sdk_lines].concat();
+        let Some(line) = uv_lock::first_unlocked(&lock, settings.name().unwrap_or_default(), &lines) else {
             return Ok(());
         };
         Err(io::Error::other(format!(
@@ -127,6 +225,29 @@ impl Dependencies {
     pub(super) fn identity(&self, code: &str) -> String {
         format!("{} {}", self.digest, if self.paths.is_empty() { "" } else { code })
     }
+}
+
+fn declared(settings: &Settings) -> Vec<String> {
+    settings.all(&["project", "dependencies", "*"]).into_iter().filter_map(|it| Some(it.as_str()?.into())).collect()
+}
+
+/// The lines, with those of the files that they include. The installer reports a file that cannot be read.
+fn with_included(directory: &Path, lines: &[String]) -> Vec<String> {
+    let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut pending = vec![(directory.to_owned(), lines.to_vec())];
+    while let Some((directory, lines)) = pending.pop() {
+        let includes = lines.iter().filter(|line| line.starts_with("-r") || line.starts_with("--requirement"));
+        for name in includes.filter_map(|line| local_path(line)) {
+            if let Ok(file) = directory.join(name).canonicalize()
+                && seen.insert(file.clone())
+                && let (Some(parent), Ok(Some(text))) = (file.parent(), read_optional(&directory, name))
+            {
+                pending.push((parent.to_owned(), logical_lines(&text)));
+            }
+        }
+        all.extend(lines);
+    }
+    all
 }
 
 /// The local package sources, relative to the project's directory. A workspace member inherits the sources of its workspace.

@@ -14,16 +14,16 @@ use nix::unistd::Pid;
 use rekindle_keeper::lookup::SearchPath;
 use tempfile::{NamedTempFile, TempDir};
 
-use super::dependencies::{Dependencies, Source};
-use super::pip_config::PipConfig;
+use super::dependencies::{Dependencies, Plan, Source};
+use super::pip_config::{PipConfig, UV_INDEX_VARIABLES};
+use super::poetry_lock::{self, Origin};
+use super::project::package_name;
 use super::{Interpreter, Variables, package, variable};
 use crate::cache::Cache;
 
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// Lines of an installer's output that are part of its error.
 const TAIL_LINES: usize = 12;
-/// The packages that `rekindle.Client` imports.
-const CLIENT_REQUIREMENTS: [&str; 2] = ["grpcio>=1.56", "protobuf>=4.22"];
 
 impl Interpreter {
     /// Returns the interpreter of a virtual environment with the dependencies installed, building it unless it is cached.
@@ -37,12 +37,15 @@ impl Interpreter {
         cache: &Cache,
         progress: &mut dyn FnMut(&str),
     ) -> io::Result<Interpreter> {
+        let plan = dependencies.plan()?;
         let key = blake3::hash(format!("{:?}", (&self.base, self.version, dependencies.identity(code))).as_bytes());
         let name = (&*format!("environments-{app}"), &key.to_hex()[..32]);
         let is_intact = |environment: &Path| environment.join("bin/python").exists();
         let environment = cache.entry(name, is_intact, |environment, lock| {
             progress(&format!("installing the dependencies of {}", dependencies.file()));
-            let mut installer = Installer { dependencies, environment, variables: variables.clone(), lock, progress };
+            let pip = PipConfig::read(self.program.ancestors().nth(2), variables);
+            let mut installer =
+                Installer { dependencies, plan: &plan, pip, environment, variables: variables.clone(), lock, progress };
             let outcome = match find_uv(&self.base, variables) {
                 Some(uv) => installer.uv(&uv, self, cache),
                 None => installer.pip(&self.base, cache),
@@ -69,8 +72,20 @@ fn sync(directory: &Path) -> io::Result<()> {
     Ok(nix::unistd::syncfs(File::open(directory)?)?)
 }
 
+#[derive(Clone, Copy)]
+enum Tool<'a> {
+    /// `overrides` is the file that excludes `rekindle`.
+    Uv {
+        program: &'a Path,
+        overrides: &'a Path,
+    },
+    Pip,
+}
+
 struct Installer<'a> {
     dependencies: &'a Dependencies,
+    plan: &'a Plan,
+    pip: PipConfig,
     environment: &'a Path,
     variables: Variables,
     lock: &'a File,
@@ -79,7 +94,7 @@ struct Installer<'a> {
 
 impl Installer<'_> {
     fn uv(&mut self, uv: &Path, interpreter: &Interpreter, cache: &Cache) -> io::Result<()> {
-        let (python, _configuration) = (&interpreter.base, self.adopt_pip_indexes(&interpreter.program)?);
+        let (python, _configuration) = (&interpreter.base, self.adopt_pip_indexes()?);
         // The agent's user may have no home directory.
         let downloads = cache.entry(("uv", "cache"), |_| true, |_, _| Ok(()))?;
         if variable("UV_CACHE_DIR", &self.variables).is_none() {
@@ -98,19 +113,22 @@ impl Installer<'_> {
         }
         let mut never = NamedTempFile::new()?;
         writeln!(never, "rekindle; sys_platform == 'never'")?;
-        command.args(["pip", "install", "--python"]).arg(python).arg("--overrides").arg(never.path());
+        let tool = Tool::Uv { program: uv, overrides: never.path() };
         if self.dependencies.source == Source::Project {
             // Install from `pyproject.toml` itself, so that `tool.uv.sources` applies.
-            return self.run("uv", command.args(["-r", "pyproject.toml"]).args(self.client_requirements()));
+            let (name, mut command) = self.install_command(tool);
+            return self.run(name, command.args(["-r", "pyproject.toml"]).args(&self.dependencies.implied));
         }
-        self.install_requirements("uv", &mut command)
+        self.follow_plan(tool)
     }
 
-    /// Makes uv use the indexes that the pip of `python` would use, for as long as the returned directory exists.
-    fn adopt_pip_indexes(&mut self, python: &Path) -> io::Result<Option<TempDir>> {
-        let pip = PipConfig::read(python.ancestors().nth(2), &self.variables);
-        if let Some(file) = pip.certificates().filter(|_| variable("SSL_CERT_FILE", &self.variables).is_none()) {
-            self.set("SSL_CERT_FILE", Path::new(file));
+    /// Makes uv use the indexes that pip would use, for as long as the returned directory exists.
+    fn adopt_pip_indexes(&mut self) -> io::Result<Option<TempDir>> {
+        let pip = &self.pip;
+        for (name, value) in [("SSL_CERT_FILE", pip.certificates()), ("UV_INSECURE_HOST", pip.trusted_hosts())] {
+            if let Some(value) = value.filter(|_| variable(name, &self.variables).is_none()) {
+                self.variables.insert(name.to_owned(), value.trim().to_owned());
+            }
         }
         let has_main_index =
             self.dependencies.lines.iter().any(|it| it.starts_with("--index-url") || it.starts_with("-i"));
@@ -123,45 +141,88 @@ impl Installer<'_> {
         Ok(Some(directory))
     }
 
-    /// Completes and runs an `install` command of pip or uv.
-    fn install_requirements(&mut self, name: &str, command: &mut Command) -> io::Result<()> {
-        let (requirements, mut pins) = (self.requirements()?, NamedTempFile::new()?);
-        command.arg("-r").arg(requirements.path());
-        if self.dependencies.pins.is_empty() {
-            return self.run(name, command);
+    fn follow_plan(&mut self, tool: Tool<'_>) -> io::Result<()> {
+        let Dependencies { lines, implied, .. } = self.dependencies;
+        let (batches, roots, pins) = match self.plan {
+            Plan::Resolve(index) => {
+                let origin = Origin { index: index.clone(), has_hashes: false };
+                return self.install(tool, &origin, &[&lines[..], implied].concat(), &[]);
+            }
+            Plan::Locked { batches, roots, pins } => (batches, roots, pins),
+        };
+        for (origin, lines) in batches {
+            self.install(tool, origin, lines, &["--no-deps"])?;
         }
-        writeln!(pins, "{}", self.dependencies.pins.join("\n"))?;
-        self.run(name, command.arg("-c").arg(pins.path())).map_err(|error| {
-            io::Error::other(format!("{error}\nhint: the versions in poetry.lock apply; `poetry lock` updates them"))
-        })
+        let constraints = self.requirements(pins)?;
+        let (path, anywhere) = (constraints.path().to_string_lossy(), Origin::default());
+        // This installs nothing, and fails if the locked packages do not meet the requirements.
+        let verified = self.install(tool, &anywhere, roots, &["--no-index", "-c", &path]);
+        verified.map_err(|error| io::Error::other(format!("{error}\n{}", poetry_lock::HINT)))?;
+        let is_locked = |line: &&String| batches.values().flatten().any(|it| package_name(it) == package_name(line));
+        let missing: Vec<String> = implied.iter().filter(|line| !is_locked(line)).cloned().collect();
+        self.install(tool, &anywhere, &missing, &["-c", &path])
+    }
+
+    fn install_command(&self, tool: Tool<'_>) -> (&'static str, Command) {
+        let Tool::Uv { program, overrides } = tool else {
+            let mut command = Command::new(self.environment.join("bin/pip"));
+            command.args(["install", "--no-input", "--disable-pip-version-check", "--progress-bar=off"]);
+            return ("pip", command);
+        };
+        let (mut command, python) = (Command::new(program), self.environment.join("bin/python"));
+        command.args(["pip", "install", "--python"]).arg(python).arg("--overrides").arg(overrides);
+        ("uv", command)
+    }
+
+    fn install(&mut self, tool: Tool<'_>, origin: &Origin, lines: &[String], flags: &[&str]) -> io::Result<()> {
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let ((name, mut command), mut requirements) = (self.install_command(tool), self.requirements(lines)?);
+        // The URL may contain a password, so it must not be an argument.
+        match (origin.index.as_ref().map(|index| self.pip.with_credentials(index, &self.variables)), tool) {
+            (None, _) => {}
+            // In a file, this option also removes pip's extra indexes.
+            (Some(url), Tool::Pip) => writeln!(requirements, "--index-url {url}")?,
+            // The hashes exclude other packages of the same name, so the host's indexes can stay for build requirements.
+            (Some(url), Tool::Uv { .. }) if origin.has_hashes => {
+                command.env("UV_INDEX", url).args(["--index-strategy", "first-index"]);
+            }
+            (Some(url), Tool::Uv { .. }) => {
+                for variable in UV_INDEX_VARIABLES.into_iter().chain(["UV_CONFIG_FILE", "UV_FIND_LINKS"]) {
+                    command.env_remove(variable);
+                }
+                command.env("UV_DEFAULT_INDEX", url).arg("--no-config");
+            }
+        }
+        command.args(flags).args(origin.has_hashes.then_some("--require-hashes"));
+        self.run(name, command.arg("-r").arg(requirements.path()))
     }
 
     fn pip(&mut self, python: &Path, cache: &Cache) -> io::Result<()> {
         if self.dependencies.source == Source::Lock {
             return Err(io::Error::other("uv is not in PATH\nhint: install uv on this host, or ignore uv.lock"));
         }
+        if let Some(setting) = self.dependencies.uv_only_setting()? {
+            return Err(io::Error::other(format!(
+                "uv is not in PATH, and pip ignores {setting}, so a package could come from the wrong index\n\
+                 hint: install uv on this host"
+            )));
+        }
         let created = self.run("python -m venv", Command::new(python).args(["-I", "-m", "venv"]).arg(self.environment));
         created.map_err(|error| io::Error::other(format!("{error}\nhint: install uv on this host")))?;
         let package = package(cache)?;
         self.set("PYTHONPATH", package.path());
-        let mut command = Command::new(self.environment.join("bin/pip"));
-        command.args(["install", "--no-input", "--disable-pip-version-check", "--progress-bar=off"]);
-        self.install_requirements("pip", &mut command)
-    }
-
-    /// The extra packages to install for `rekindle.Client`. A locked requirements file lists them already.
-    fn client_requirements(&self) -> &'static [&'static str] {
-        let Dependencies { names_rekindle, lines, .. } = self.dependencies;
-        if *names_rekindle && !lines.iter().any(|line| line.starts_with("grpcio")) { &CLIENT_REQUIREMENTS } else { &[] }
+        self.follow_plan(Tool::Pip)
     }
 
     /// Writes a temporary requirements file. It is in the project's directory, because the paths of nested files are relative to it.
-    fn requirements(&self) -> io::Result<NamedTempFile> {
+    fn requirements(&self, lines: &[String]) -> io::Result<NamedTempFile> {
         let mut file = tempfile::Builder::new()
             .prefix(".requirements-")
             .suffix(".txt")
             .tempfile_in(&self.dependencies.project.directory)?;
-        writeln!(file, "{}\n{}", self.dependencies.lines.join("\n"), self.client_requirements().join("\n"))?;
+        writeln!(file, "{}", lines.join("\n"))?;
         Ok(file)
     }
 
@@ -171,11 +232,9 @@ impl Installer<'_> {
 
     fn run(&mut self, name: &str, command: &mut Command) -> io::Result<()> {
         let (reader, writer) = io::pipe()?;
-        command
-            .current_dir(&self.dependencies.project.directory)
-            .envs(&self.variables)
-            .env("NO_COLOR", "1")
-            .process_group(0);
+        let mut inherited = self.variables.clone();
+        inherited.retain(|name, _| command.get_envs().all(|(own, _)| own != name.as_str()));
+        command.current_dir(&self.dependencies.project.directory).envs(inherited).env("NO_COLOR", "1").process_group(0);
         let started = command.stdin(self.lock.try_clone()?).stdout(writer.try_clone()?).stderr(writer).spawn();
         // Drop the command's copies of the pipe's write end; otherwise the reader would never see EOF.
         *command = Command::new("");

@@ -6,7 +6,9 @@ mod dependencies;
 mod installer;
 mod pip_config;
 mod poetry;
+mod poetry_lock;
 mod project;
+mod sdk;
 mod uv_lock;
 
 use std::collections::BTreeMap;
@@ -43,8 +45,11 @@ has_schemas = not has_package or importlib.machinery.PathFinder.find_spec('inter
 print('', base, sys.version_info[0], sys.version_info[1], int(has_package), int(bool(has_schemas)), sep='\\n')";
 const MIN_PYTHON_VERSION: (u32, u32) = (3, 10);
 
-/// Registers the files of the `rekindle` package. The binary embeds them, so that an edit of the package recompiles no library.
-pub fn register_package(package: Files) {
+/// Registers the files and the `pyproject.toml` of the `rekindle` package.
+///
+/// The binary embeds them, so that an edit of the package recompiles no library.
+pub fn register_package(package: Files, project: &'static str) {
+    sdk::PROJECT.get_or_init(|| project);
     PACKAGE.get_or_init(|| package);
 }
 

@@ -8,7 +8,9 @@ use super::{Variables, variable};
 
 const KEYS: [&str; 6] = ["index-url", "extra-index-url", "find-links", "no-index", "trusted-host", "cert"];
 /// Keys of `uv.toml` that choose indexes.
-const UV_INDEX_KEYS: [&str; 5] = ["index", "index-url", "extra-index-url", "find-links", "no-index"];
+pub(super) const UV_INDEX_KEYS: [&str; 5] = ["index", "index-url", "extra-index-url", "find-links", "no-index"];
+
+pub(super) const UV_INDEX_VARIABLES: [&str; 4] = ["UV_INDEX", "UV_DEFAULT_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL"];
 
 /// The settings that `pip install` would use.
 #[derive(Debug, Default)]
@@ -33,6 +35,29 @@ impl PipConfig {
     /// The file with the certificate authorities of the indexes.
     pub(super) fn certificates(&self) -> Option<&str> {
         self.0.get("cert").map(String::as_str)
+    }
+
+    pub(super) fn trusted_hosts(&self) -> Option<&str> {
+        self.0.get("trusted-host").map(String::as_str)
+    }
+
+    /// An index's URL with the credentials under which pip's settings or uv's variables list that index.
+    pub(super) fn with_credentials(&self, index: &str, variables: &Variables) -> String {
+        let own = ["index-url", "extra-index-url"].iter().filter_map(|key| self.0.get(*key).cloned());
+        let lists: Vec<String> =
+            UV_INDEX_VARIABLES.iter().filter_map(|it| variable(it, variables)).chain(own).collect();
+        let authenticated = |entry: &str| {
+            let (scheme, address) = index.split_once("://")?;
+            // uv allows `NAME=` before the URL.
+            let (credentials, listed) = entry.split_once(&format!("{scheme}://"))?.1.rsplit_once('@')?;
+            let is_same = listed.trim_end_matches('/') == address.trim_end_matches('/');
+            is_same.then(|| format!("{scheme}://{credentials}@{address}"))
+        };
+        lists
+            .iter()
+            .flat_map(|list| list.split_whitespace())
+            .find_map(authenticated)
+            .unwrap_or_else(|| index.to_owned())
     }
 
     /// The host's `uv.toml` with pip's indexes, or `None` if there is nothing to add or that file names indexes itself.

@@ -1,13 +1,14 @@
 //! Poetry's dependencies, sources and lock file in the format of `requirements.txt`, so that agents need no Poetry.
 
+use std::io;
+
 use toml::Value;
 
-use super::project::{Settings, package_name};
+use super::project::{Settings, extras, marker, package_name};
 
 /// The requirements of a project, of which `declared` are its `project.dependencies`.
 pub(super) fn requirements(project: &Settings, declared: &[String], lock: &Settings) -> Vec<String> {
-    let mut own = project.entries(&["tool", "poetry", "dependencies"]);
-    own.retain(|(name, value)| *name != "python" && value.get("optional").and_then(Value::as_bool) != Some(true));
+    let own = main_dependencies(project);
     if declared.is_empty() {
         return own.into_iter().map(|(name, value)| requirement(name, value, lock)).collect();
     }
@@ -15,23 +16,63 @@ pub(super) fn requirements(project: &Settings, declared: &[String], lock: &Setti
     let with_origin = |line: &String| {
         let name = package_name(line);
         let details = own.iter().find(|(other, _)| package_name(other) == name).map(|(_, details)| *details);
-        let (head, marker) = line.split_once(';').unwrap_or((line, ""));
-        let extras = head.split_once('[').and_then(|(_, rest)| rest.split_once(']')).map_or("", |(extras, _)| extras);
-        located(&name, extras, details, lock).map_or_else(|| line.clone(), |line| with_marker(line, marker))
+        let located = located(&name, &extras(line).join(","), details, locked_source(&name, lock));
+        located.map_or_else(|| line.clone(), |located| with_marker(located, marker(line)))
     };
     declared.iter().map(with_origin).collect()
 }
 
-/// The options that name the project's package sources.
-pub(super) fn indexes(project: &Settings) -> Vec<String> {
+/// The same requirements, with names in place of paths and URLs.
+pub(super) fn named_requirements(project: &Settings, declared: &[String], lock: &Settings) -> Vec<String> {
+    let mut names: Vec<String> = declared.iter().map(|line| package_name(line)).collect();
+    if declared.is_empty() {
+        names.extend(main_dependencies(project).into_iter().map(|(name, _)| package_name(name)));
+    }
+    let named = |(name, line): (String, String)| {
+        if line.contains(['/', '@']) {
+            with_marker(name + &bracketed(&extras(&line).join(",")), marker(&line))
+        } else {
+            line
+        }
+    };
+    names.into_iter().zip(requirements(project, declared, lock)).map(named).collect()
+}
+
+fn main_dependencies(project: &Settings) -> Vec<(&str, &Value)> {
+    let mut own = project.entries(&["tool", "poetry", "dependencies"]);
+    own.extend(project.entries(&["tool", "poetry", "group", "main", "dependencies"]));
+    own.retain(|(name, value)| *name != "python" && value.get("optional").and_then(Value::as_bool) != Some(true));
+    own
+}
+
+/// The packages that the project binds to a source, each with the source's name.
+pub(super) fn assignments(project: &Settings) -> Vec<(String, &str)> {
+    let own = main_dependencies(project).into_iter();
+    let bound = own.filter_map(|(name, value)| Some((package_name(name), text(value, "source")?)));
+    bound.filter(|(name, _)| name != "rekindle").collect()
+}
+
+/// The index of a project without a lock file; `None` for PyPI. It fails if there are several, among which an installer would not choose
+/// as Poetry does.
+pub(super) fn only_index(project: &Settings) -> io::Result<Option<String>> {
     let sources = project.all(&["tool", "poetry", "source", "*"]);
-    let is_primary = |source: &Value| matches!(text(source, "priority"), None | Some("primary" | "default"));
-    // A primary source disables PyPI, unless PyPI is listed too. A source without a URL is PyPI.
-    let has_pypi = sources.iter().any(|source| text(source, "url").is_none());
-    let main = sources.iter().rposition(|source| is_primary(source)).filter(|_| !has_pypi);
-    let option = |at| if Some(at) == main { "--index-url" } else { "--extra-index-url" };
-    let urls = sources.iter().enumerate().filter_map(|(at, source)| Some((at, text(source, "url")?)));
-    urls.map(|(at, url)| format!("{} {url}", option(at))).collect()
+    let is_primary = |source: &&Value| {
+        let is_secondary = source.get("secondary").and_then(Value::as_bool) == Some(true);
+        matches!(text(source, "priority"), None | Some("primary" | "default")) && !is_secondary
+    };
+    // A primary source disables PyPI, unless PyPI is listed too.
+    let main = sources.iter().copied().find(is_primary);
+    let main_name = main.and_then(|source| text(source, "name")).unwrap_or("PyPI");
+    let searched = sources.iter().filter(|source| text(source, "priority") != Some("explicit"));
+    let bound = assignments(project).into_iter().map(|(_, source)| source);
+    let mut used = searched.filter_map(|source| text(source, "name")).chain(bound);
+    match used.find(|name| !name.eq_ignore_ascii_case(main_name)) {
+        None => Ok(main.and_then(|source| text(source, "url")).map(str::to_owned)),
+        Some(other) => Err(io::Error::other(format!(
+            "pyproject.toml uses the sources `{main_name}` and `{other}`, and without poetry.lock a package could come from the \
+             wrong one\nhint: run `poetry lock`, and do not ignore poetry.lock"
+        ))),
+    }
 }
 
 /// The locked versions of the packages that come from an index, as constraints.
@@ -40,24 +81,28 @@ pub(super) fn pins(lock: &Settings) -> Vec<String> {
     let pin = |package: &&Value| {
         let (name, version) = (text(package, "name")?, text(package, "version")?);
         let origin = package.get("source").and_then(|source| text(source, "type"));
-        let markers = package.get("markers").and_then(|markers| markers.as_str().or(text(markers, "main")));
         // A package that is locked at several versions can be pinned only if markers tell them apart.
         let is_only = packages.iter().filter(|other| text(other, "name") == Some(name)).count() == 1;
-        let marker = if is_only { "" } else { markers? };
+        let marker = if is_only { "" } else { main_marker(package)? };
         let is_pinned = matches!(origin, None | Some("legacy")) && name != "rekindle";
         is_pinned.then(|| with_marker(format!("{name}=={version}"), marker))
     };
     packages.iter().filter_map(pin).collect()
 }
 
-fn text<'a>(table: &'a Value, key: &str) -> Option<&'a str> {
+/// The marker under which the main dependencies need a locked package.
+pub(super) fn main_marker(package: &Value) -> Option<&str> {
+    package.get("markers").and_then(|markers| markers.as_str().or(text(markers, "main")))
+}
+
+pub(super) fn text<'a>(table: &'a Value, key: &str) -> Option<&'a str> {
     table.get(key)?.as_str()
 }
 
 fn requirement(name: &str, value: &Value, lock: &Settings) -> String {
     let extras = value.get("extras").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
     let extras = extras.collect::<Vec<_>>().join(",");
-    let line = located(name, &extras, Some(value), lock).unwrap_or_else(|| {
+    let line = located(name, &extras, Some(value), locked_source(name, lock)).unwrap_or_else(|| {
         // A requirement cannot express alternatives. The lock file pins one, and otherwise the last is the newest.
         let mut alternatives = alternatives(value.as_str().or(text(value, "version")).unwrap_or("*"));
         let is_pinned = alternatives.len() > 1 && locked(name, lock).is_some();
@@ -72,14 +117,18 @@ fn requirement(name: &str, value: &Value, lock: &Settings) -> String {
     with_marker(line, &markers.join(" and "))
 }
 
-fn locked<'a>(name: &str, lock: &'a Settings) -> Option<&'a Value> {
+fn locked_source<'a>(name: &str, lock: &'a Settings) -> Option<&'a Value> {
+    locked(name, lock)?.get("source")
+}
+
+pub(super) fn locked<'a>(name: &str, lock: &'a Settings) -> Option<&'a Value> {
     let is_it = |package: &&Value| text(package, "name").map(package_name) == Some(package_name(name));
     lock.all(&["package", "*"]).into_iter().find(is_it)
 }
 
 /// The requirement for a package that comes from a path, a URL or git.
-fn located(name: &str, extras: &str, details: Option<&Value>, lock: &Settings) -> Option<String> {
-    let (extras, source) = (bracketed(extras), locked(name, lock).and_then(|package| package.get("source")));
+pub(super) fn located(name: &str, extras: &str, details: Option<&Value>, source: Option<&Value>) -> Option<String> {
+    let extras = bracketed(extras);
     let (detail, recorded) = (|key| text(details?, key), |key| text(source?, key));
     if package_name(name) == "rekindle" {
         return None;
@@ -97,14 +146,15 @@ fn located(name: &str, extras: &str, details: Option<&Value>, lock: &Settings) -
         let url = url.trim_start_matches("git+");
         return Some(format!("{name}{extras} @ git+{url}{revision}{}", inside.unwrap_or_default()));
     }
-    detail("url").map(|url| format!("{name}{extras} @ {url}"))
+    let locked_url = recorded("url").filter(|_| recorded("type") == Some("url"));
+    detail("url").or(locked_url).map(|url| format!("{name}{extras} @ {url}"))
 }
 
 fn bracketed(extras: &str) -> String {
     if extras.is_empty() { String::new() } else { format!("[{extras}]") }
 }
 
-fn with_marker(line: String, marker: &str) -> String {
+pub(super) fn with_marker(line: String, marker: &str) -> String {
     if marker.trim().is_empty() { line } else { format!("{line} ; {}", marker.trim()) }
 }
 
@@ -115,6 +165,30 @@ fn python_marker(constraint: &str) -> String {
     };
     let all = |clauses: &Vec<_>| clauses.iter().map(clause).collect::<Vec<_>>().join(" and ");
     alternatives(constraint).iter().map(all).collect::<Vec<_>>().join(" or ")
+}
+
+/// Whether the release numbers of a version are within the bounds of a constraint.
+pub(super) fn allows(constraint: &str, version: &str) -> bool {
+    let holds = |(operator, bound): &(&str, String)| {
+        let (mut own, mut other) = (release(version), release(bound));
+        let length = if bound.ends_with('*') { other.len() } else { own.len().max(other.len()) };
+        own.resize(length, 0);
+        other.resize(length, 0);
+        match *operator {
+            "<" => own < other,
+            "<=" => own <= other,
+            ">" => own > other,
+            ">=" | "~=" => own >= other,
+            "!=" => own != other,
+            _ => own == other,
+        }
+    };
+    constraint.is_empty() || alternatives(constraint).iter().any(|clauses| clauses.iter().all(holds))
+}
+
+fn release(version: &str) -> Vec<u64> {
+    let numbers = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit() && it != '.').next();
+    numbers.unwrap_or_default().split('.').map_while(|it| it.parse().ok()).collect()
 }
 
 /// A constraint such as `^1.2 || >=3, <4`, as alternatives of standard operators and versions.
@@ -144,8 +218,7 @@ fn clauses(constraint: &str) -> Vec<(&str, String)> {
 
 /// The exclusive upper bound of a range: `^` fixes the version up to its first non-zero component, and `~` its first two components.
 fn upper_bound(operator: &str, version: &str) -> String {
-    let release = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit() && it != '.').next();
-    let mut numbers: Vec<u64> = release.unwrap_or_default().split('.').map_while(|it| it.parse().ok()).collect();
+    let mut numbers = release(version);
     let last_kept = if operator == "^" { numbers.iter().position(|number| *number > 0).unwrap_or(2) } else { 1 };
     numbers.truncate(last_kept + 1);
     if let Some(last) = numbers.last_mut() {
@@ -210,7 +283,7 @@ mod tests {
         assert_eq!(requirements(&project, &[], &lock), expected);
         let declared = ["a (>=1,<2)", "f[y] @ file:///home/ada/shop/libs/f"].map(str::to_owned);
         assert_eq!(requirements(&project, &declared, &lock), ["a (>=1,<2)", "./libs/f[y]"]);
-        assert_eq!(indexes(&project), ["--index-url https://own/", "--extra-index-url https://x/"]);
+        assert_eq!(only_index(&project).expect("one").as_deref(), Some("https://own/"));
         assert_eq!(pins(&lock), ["a==1.0"]);
     }
 }

@@ -192,6 +192,17 @@ pub(super) fn package_name(requirement: &str) -> String {
     parts.collect::<Vec<_>>().join("-").to_ascii_lowercase()
 }
 
+/// The normalised extras of a requirement.
+pub(super) fn extras(requirement: &str) -> Vec<String> {
+    let listed = requirement.split_once('[').and_then(|(_, rest)| rest.split_once(']')).map_or("", |(list, _)| list);
+    listed.split(',').map(package_name).filter(|extra| !extra.is_empty()).collect()
+}
+
+/// The environment marker of a requirement; empty if it has none.
+pub(super) fn marker(requirement: &str) -> &str {
+    requirement.split_once(';').and_then(|(_, rest)| rest.split(" --").next()).unwrap_or_default().trim()
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
