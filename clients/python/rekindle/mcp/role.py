@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import json
 import re
 from collections.abc import Iterator
@@ -41,6 +42,14 @@ class _View:
     def identity(self) -> tuple[object, ...]:
         return self.number, *self.allowed
 
+    @property
+    def question_id(self) -> str | None:
+        """Unlike the number, it cannot be predicted from the previous question or from another session."""
+        if self.question is None:
+            return None
+        identity = (self.session.id, self.session.started_ms, self.question.role, self.number)
+        return "q" + hashlib.blake2b(repr(identity).encode(), digest_size=5).hexdigest()
+
     def received(self) -> dict[str, Any] | None:
         it = self.question
         return None if it is None else {"from": it.sender, "label": it.label, "payload": it.payload}
@@ -57,7 +66,10 @@ class _Watch(feeds.Feed[None]):
 
 
 class RoleSubject:
-    """A call answers only the question that this client was last shown, in the tool list or in a result."""
+    """A call names the question that it answers.
+
+    The server cannot know what a model has read: clients share a connection, and refresh the tool list on their own.
+    """
 
     def __init__(self, client: AsyncClient, session: str, role: str) -> None:
         self.instructions = (
@@ -67,7 +79,6 @@ class RoleSubject:
         self._client = client
         self._session = session
         self._role = role
-        self._shown: int | None = None
         self._announced: tuple[object, ...] | None = None
         self._calling = asyncio.Lock()
 
@@ -78,39 +89,36 @@ class RoleSubject:
 
     async def tools(self) -> list[types.Tool]:
         view = await self._look()
-        self._shown = view.number
-        answers = f" It answers this message: {tools.text(view.received())}" if view.question else ""
+        answers = f" It answers question {view.question_id}: {tools.text(view.received())}" if view.question else ""
         return [
             types.Tool(
                 name=name,
                 description=((schema or {}).get("description") or f"Sends `{it.label}` to `{it.to}`.") + answers,
-                input_schema=schemas.tool_schema(schema),
+                input_schema=_answer_schema(schema) if view.question else schemas.tool_schema(schema),
             )
             for name, (it, schema) in view.allowed.items()
         ]
 
     async def call(self, name: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        # A call that waits for an earlier one was made before the client saw that one's result.
-        shown = self._shown
         # Two calls must not both pass the check, because the cluster would keep the second for a later state.
         async with self._calling:
             view = await self._look()
             if name not in view.allowed:
-                self._shown = view.number
                 raise InvalidRequest(
                     f"`{name}` is not allowed now and had no effect. {tools.text(self._describe(view))}"
                 )
-            if view.number != shown and view.question is not None:
-                self._shown = view.number
-                raise StaleQuestion(
-                    f"`{name}` had no effect, because it would answer a message that you have not seen. "
-                    f"Read it and call again. {tools.text(self._describe(view))}"
-                )
             message, schema = view.allowed[name]
+            arguments, key = dict(arguments), _id_argument(schema)
+            if arguments.pop(key, None) != view.question_id:
+                advice = (
+                    f"it may answer a message that you have not seen. Read it, decide again, and pass its id as `{key}`"
+                    if view.question
+                    else f"the question that `{key}` names is closed"
+                )
+                raise StaleQuestion(f"`{name}` had no effect, because {advice}. {tools.text(self._describe(view))}")
             payload = tools.payload_of(name, schema, arguments)
             await self._client.session(self._session).signal(self._role, message.label, payload, question=view.number)
             view = await self._next_turn()
-            self._shown = view.number
             return {"sent": message.label, **self._describe(view)}
 
     async def next_change(self) -> None:
@@ -133,7 +141,8 @@ class RoleSubject:
             await asyncio.sleep(interval := min(2 * interval, _MAX_POLL_INTERVAL))
 
     def _describe(self, view: _View) -> dict[str, Any]:
-        return {**tools.describe(view.session), "received": view.received(), "allowed": list(view.allowed)}
+        question = {"received": view.received(), "question_id": view.question_id}
+        return {**tools.describe(view.session), **question, "allowed": list(view.allowed)}
 
     async def _look(self) -> _View:
         reply: pb.AppAllowed = await tools.rpc(self._client, "Allowed", pb.AppGetRequest(id=self._session))
@@ -149,6 +158,21 @@ class RoleSubject:
         }
         questions = messages.session_info(reply.session).questions
         return _View(reply.session, next((it for it in questions if it.role == self._role), None), allowed)
+
+
+def _id_argument(payload: schemas.Schema | None) -> str:
+    """The name of the argument for the question's id, which differs from the payload's fields."""
+    name = "question_id"
+    while name in schemas.tool_schema(payload)["properties"]:
+        name = f"rekindle_{name}"
+    return name
+
+
+def _answer_schema(payload: schemas.Schema | None) -> schemas.Schema:
+    schema, key = schemas.tool_schema(payload), _id_argument(payload)
+    # Without `const` or `default`, from which a client could fill in the id of a newer question.
+    own = {key: {"type": "string", "description": "The id of the question that you have read and are answering."}}
+    return {**schema, "properties": schema["properties"] | own, "required": [*schema.get("required", ()), key]}
 
 
 def _schema(message: pb.AppAllowedMessage, known: dict[str, schemas.Schema]) -> schemas.Schema | None:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -48,6 +49,11 @@ async def refusal(client, name, arguments=None):
     return result.content[0].text
 
 
+def answer(shown, amount):
+    """The arguments with which a model answers the question in this text."""
+    return {"payload": amount, "question_id": re.search(r"\bq[0-9a-f]{10}\b", shown)[0]}
+
+
 def test_the_tools_of_a_role_change_with_the_state(cluster):
     handle = cluster.admin.start("desk.refunds", id="desk-1")
 
@@ -63,7 +69,8 @@ def test_the_tools_of_a_role_change_with_the_state(cluster):
                 await anext(aiter(changes))
             assert reply["received"] == {"from": "desk", "label": "price", "payload": 40}
             assert await names(client) == {"refund", "drop"}
-            outcomes = await asyncio.gather(*(client.call_tool("refund", {"payload": 40}) for _ in range(2)))
+            arguments = answer(reply["question_id"], 40)
+            outcomes = await asyncio.gather(*(client.call_tool("refund", arguments) for _ in range(2)))
             assert sorted(outcome.is_error for outcome in outcomes) == [False, True]
             assert await names(client) == {"check", "close"}
             await call(client, "close")
@@ -88,8 +95,13 @@ def test_an_older_client_is_notified_and_cannot_answer_a_question_that_it_has_no
             handle.signal("clerk", "check", {"id": 7})
             await changed.wait()
             until(lambda: handle.status().questions)
+            # Clients refresh the list without showing it to the model.
+            await client.list_tools()
             assert "you have not seen" in (text := await refusal(client, "refund", {"payload": 1})) and "70" in text
-            await call(client, "refund", {"payload": 70})
+            await call(client, "refund", answer(text, 70))
+            reply = await call(client, "check", {"id": 8})
+            assert "you have not seen" in await refusal(client, "refund", answer(text, 70))
+            await call(client, "drop", {"question_id": reply["question_id"]})
             await call(client, "close")
 
     asyncio.run(asyncio.wait_for(play(), TIMEOUT))
@@ -108,9 +120,10 @@ def test_a_parallel_call_does_not_answer_the_question_that_the_first_one_causes(
             checked, refused = await asyncio.gather(*calls, return_exceptions=True)
             assert checked["sent"] == "check" and isinstance(refused, rekindle.StaleQuestion | rekindle.InvalidRequest)
             await asyncio.to_thread(until, lambda: handle.status().questions)
-            await clerk.tools()
+            tool, _ = await clerk.tools()
+            assert "question_id" in tool.input_schema["required"]
             with pytest.raises(rekindle.InvalidRequest, match="there is no argument `amount`"):
-                await clerk.call("refund", {"payload": 1, "amount": 2})
+                await clerk.call("refund", answer(tool.description, 1) | {"amount": 2})
 
     asyncio.run(asyncio.wait_for(play(), TIMEOUT))
     handle.terminate()
