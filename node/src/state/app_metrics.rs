@@ -12,6 +12,7 @@ use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::measurements::Measurement;
+use rekindle_statemachine::apps::summary::{Status, Summary};
 
 /// Bounds label cardinality, because step names may contain data such as a URL. An app's further names share the label [`OTHER_STEPS`].
 const MAX_STEP_NAMES: usize = 100;
@@ -26,6 +27,10 @@ fn durations() -> Histogram {
     Histogram::new(exponential_buckets(0.002, 3.0, 14))
 }
 
+fn by_status(app: &str, workflow: &str, status: Status) -> Labels<3> {
+    [("app", app.to_owned()), ("workflow", workflow.to_owned()), ("status", status.name().to_owned())]
+}
+
 pub(crate) struct AppMetrics {
     unfinished: Family<Labels<2>, Gauge>,
     queue_wait: Histograms<1>,
@@ -34,6 +39,10 @@ pub(crate) struct AppMetrics {
     recoveries: Family<Labels<1>, Counter>,
     dead_letters: Family<Labels<1>, Counter>,
     orphans: Family<Labels<1>, Counter>,
+    workflow_unfinished: Family<Labels<3>, Gauge>,
+    workflow_finished: Family<Labels<3>, Counter>,
+    workflow_durations: Histograms<2>,
+    workflow_step_failures: Family<Labels<3>, Counter>,
     step_names: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
@@ -47,6 +56,10 @@ impl AppMetrics {
             recoveries: Family::default(),
             dead_letters: Family::default(),
             orphans: Family::default(),
+            workflow_unfinished: Family::default(),
+            workflow_finished: Family::default(),
+            workflow_durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.01, 4.0, 15))),
+            workflow_step_failures: Family::default(),
             step_names: Mutex::default(),
         };
         registry.register("sessions_unfinished", "Unfinished sessions, by app and status", metrics.unfinished.clone());
@@ -65,18 +78,37 @@ impl AppMetrics {
         registry.register("app_dead_letters", help, metrics.dead_letters.clone());
         let help = "Effects that sessions reported as orphaned after a rollback or a stop; counted by the leader";
         registry.register("app_orphaned_steps", help, metrics.orphans.clone());
+        let help = "Unfinished sessions, by workflow and status";
+        registry.register("workflow_sessions_unfinished", help, metrics.workflow_unfinished.clone());
+        let help = "Finished sessions, by workflow and status; counted by the leader";
+        registry.register("workflow_sessions_finished", help, metrics.workflow_finished.clone());
+        let help = "Time from the start of a session to its end; counted by the leader";
+        registry.register_with_unit("workflow_duration", help, Unit::Seconds, metrics.workflow_durations.clone());
+        let help = "Step attempts that failed or have an unknown outcome, by workflow; counted by the leader";
+        registry.register("workflow_step_failures", help, metrics.workflow_step_failures.clone());
         metrics
+    }
+
+    pub(super) fn finished(&self, summary: &Summary) {
+        let Summary { app, workflow, status, started, finished, .. } = summary;
+        self.workflow_finished.get_or_create(&by_status(app, workflow, *status)).inc();
+        let took = Duration::from_millis(finished.unwrap_or_default().0.saturating_sub(started.0));
+        let labels = [("app", app.clone()), ("workflow", workflow.clone())];
+        self.workflow_durations.get_or_create(&labels).observe(took.as_secs_f64());
     }
 
     pub(super) fn count(&self, app: &str, measurement: &Measurement) {
         let (labels, seconds) = ([("app", app.to_owned())], |ms: &u64| Duration::from_millis(*ms).as_secs_f64());
         match measurement {
             Measurement::Dequeued { wait_ms } => self.queue_wait.get_or_create(&labels).observe(seconds(wait_ms)),
-            Measurement::Attempt { step, verdict, duration_ms } => {
+            Measurement::Attempt { workflow, step, verdict, duration_ms } => {
                 let [app_label] = labels;
                 let labels = [app_label, ("step", self.step_label(app, step))];
                 self.steps.get_or_create(&labels).observe(seconds(duration_ms));
                 self.step_failures.get_or_create(&labels).inc_by(u64::from(*verdict != Verdict::Ok));
+                let [app_label, step_label] = labels;
+                let labels = [app_label, ("workflow", workflow.clone()), step_label];
+                self.workflow_step_failures.get_or_create(&labels).inc_by(u64::from(*verdict != Verdict::Ok));
             }
             Measurement::Recoveries(count) => _ = self.recoveries.get_or_create(&labels).inc_by(*count),
             Measurement::Orphans(count) => _ = self.orphans.get_or_create(&labels).inc_by(*count),
@@ -87,7 +119,7 @@ impl AppMetrics {
     fn step_label(&self, app: &str, step: &str) -> String {
         // The encoder does not escape label values, so one quote would make the whole scrape unparsable.
         let plain = |char: char| if char.is_control() || matches!(char, '"' | '\\') { '_' } else { char };
-        let label: String = step.chars().take(MAX_STEP_NAME_CHARS).map(plain).collect();
+        let label: String = without_call_id(step).chars().take(MAX_STEP_NAME_CHARS).map(plain).collect();
         let mut apps = self.step_names.lock().unwrap_or_else(PoisonError::into_inner);
         let known = apps.entry(app.to_owned()).or_default();
         if known.contains(&label) || (known.len() < MAX_STEP_NAMES && known.insert(label.clone())) {
@@ -99,6 +131,19 @@ impl AppMetrics {
 
     /// Updates the gauges before a scrape.
     pub(crate) fn observe(&self, state: &StateMachine) {
+        self.workflow_unfinished.clear();
+        for (_, revision) in state.apps().revisions() {
+            let (app, own) = (&revision.spec.app, revision.spec.workflow("").map(|_| ""));
+            for workflow in revision.spec.workflows.keys().map(String::as_str).chain(own) {
+                for (status, count) in state.app_index().workflow_statuses(app, workflow) {
+                    let count = i64::try_from(count).unwrap_or(i64::MAX);
+                    self.workflow_unfinished.get_or_create(&by_status(app, workflow, status)).set(count);
+                }
+                for status in [Status::Completed, Status::Failed, Status::TimedOut] {
+                    drop(self.workflow_finished.get_or_create(&by_status(app, workflow, status)));
+                }
+            }
+        }
         self.unfinished.clear();
         for (app, _) in state.apps().apps() {
             for (status, count) in state.app_index().statuses(app) {
@@ -115,6 +160,14 @@ impl AppMetrics {
     }
 }
 
+/// The agent frameworks end the name of a step with the id of its tool call, which is new each time: `tool.NAME:ID`, `guardrail.NAME:ID`
+/// or `AGENT__KIND.NAME:ID`.
+fn without_call_id(step: &str) -> &str {
+    let Some((name, _)) = step.split_once(':') else { return step };
+    let is_of_agent = name.split_once("__").is_some_and(|(_, operation)| operation.contains('.'));
+    if is_of_agent || name.starts_with("tool.") || name.starts_with("guardrail.") { name } else { step }
+}
+
 #[cfg(test)]
 mod tests {
     use prometheus_client::encoding::text::encode;
@@ -127,7 +180,10 @@ mod tests {
         let metrics = AppMetrics::new(&mut registry);
         for number in 0..MAX_STEP_NAMES + 7 {
             let step = format!("get \"{number}\"\n");
-            metrics.count("shop", &Measurement::Attempt { step, verdict: Verdict::Error, duration_ms: 1 });
+            metrics.count(
+                "shop",
+                &Measurement::Attempt { workflow: String::new(), step, verdict: Verdict::Error, duration_ms: 1 },
+            );
         }
         let mut text = String::new();
         encode(&mut text, &registry).expect("text");

@@ -225,3 +225,12 @@ def test_what_a_rollback_undoes_is_marked(cluster, tmp_path):
     ]
     assert not [it for it in entries if it.get("role") == "auditor" and "undone_ms" in it]
     assert cluster.metrics(1)['rekindle_app_recoveries_total{app="noisy"}'] == 1
+
+
+def test_the_id_of_a_tool_call_is_no_metric_label(cluster):
+    cluster.deploy(APPS / "observed" / "tool_calls.py")
+    tools = ["tool.pay", "guardrail.polite", "agent__tool.pay"]
+    with cluster.client() as client:
+        client.start("tool_calls", ["charge:eu", *(f"{it}:call_{id}" for it in tools for id in "12")]).result(TIMEOUT)
+    labels = re.findall(r'app="tool_calls[^"]*",step="(.*?)"', "".join(cluster.metrics(1)))
+    assert set(labels) == {"charge:eu", *tools}
