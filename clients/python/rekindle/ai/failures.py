@@ -7,7 +7,7 @@ import math
 import os
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from email.utils import parsedate_to_datetime
 from functools import partial
 from typing import Any
@@ -165,6 +165,12 @@ def _parse_retry_after(headers: dict[str, str]) -> float | None:
     with contextlib.suppress(KeyError, ValueError, TypeError):
         return parsedate_to_datetime(headers["retry-after"]).timestamp() - time.time()
     return None
+
+
+def text_mask() -> Callable[[str], str]:
+    """Returns a function that masks the environment's credentials, and escapes lone surrogates."""
+    secrets = sorted(_secrets(Exception()), key=len, reverse=True)
+    return lambda text: _mask(text.encode(errors="backslashreplace"), secrets).decode(errors="replace")
 
 
 def _secrets(error: Exception) -> set[bytes]:

@@ -14,9 +14,10 @@ from ..errors import NotExecuted, UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
 from ..worker.scope import current_instance, role_context
-from ..worker.steps import current_attempt
+from ..worker.steps import current_attempt, previews
 from . import state as states
 from .failures import AttemptFailed, RecordedRetry, is_transient
+from .timeline import Preview
 
 Body = Callable[[], Awaitable[Any]]
 
@@ -128,6 +129,7 @@ async def run(
     *,
     recorder: Recorder | None = None,
     lookup: Body | None = None,
+    preview: Preview | None = None,
 ) -> Any:
     """Runs `body` as a step, and returns its recorded result.
 
@@ -135,10 +137,11 @@ async def run(
         name: Includes the id of a tool call, so that parallel calls cannot get each other's results.
         body: Makes the call.
         options: For `Context.step`.
-        argument: Describes the call in the timeline. It must not hold credentials.
+        argument: Identifies the call after a rollback, and is its default preview. It must not hold credentials.
         state: An object whose changes by `body` a replay repeats.
         recorder: Records the other effects of `body`.
         lookup: Calls the option `unknown`, and returns what `body` would have.
+        preview: Describes the call in the timeline.
     """
     run, ctx = current_run.get(), role_context()
     assert run is not None and ctx is not None
@@ -148,8 +151,9 @@ async def run(
     policy = options.get("retry") or None
     if isinstance(policy, int):
         policy = Retry(attempts=policy)
-    retry = policy and RecordedRetry(policy)
+    retry = RecordedRetry(policy) if policy else None
     call = _Call(body, lookup, retry, state, recorder or Recorder())
+    call.describe(preview or Preview(), argument)
     keywords = {**options, "retry": retry, "unknown": call.look_up if lookup and options.get("unknown") else None}
     # A model with tools of its own may have effects, which `"idempotent": False` declares.
     if keywords.pop("readonly", False) and options.get("idempotent"):
@@ -185,7 +189,15 @@ class WithNotes(NamedTuple):
     notes: Any
 
 
-class _Call:
+def _shown(describe: Callable[[Any], str], value: Any) -> str:
+    """A message of an unexpected shape must not fail a call."""
+    try:
+        return describe(value)
+    except Exception as error:
+        return f"<no preview: {type(error).__name__}>"
+
+
+class _Call(previews.Described):
     """As an object of this package, it keeps the engine from searching the framework's objects for changes."""
 
     def __init__(
@@ -198,6 +210,9 @@ class _Call:
         self._recorder = recorder
         self.has_run = False
         """The next record is that of an attempt in this process."""
+
+    def describe(self, preview: Preview, argument: Any) -> None:
+        self._preview, self._start_preview = preview, _shown(preview.start, argument)
 
     def restore(self, *last: AttemptFailed | WithChanges | WithNotes) -> None:
         """Takes in the records of the retried attempts, and then that of the last one."""
@@ -232,6 +247,7 @@ class _Call:
             failure = AttemptFailed.of(error, self._retry is not None and self._retry.allows(error, attempt.number))
             failure.changes, failure.notes = self._state.take(), self._recorder.take()
         else:
+            self._end_preview = _shown(self._preview.end, result)
             changes, notes = self._state.take(), self._recorder.take()
             if notes is not None:
                 return WithNotes(result, changes, notes)

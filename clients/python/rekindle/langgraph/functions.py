@@ -15,6 +15,13 @@ from ..errors import UsageError
 from .values import SERIALIZER
 
 
+def _on_this_loop(future: Any) -> Any:
+    """Under `app.serve`, a step does not run on the loop of its graph."""
+    if not isinstance(future, asyncio.Future) or future.get_loop() is asyncio.get_running_loop():
+        return future
+    return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(asyncio.wait_for(future, None), future.get_loop()))
+
+
 class TaskResults:
     """As in LangGraph, a call is identified by its position."""
 
@@ -29,7 +36,7 @@ class TaskResults:
         def call(function: Any, *args: Any, **kwargs: Any) -> Any:
             position = next(positions)
             if position not in self.results:
-                future = schedule(function, *args, **kwargs)
+                future = _on_this_loop(schedule(function, *args, **kwargs))
                 future.add_done_callback(partial(self._note, position))
                 return future
             if (result := self.results[position]) is None:

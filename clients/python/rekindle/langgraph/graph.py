@@ -325,6 +325,4 @@ async def _collect_writes(
 
 def _ends_with_tool_calls(state: Any) -> bool:
     """A node that gets such a state probably runs the tools."""
-    messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
-    last = messages[-1] if isinstance(messages, list) and messages else None
-    return isinstance(last, AIMessage) and bool(last.tool_calls)
+    return any(isinstance(last, AIMessage) and last.tool_calls for last in values.messages_of(state)[-1:])

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from langchain_core.callbacks import BaseCallbackHandler, UsageMetadataCallbackHandler
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, BaseMessage
 from langchain_core.outputs import ChatGeneration, LLMResult
 from langgraph.constants import TAG_NOSTREAM
 
@@ -25,6 +25,8 @@ class Listener(BaseCallbackHandler):
     def __init__(self, on_tool: Callable[[str, dict[str, Any]], None]) -> None:
         self.errors: list[BaseException] = []
         self.usage: list[tuple[str | None, Any]] = []
+        self.last_call: tuple[list[BaseMessage], AIMessage] | None = None
+        self._prompts: dict[UUID, list[BaseMessage]] = {}
         self._on_tool = on_tool
         self._loop = asyncio.get_running_loop()
         self._tokens: asyncio.Queue[str | None] = asyncio.Queue()
@@ -34,9 +36,13 @@ class Listener(BaseCallbackHandler):
         if text and isinstance(text, str) and TAG_NOSTREAM not in (tags or ()):
             self._loop.call_soon_threadsafe(self._tokens.put_nowait, str(text))
 
-    def on_llm_end(self, response: LLMResult, **_: Any) -> None:
+    def on_chat_model_start(self, serialized: Any, messages: list[list[Any]], *, run_id: UUID, **_: Any) -> None:
+        self._prompts[run_id] = list(messages[0])
+
+    def on_llm_end(self, response: LLMResult, *, run_id: UUID, **_: Any) -> None:
         generation = next((it for choices in response.generations for it in choices), None)
         if isinstance(message := getattr(generation, "message", None), AIMessage):
+            self.last_call = self._prompts.pop(run_id, []), message
             self.usage.append((message.response_metadata.get("model_name"), message.usage_metadata))
 
     def on_llm_error(self, error: BaseException, **_: Any) -> None:

@@ -28,6 +28,7 @@ from . import nested, policies, stores, streams, threads, values
 from .functions import TaskResults
 from .listener import Listener, StreamingListener, repeat_usage
 from .policies import Body
+from .timeline import TaskPreview
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,6 +40,21 @@ class Settings:
     nodes: Mapping[str, Options]
     tool_step: Options
     tools: Mapping[str, Options]
+
+
+class _LatestAttempt:
+    """Stands for the current attempt in code that spans several steps."""
+
+    attempt: Any = None
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.attempt, name)
+
+    def __eq__(self, other: object) -> bool:
+        return other is self or other is self.attempt
+
+    def __hash__(self) -> int:
+        return hash(self.attempt)
 
 
 class Task(steps.Recorder):
@@ -75,10 +91,12 @@ class Task(steps.Recorder):
         self._ending: dict[str, Any] | None = None
         """Further notes of the running step. None if the code has returned."""
         self._listener = Listener(self._check_tool)
+        self._preview = TaskPreview(input, lambda: self._listener)
         self._gate = nested.Gate(False)
         self._running: asyncio.Future[tuple[str, Any]] | None = None
         self._is_in_step = False
         self._is_over = False
+        self._latest: Any = _LatestAttempt()
 
     # In the role
 
@@ -121,7 +139,9 @@ class Task(steps.Recorder):
         self._is_idempotent = bool(options.get("idempotent"))
         context, find = self._config[CONF][keys.CONFIG_KEY_RUNTIME].context, partial(self._look_up, lookup)
         try:
-            result = await steps.run(self._name, self._step, options, argument, context, recorder=self, lookup=find)
+            result = await steps.run(
+                self._name, self._step, options, argument, context, recorder=self, lookup=find, preview=self._preview
+            )
         except Exception as error:
             if self._notes is not None:
                 vars(error)[policies.IS_NOTED] = True
@@ -202,6 +222,7 @@ class Task(steps.Recorder):
         self._input.begin()
         self._ending = {}
         running = self._running = self._running or self._start()
+        self._latest.attempt = attempt
         listener, self._is_in_step, is_continued = self._listener, True, False
         if self._settings.stream is not False:
             publishing = asyncio.ensure_future(listener.publish())
@@ -238,15 +259,18 @@ class Task(steps.Recorder):
             self._events.resumed = set(self._checkpoints.pending_tools)
         self._listener = (StreamingListener if self._settings.stream else Listener)(self._check_tool)
         self._gate = nested.Gate(bool(self._options.get("idempotent")))
+        self._latest = _LatestAttempt()
         return asyncio.ensure_future(self._execute())
 
     def _stop(self) -> None:
         self._gate.close()
-        if self._running is not None:
-            self._running.cancel()
-            self._running = None
+        running, self._running = self._running, None
+        if running is not None and not running.done():
+            # Under `app.serve`, steps and roles have different loops.
+            running.get_loop().call_soon_threadsafe(running.cancel)
 
     async def _execute(self) -> tuple[str, Any]:
+        current_attempt.set(self._latest)
         stores.current.set(self._store)
         streams.current.set(self._events)
         try:

@@ -41,6 +41,12 @@ def decode(record: Any) -> Any:
     return SERIALIZER.loads_typed(record) if isinstance(record, Serialized) else record
 
 
+def messages_of(state: Any) -> list[Any]:
+    """The conversation in a graph's state, if it has one."""
+    messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
+    return messages if isinstance(messages, list) else []
+
+
 def pending_tools(channels: Mapping[str, Any]) -> list[str]:
     """The tools that a model has called in the last message of a channel, and that have no results yet."""
     names = []

@@ -21,6 +21,7 @@ from ..codecs import exact
 from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError
 from .protocol_tools import MessageTool, ProtocolTools
 from .settings import Settings
+from .timeline import ModelPreview
 from .usage import ToolUsage
 from .wrappers import Function, deferred, wrap
 
@@ -86,7 +87,9 @@ def _prepare(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[dict[str, A
 
 async def _get_response(run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
     request, digest = _prepare(args, kwargs)
-    return await steps.run("model", deferred(original, **request), run.model_step, digest)
+    return await steps.run(
+        "model", deferred(original, **request), run.model_step, digest, preview=ModelPreview(original, request)
+    )
 
 
 async def _stream_response(run: Settings, original: Function, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
@@ -108,7 +111,7 @@ async def _stream_response(run: Settings, original: Function, *args: Any, **kwar
             raise ConnectionError("the model's stream ended before its response was complete")
         return events
 
-    for event in await steps.run("model", consume, run.model_step, digest):
+    for event in await steps.run("model", consume, run.model_step, digest, preview=ModelPreview(original, request)):
         yield event
 
 

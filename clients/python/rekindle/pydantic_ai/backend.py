@@ -25,8 +25,10 @@ from pydantic_core import to_jsonable_python
 
 from ..ai import steps
 from ..ai.steps import Options
+from ..ai.timeline import Preview, model_call
 from ..errors import OutcomeUnknown
 from ..worker.steps import step_attempt
+from .timeline import ModelPreview
 
 METADATA_KEY = "rekindle"
 
@@ -41,7 +43,7 @@ class _Parameters:
         return self._operation, params
 
 
-class _ToolCall(steps.Recorder):
+class _ToolCall(steps.Recorder, Preview):
     """Counts the usage of the agents that a tool runs. It has its own copy, because tools run in parallel."""
 
     def __init__(self, operation: DurableOperation[Any, Any, Any], params: Any, options: Options) -> None:
@@ -63,6 +65,14 @@ class _ToolCall(steps.Recorder):
     async def look_up(self) -> object:
         result = await wrap_tool_call_result(steps.look_up(self._options, **self._params.tool_args))
         return self._operation.result_codec.dump(result)
+
+    def end(self, result: Any) -> str:
+        shown, used = super().end(result.get("result", result)), self._used
+        if not used.requests:
+            return shown
+        return model_call(
+            None, result=shown, calls=used.requests, input_tokens=used.input_tokens, output_tokens=used.output_tokens
+        )
 
     def take(self) -> Any:
         used, self._used = self._used, RunUsage()
@@ -105,11 +115,14 @@ class Backend(JournalCallableOperationBackend[Options]):
         extras: dict[str, Any] = {}
         if is_tool:
             tool = _ToolCall(operation, params, config)
-            body, extras = tool.run, {"state": params.ctx.deps, "recorder": tool, "lookup": tool.look_up}
+            body, extras = (
+                tool.run,
+                {"state": params.ctx.deps, "recorder": tool, "lookup": tool.look_up, "preview": tool},
+            )
             name = f"{name.partition('__')[0]}__tool.{params.name}"
             argument = to_jsonable_python(params.tool_args, serialize_unknown=True, bytes_mode="base64")
         elif isinstance(params, ModelRequestParams):
-            argument = _digest(params)
+            argument, extras = _digest(params), {"preview": ModelPreview(params)}
         if run is not None and run.tool_call_id:
             name = f"{name}:{run.tool_call_id}"
         has_run = False

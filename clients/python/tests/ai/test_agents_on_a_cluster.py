@@ -84,6 +84,10 @@ def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_w
     assert [len(request.results) for request in model.finished] == [0, 2, 3]
     assert model.effects == ["book Lisbon"]
     assert API_KEY not in cluster.cli("session", "show", "trip", "-o", "json").stdout + "".join(cluster.errors)
+    usage = cluster.json("session", "show", "trip", "--steps")["timeline"]["model_usage"]
+    assert usage == {"calls": 3, "interrupted": 1, "input_tokens": 3, "output_tokens": 3}
+    shown = cluster.cli("session", "show", "trip", "--steps").stdout
+    assert "plan a trip" in shown and "Booking now." in shown and "model_call" not in shown
 
 
 @pytest.mark.timeout(1200 // STRIDE)

@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib
+import json
 import subprocess
 import sys
 
@@ -112,3 +113,40 @@ def test_a_permanent_error_inside_a_stream_is_not_retried(assist, model, session
     with pytest.raises(rekindle.SessionPaused):
         sessions.run(assist, "plan a trip")
     assert not any(frame.header["type"] == "sleep" for frame in sessions.frames)
+
+
+def model_calls(sessions):
+    previews = [frame.header.get("preview", "") for frame in sessions.frames]
+    assert all(len(it.encode()) <= 4096 and "<no preview" not in it for it in previews)
+    return [json.loads(it)["model_call"] for it in previews if it.startswith('{"model_call":')]
+
+
+def test_the_timeline_gets_prompts_replies_tool_calls_and_tokens(assist, sessions):
+    sessions.run(assist, "plan a trip", signals={"approve": True})
+    prompts, replies = ([it for it in model_calls(sessions) if key in it] for key in ("messages", "text"))
+    assert prompts[0]["messages"] == [{"role": "user", "text": "plan a trip"}]
+    assert prompts[2]["messages"][-1] == {"role": "tool", "text": "booked Lisbon"}
+    assert [it["text"] for it in replies] == ["Let me look. ", "Booking now. ", ANSWER]
+    assert replies[1]["tool_calls"] == [{"name": "book", "arguments": '{"city": "Lisbon"}'}]
+    assert {(it["model"], it["input_tokens"], it["output_tokens"]) for it in replies} == {("mock", 1, 1)}
+
+
+def test_long_prompts_and_replies_are_cut_and_masked(assist, model, sessions):
+    model.script = lambda request: Reply('é"' * 9000)
+    sessions.run(assist, f"use {API_KEY} " + "\x01😀" * 9000)
+    calls = model_calls(sessions)
+    assert calls[0]["messages"][0]["text"].startswith("use ****") and calls[-1]["text"].endswith("…")
+    assert API_KEY not in repr([frame.header for frame in sessions.frames])
+
+
+@pytest.mark.parametrize("option", ["record_prompts", "record_arguments"])
+def test_an_app_can_keep_texts_out_of_the_timeline(assist, model, sessions, option):
+    model.script = lambda request: Reply("private reply")
+
+    @rekindle.App("discreet", **{option: False}).workflow
+    async def main(ctx):
+        await assist(ctx, "private prompt")
+
+    sessions.run(main)
+    assert model_calls(sessions)[-1]["input_tokens"] == 1
+    assert "private" not in repr([frame.header for frame in sessions.frames])

@@ -165,13 +165,13 @@ def test_a_session_continues_the_subgraph_memory_of_a_plain_run():
 
 
 def test_a_node_keeps_its_idempotency_key_when_it_resumes_a_graph():
-    keys, inner = [], chain(*[lambda state: {"log": ["x"]}] * 2).compile()
+    keys, inner = [], chain(*[lambda state: {"log": [rekindle.step_cancelled()]}] * 2).compile()
 
     def node(state):
         keys.append(rekindle.idempotency_key())
         return inner.invoke(state)
 
-    assert run(invoking(durable(chain(node).compile())), crash="everywhere") == {"log": ["x", "x"]}
+    assert run(invoking(durable(chain(node).compile())), crash="everywhere") == {"log": [False, False]}
     assert len(keys) > 3 and len(set(keys)) == 1
 
 

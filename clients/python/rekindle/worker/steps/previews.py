@@ -23,8 +23,25 @@ _BRACKETS = ((list, "[]"), (deque, "[]"), (tuple, "()"), (set, "{}"), (frozenset
 _PRINTED_MODULES = frozenset(("uuid", "decimal", "fractions", "pathlib", "ipaddress"))
 
 
+class Described:
+    """A step whose function is a method of such an object supplies its own previews."""
+
+    # Public attributes would count in the comparison of calls after a rollback.
+    _start_preview = ""
+    _end_preview = ""
+
+
+def outcome(function: Callable[..., Any], result: Any, is_json: bool) -> str:
+    """Describes the result of a step. Empty if the agent can do that."""
+    if isinstance(owner := getattr(function, "__self__", None), Described) and owner._end_preview:
+        return owner._end_preview
+    return "" if is_json else value(result)
+
+
 def arguments(function: Callable[..., Any], positional: tuple[Any, ...], keywords: Mapping[str, Any]) -> str:
     """Describes the arguments of a call, such as `"ada", amount=5`."""
+    if isinstance(owner := getattr(function, "__self__", None), Described):
+        return owner._start_preview
     if isinstance(function, partial):
         positional, keywords = (*function.args, *positional), {**function.keywords, **keywords}
     if not keywords:
