@@ -2,8 +2,11 @@
 
 pub(crate) mod children;
 pub mod effects;
+pub mod expectations;
 pub mod inbox;
 pub mod ledger;
 pub mod permits;
 pub(crate) mod shown;
+mod subject;
+pub(crate) mod successor;
 pub(crate) mod timers;

@@ -8,6 +8,7 @@ use rekindle_protocol::network::{Participant, Trigger};
 use self::waits::change_inbox;
 use super::context::{ApplyContext, unfinished};
 use super::timeline::note_signal;
+use crate::apps::model::interactions::expectations::{delivered_value, delivery_key};
 use crate::apps::model::interactions::inbox::check_name;
 use crate::apps::model::revision::find_role;
 use crate::apps::model::{
@@ -38,11 +39,14 @@ fn buffer(session: &mut AppSession, mut signal: Signal, request: Option<RequestK
     session.bytes += signal.payload.size() as u64;
     signal.number = session.signals.next_number();
     change_inbox(session, |inbox| {
-        inbox.callbacks.remove(&signal.label);
+        if !inbox.expectations.deliver(&signal.label, signal.number) {
+            inbox.callbacks.remove(&signal.label);
+        }
         inbox.exchanges.extend(request.map(|key| Exchange { key, signal: signal.number, reply: None }));
         inbox.trim_exchanges();
     });
-    note_signal(session, signal.time, signal.role, signal.name(), &signal.payload);
+    let value = session.signals.expectation(&signal.label).and_then(|_| delivered_value(&signal.payload));
+    note_signal(session, signal.time, signal.role, signal.name(), value.as_ref().unwrap_or(&signal.payload));
     session.signals.buffered.push(signal);
     session.notify(effects);
 }
@@ -102,7 +106,11 @@ pub(crate) fn send(context: &mut ApplyContext<'_>, id: &SessionId, delivery: &De
     let label = if let Some(number) = *question {
         let wait = waits.iter().find(|wait| wait.number == number).ok_or(Refusal::StaleQuestion(number))?;
         let listener = &wait.listener;
-        if listener.name.starts_with(CALLBACK_PREFIX) { listener.name.clone() } else { listener.address() }
+        if listener.name.starts_with(CALLBACK_PREFIX) {
+            listener.name.clone()
+        } else {
+            listener.address(session.placement.level.has(Feature::Ledger))
+        }
     } else if let Some(wait) = waits.first()
         && waits.iter().all(|wait| wait.listener.about.is_some() || wait.listener.name != *name)
     {
@@ -133,10 +141,23 @@ pub(crate) fn call_back(
     if session.signals.inbox().is_some_and(|inbox| inbox.waits.iter().any(has_expired)) {
         return Err(Refusal::UnknownCallback);
     }
+    let web = session.signals.expectation(name).filter(|it| it.is_web);
+    let request = web.map(|_| delivery_key(name, payload));
+    if request.and_then(|key| session.signals.exchange(&key)).is_some_and(|earlier| earlier.reply.is_none()) {
+        return Ok(AppReply::Done);
+    }
+    if web.is_some_and(|it| it.pending.len() >= limits::CALLBACK_DELIVERIES) {
+        let limit = limits::CALLBACK_DELIVERIES;
+        return Err(Refusal::QueueFull(format!("the callback has {limit} deliveries that its role has yet to check")));
+    }
     check_buffer(session, payload)?;
     let (label, payload) = (name.to_owned(), payload.clone());
     let signal = Signal { number: 0, role, label, payload, time: context.now, question: None };
-    context.change(session.generation, |session, _, effects| buffer(session, signal, None, effects))?;
+    context.change(session.generation, |session, _, effects| {
+        // A refused delivery is judged again, because the role may have a new secret by now.
+        change_inbox(session, |inbox| inbox.exchanges.retain(|earlier| Some(earlier.key) != request));
+        buffer(session, signal, request, effects);
+    })?;
     Ok(AppReply::Done)
 }
 

@@ -269,6 +269,28 @@ def test_an_approval_counts_after_a_rollback_only_for_the_same_subject():
     assert [effect for effect in effects if isinstance(effect, tuple)] == [(10, True), (10, True), (99, False)]
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "is_same"),
+    [
+        ({"a": [{"x": 1, "y": '"},'}], "b": {}}, {"b": {}, "a": [{"y": '"},', "x": 1}]}, True),
+        ({"a": 1, "b": 2}, {"b": 1, "a": 2}, False),
+        ([1, 2], [2, 1], False),
+        ('"{a,b}', '"{b,a}', False),
+        ("a b", "ab", False),
+    ],
+)
+def test_the_subject_of_an_approval_ignores_only_the_order_of_keys(first, second, is_same):
+    subjects = iter([first, second])
+
+    @rekindle.App("refunds").workflow(deterministic=False)
+    async def refund(ctx):
+        approval = await ctx.signal("approve", about=next(subjects))
+        crash_once()
+        return approval
+
+    assert testing.run(refund, signals=[("approve", True), ("approve", False)]) is is_same
+
+
 def test_a_rolled_back_role_receives_its_signals_again_in_order():
     app = rekindle.App("cart")
 

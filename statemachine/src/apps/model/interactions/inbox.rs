@@ -13,8 +13,11 @@ use std::collections::{BTreeMap, VecDeque};
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::expectations::{Expectation, Expectations};
 use super::ledger::split_id;
 use super::shown::Overwritten;
+use super::subject;
+use super::successor::Successor;
 use crate::apps::model::{Payload, Signal, Timer, Timers, limits};
 use crate::ids::EntryTime;
 use crate::printable::excerpt;
@@ -49,6 +52,8 @@ pub struct Inbox {
     pub(crate) dead_letters: BTreeMap<RoleId, u64>,
     #[serde(skip_serializing_if = "Overwritten::is_empty")]
     pub(crate) overwritten: Overwritten,
+    #[serde(skip_serializing_if = "Expectations::is_empty")]
+    pub(crate) expectations: Expectations,
 }
 
 impl Inbox {
@@ -56,7 +61,10 @@ impl Inbox {
     pub(crate) fn bytes(&self) -> usize {
         let waits = self.waits.iter().map(|wait| wait.listener.bytes());
         let values = self.published.values().map(Payload::size).chain(self.exchanges.iter().map(Exchange::bytes));
-        waits.chain(values).sum::<usize>() + self.callbacks.len() * ENTRY_BYTES + self.overwritten.bytes()
+        waits.chain(values).sum::<usize>()
+            + self.callbacks.len() * ENTRY_BYTES
+            + self.overwritten.bytes()
+            + self.expectations.bytes()
     }
 
     /// Deletes the oldest replies beyond the limits. A request without a reply goes last, because its client may still wait.
@@ -101,15 +109,18 @@ impl Listener {
     }
 
     /// The label of an answer. After a rollback, a wait with the same key may ask about something else.
-    pub(crate) fn address(&self) -> String {
-        let subject = self.subject();
+    pub(crate) fn address(&self, ignores_key_order: bool) -> String {
+        let digest = |about: &Payload| {
+            if ignores_key_order { subject::digest(about) } else { subject::literal_digest(&about.data) }
+        };
+        let subject = self.about.as_ref().map(digest);
         format!("{}{ADDRESS_SEPARATOR}{}{ADDRESS_SEPARATOR}{}", self.name, self.key, subject.unwrap_or_default())
     }
 
     /// Whether this listener may receive a signal that is addressed to its role.
     pub fn accepts(&self, signal: &Signal) -> bool {
         self.has_received(signal)
-            && (!signal.label.contains(ADDRESS_SEPARATOR) || signal.label == self.address() || self.asks_again(signal))
+            && signal.answered().is_none_or(|(_, digest)| signal.name() == self.name && self.is_about(digest))
     }
 
     /// Whether the signal answers a question of another execution that had the same name and the same explicit subject.
@@ -117,12 +128,15 @@ impl Listener {
         signal.answered().is_some_and(|(key, subject)| {
             split_id(key).0 != split_id(&self.key).0
                 && signal.name() == self.name
-                && self.subject().as_deref() == Some(subject)
+                && self.about.is_some()
+                && self.is_about(subject)
         })
     }
 
-    fn subject(&self) -> Option<String> {
-        self.about.as_ref().map(|about| format!("{:.32}", blake3::hash(&about.data).to_hex()))
+    /// The answer may be from an earlier feature level.
+    fn is_about(&self, digest: &str) -> bool {
+        let Some(about) = &self.about else { return digest.is_empty() };
+        digest == subject::literal_digest(&about.data) || digest == subject::digest(about)
     }
 
     /// Whether a replay delivers this journaled signal to this listener. Ignores the subject, which a new revision may word differently.
@@ -179,6 +193,14 @@ pub enum Note {
     },
     /// The number of the role's dead letters so far.
     DeadLetters(u64),
+    /// Describes the callback or the waits that follow.
+    Expect {
+        name: String,
+        form: String,
+        is_web: bool,
+    },
+    /// The role returns without having read this signal, which crossed the withdrawal of its wait.
+    Unread(u64),
 }
 
 impl Note {
@@ -187,6 +209,7 @@ impl Note {
         match self {
             Note::Listen { listener, .. } => listener.bytes(),
             Note::Publish(value) | Note::Reply { reply: Ok(value), .. } => ENTRY_BYTES + value.size(),
+            Note::Expect { form, .. } => ENTRY_BYTES + form.len(),
             _ => 4 * ENTRY_BYTES,
         }
     }
@@ -224,9 +247,19 @@ pub struct Signals {
     pub(crate) buffered: Vec<Signal>,
     pub(crate) count: u64,
     pub(crate) inbox: Option<Box<Inbox>>,
+    pub(crate) successor: Option<Box<Successor>>,
 }
 
 impl Signals {
+    pub fn expectation(&self, name: &str) -> Option<&Expectation> {
+        self.inbox()?.expectations.get(name)
+    }
+
+    /// Whether a role is waiting for this callback, or has yet to receive what answers that wait.
+    pub fn is_awaited(&self, callback: &str) -> bool {
+        self.waits().any(|wait| wait.listener.name == callback)
+    }
+
     pub(crate) fn inbox(&self) -> Option<&Inbox> {
         self.inbox.as_deref()
     }
