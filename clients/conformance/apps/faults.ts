@@ -46,6 +46,16 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
   hidden: (ctx) => rollBack(ctx, "hidden"),
   down: (ctx) => rollBack(ctx, "down"),
 
+  async swapped(ctx, job) {
+    const charge = async (card: string): Promise<string> => {
+      if (card === "a") job.crashPoint("task");
+      return ctx.step("charge", () => job.record(card), { args: card });
+    };
+    const tasks = ["a", "b"].map(charge);
+    if (job.value === "late") await Promise.allSettled(tasks);
+    return Promise.all(tasks);
+  },
+
   async unnamed(ctx) {
     await ctx.send("hidden", "item", UNNAMED);
     return (await ctx.receive("hidden")).label;

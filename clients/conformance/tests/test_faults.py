@@ -39,6 +39,17 @@ def test_a_replay_that_sends_another_payload_names_the_line(session):
     assert re.search(r"replay differs at \S*faults\.\w+:\d+\S*: `item` to `hidden` has another payload", reason)
 
 
+def test_a_task_that_crashes_the_role_does_not_lose_its_key_to_a_sibling(session):
+    assert result(session.start("swapped", "exception")) == ["a", "b"]
+    assert sorted(session.effects()) == ["a", "b"]
+
+
+def test_a_replay_that_swaps_two_steps_stops(session):
+    with pytest.raises(rekindle.SessionPaused, match="`charge` in another order"):
+        result(session.start("swapped", "exception", "late"))
+    assert session.effects() == ["b"]
+
+
 def test_a_checkpoint_without_a_state_counts_as_restored(session):
     assert result(session.start("stateless", "exception")) is True
     assert session.effects() == ["setup"]

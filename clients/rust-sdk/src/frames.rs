@@ -67,6 +67,8 @@ pub(crate) struct Start {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ledger {
+    /// Whether the agent accepts `expect`, `unread` and `straggling`.
+    pub(crate) extended: bool,
     /// For the key of each callback that a rollback has withdrawn, the execution that becomes part of its next token.
     pub(crate) callbacks: BTreeMap<String, String>,
     pub(crate) settle: Option<Settle>,
@@ -105,6 +107,7 @@ pub(crate) struct Run {
     pub(crate) request: u64,
     pub(crate) unknown: bool,
     pub(crate) timed_out: bool,
+    pub(crate) reruns: u32,
     pub(crate) execution: String,
     /// The key that the call had before a rollback.
     pub(crate) key: Option<String>,
@@ -137,6 +140,7 @@ pub(crate) struct LedgerCall {
     pub(crate) request: String,
     pub(crate) opaque: bool,
     pub(crate) readonly: bool,
+    pub(crate) unordered: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) tokens: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -258,6 +262,9 @@ pub(crate) enum FromAgent {
     Cancel {
         reason: String,
     },
+    Stopping {
+        instance: u64,
+    },
     Abort {
         #[serde(default)]
         abandoned: bool,
@@ -333,6 +340,18 @@ pub(crate) enum ToAgent {
         exclusive: bool,
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         saved: bool,
+    },
+    Expect {
+        name: String,
+        callback: bool,
+        web: bool,
+        form: String,
+    },
+    Unread {
+        signal: u64,
+    },
+    Straggling {
+        requests: Vec<u64>,
     },
     Withdraw {
         key: String,

@@ -3,6 +3,7 @@
 //! A call waits on a one-shot channel. Dropping the sender fails the call as cancelled; dropping the receiver abandons it.
 
 pub(crate) mod attempt;
+pub(crate) mod cancellation;
 pub(crate) mod checkpoint;
 pub(crate) mod choices;
 pub(crate) mod compensations;
@@ -24,6 +25,7 @@ use futures::channel::oneshot;
 use tokio::sync::RwLock;
 
 use self::attempt::Attempt;
+use self::cancellation::{Stage, Threads};
 use self::checkpoint::Unsent;
 use self::choices::Choices;
 use self::compensations::{Compensation, Registry};
@@ -50,6 +52,9 @@ pub(crate) struct Instance {
     pub(crate) registry: Arc<Registry>,
     /// Shared by the attempts that have timed out and may yet have to be compensated. A restart waits for them.
     pub(crate) stragglers: Arc<RwLock<()>>,
+    pub(crate) threads: Arc<Threads>,
+    /// Whether the agent accepts `expect`, `unread` and `straggling`.
+    pub(crate) is_extended: bool,
     state: Mutex<State>,
 }
 
@@ -117,7 +122,9 @@ impl Instance {
             cancelled: None,
             cancel_unreported: false,
         };
-        Instance { start, port, registry, stragglers: Arc::default(), state: Mutex::new(state) }
+        let is_extended = start.ledger.as_ref().is_some_and(|ledger| ledger.extended);
+        let threads = Arc::new(Threads::new(is_extended.then(|| port.clone())));
+        Instance { start, port, registry, threads, is_extended, stragglers: Arc::default(), state: Mutex::new(state) }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -199,6 +206,7 @@ impl Instance {
         let state = &mut *self.state();
         state.now_ms = state.now_ms.max(now_ms);
         state.lineage.note_frame(&kind);
+        state.requests.note_frame();
         match kind {
             FromAgent::Message(delivery) => {
                 state.requests.progress.note_taken(delivery.taken);
@@ -231,6 +239,7 @@ impl Instance {
             FromAgent::Credit { bytes } => state.credit.grant(&self.port, bytes),
             FromAgent::Cancel { reason } => {
                 self.port.write(ToAgent::Cancelled);
+                self.threads.advance(Stage::CleaningUp);
                 // A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
                 state.now_ms = state.now_ms.max(state.started_ms);
                 if state.cancelled.is_none() {
@@ -243,6 +252,7 @@ impl Instance {
             | FromAgent::Adopt(_)
             | FromAgent::Start(_)
             | FromAgent::Abort { .. }
+            | FromAgent::Stopping { .. }
             | FromAgent::Unknown => {}
         }
         None

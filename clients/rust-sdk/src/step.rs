@@ -12,6 +12,7 @@ use crate::error::{Error, ErrorKind, Result, shortened};
 use crate::frames::{KEY_BYTES, StepLimit};
 use crate::instance::Instance;
 use crate::instance::attempt::{self, Options, Plan};
+use crate::instance::cancellation::Cancellation;
 use crate::instance::compensations::Undo;
 use crate::instance::functions::{Function, action, identity};
 use crate::instance::ledger::Signature;
@@ -190,8 +191,13 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
             }
             let answer = {
                 let state = &mut *instance.enter("step")?;
-                plan.options.ledger =
-                    signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks);
+                plan.options.ledger = signature.describe(
+                    &plan.options,
+                    &instance.start,
+                    &instance.registry,
+                    &state.callbacks,
+                    state.requests.is_concurrent(),
+                );
                 instance.store_choices(state, !signature.is_readonly);
                 state.steps.begin(&mut state.requests, plan)
             };
@@ -226,7 +232,19 @@ pub fn idempotency_key() -> Result<String, Error> {
 /// # Errors
 /// [`ErrorKind::Usage`] outside the task of a step or compensation.
 pub fn attempt() -> Result<u32, Error> {
-    attempt::CURRENT.try_with(|attempt| attempt.number).map_err(|_| outside_step("attempt"))
+    attempt::CURRENT
+        .try_with(|attempt| attempt.number.saturating_add(attempt.reruns))
+        .map_err(|_| outside_step("attempt"))
+}
+
+/// A handle with which the running step, or a thread that it starts, can ask whether it should end.
+///
+/// # Errors
+/// [`ErrorKind::Usage`] outside the task of a step or compensation.
+pub fn cancellation() -> Result<Cancellation, Error> {
+    let attempt = attempt::CURRENT.try_with(Arc::clone).map_err(|_| outside_step("cancellation"))?;
+    let follows_stop = attempt.plan.options.compensates.is_none() && attempt.plan.options.settles.is_none();
+    Ok(Cancellation::new(&attempt.threads, attempt.request, follows_stop, &attempt.is_given_up))
 }
 
 fn outside_step(call: &str) -> Error {

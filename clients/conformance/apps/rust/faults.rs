@@ -23,6 +23,7 @@ async fn lead(ctx: Context, job: Job) -> Result<Value> {
         "late" => late(&ctx, &job).await?.into(),
         "prologue" => prologue(&ctx, &job).await.map(|()| Value::Null)?,
         "overtaken" => overtaken(&ctx, &job).await.map(|()| Value::Null)?,
+        "swapped" => json!(swapped(&ctx, &job).await?),
         "differs" => {
             ctx.send("hidden", "item", &(10 + SystemTime::UNIX_EPOCH.elapsed()?.subsec_nanos())).await?;
             ctx.receive("hidden").await?;
@@ -63,6 +64,21 @@ async fn lookup(ctx: &Context, job: &Job) -> Result<String> {
     });
     let retry = Retry::default().attempts(2).initial(Duration::from_millis(10));
     Ok(ctx.step("charge", charge).unknown(find).retry(retry).await?)
+}
+
+async fn swapped(ctx: &Context, job: &Job) -> Result<(String, String)> {
+    if job.value != json!("late") {
+        return tokio::try_join!(charge_card(ctx, job, "a"), charge_card(ctx, job, "b"));
+    }
+    let (first, second) = tokio::join!(charge_card(ctx, job, "a"), charge_card(ctx, job, "b"));
+    Ok((first?, second?))
+}
+
+async fn charge_card(ctx: &Context, job: &Job, card: &str) -> Result<String> {
+    if card == "a" {
+        job.crash_point("task")?;
+    }
+    Ok(job.effect(ctx, "charge", card).arguments(&card).await?)
 }
 
 async fn stateless(ctx: &Context, job: &Job) -> Result<bool> {

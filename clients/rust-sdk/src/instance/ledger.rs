@@ -13,6 +13,8 @@ use crate::frames::{LedgerCall, Settle, Start};
 use crate::payload::Payload;
 
 const INTENT_BYTES: usize = 768 << 10;
+/// For a role that only a rewind can roll back.
+const REWIND_INTENT_BYTES: usize = 16 << 10;
 const TOKEN_BYTES: usize = 32;
 const MAX_TOKENS: usize = 1024;
 
@@ -51,6 +53,7 @@ impl Signature {
         start: &Start,
         registry: &Registry,
         own_tokens: &BTreeSet<String>,
+        is_concurrent: bool,
     ) -> Option<Box<LedgerCall>> {
         start.ledger.as_ref()?;
         let opaque = self.hides_values || self.values.contains(&None);
@@ -63,16 +66,20 @@ impl Signature {
             tokens.extend(own_tokens.iter().filter(|token| json.contains(token.as_str())).cloned());
             tokens.extend(json.split("/callbacks/").skip(1).filter_map(token_after_session));
         }
+        // A future that fails skips its calls, unseen by the SDK, so this call may have the key of one of them.
+        let is_recorded = !options.idempotent || options.undo.is_some();
+        let unordered = options.arguments.is_some() && (is_recorded || is_concurrent);
         Some(Box::new(LedgerCall {
             request: hasher.finalize().to_hex()[..24].to_owned(),
             opaque,
+            unordered,
             readonly: self.is_readonly,
             tokens: tokens.into_iter().take(MAX_TOKENS).collect(),
-            intent: if start.exposed { self.intent(options, registry) } else { None },
+            intent: self.intent(options, registry, if start.exposed { INTENT_BYTES } else { REWIND_INTENT_BYTES }),
         }))
     }
 
-    fn intent(&self, options: &Options, registry: &Registry) -> Option<String> {
+    fn intent(&self, options: &Options, registry: &Registry, limit_bytes: usize) -> Option<String> {
         let function = if options.idempotent { self.function } else { self.lookup };
         let intent = Intent {
             function: registry.steps.name_of(function)?.to_owned(),
@@ -83,7 +90,7 @@ impl Signature {
         };
         let text = format!("{}\n{}", serde_json::to_string(&intent).ok()?, str::from_utf8(&self.input.data).ok()?);
         // The frame's header escapes it once more.
-        (serde_json::to_string(&text).ok()?.len() <= INTENT_BYTES).then_some(text)
+        (serde_json::to_string(&text).ok()?.len() <= limit_bytes).then_some(text)
     }
 }
 
