@@ -17,6 +17,7 @@ HERE = Path(__file__).resolve().parent
 OUTPUT = HERE / "src" / "client" / "apps_pb.ts"
 PROTO = "rekindle/v1/apps.proto"
 METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind")
+SERVING = ("RegisterWorker", "LocateAgents")
 STREAMS = ("Outputs", "Stream", "Logs")
 SCALARS = {
     Field.TYPE_BOOL: "bool",
@@ -61,7 +62,7 @@ def describe(field: Any) -> str:
 
 def lines(file: Any) -> Iterator[str]:
     """The generated module."""
-    methods = [file.services_by_name["Applications"].methods_by_name[name] for name in METHODS + STREAMS]
+    methods = [file.services_by_name["Applications"].methods_by_name[name] for name in METHODS + STREAMS + SERVING]
     messages = list(dict.fromkeys(it for method in methods for it in (method.input_type, method.output_type)))
     for message in messages:
         inner = dict.fromkeys(value_of(field).message_type for field in message.fields)

@@ -9,7 +9,7 @@ use super::{Sizes, variable};
 /// `test`
 #[derive(Args, Debug)]
 pub(crate) struct Test {
-    /// The app file (.py) or deployment file
+    /// The app file (.py, .ts, .js), a file of Node tests (.test.ts), or a deployment file
     pub(crate) file: PathBuf,
     /// The role to test; required for a deployment file, not allowed for an app
     #[arg(long)]

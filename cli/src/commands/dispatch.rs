@@ -86,11 +86,12 @@ pub(crate) fn recovery(recovery: &Recovery, global: &Global, output: &Output) ->
 pub(crate) fn test(args: &Test, global: &Global, output: &Output) -> Result<ExitCode> {
     match Language::of(&args.file) {
         Some(Language::Python) => apps::python::test(args, output),
-        Some(Language::Node | Language::Executable) => {
-            Err(exit::usage("`test` takes a Python app or a deployment file\nhint: `rekindle run` runs this app"))
-        }
+        Some(Language::Node) => apps::typescript::test(args, output),
+        Some(Language::Executable) => Err(exit::usage(
+            "`test` takes a Python or TypeScript app, or a deployment file\nhint: `rekindle run` runs this app",
+        )),
         None if as_app::is_app(&args.file, &args.sizes.by_family()) => Err(exit::usage(
-            "this deployment file runs as an app, and of apps `test` takes only Python ones\nhint: `rekindle run` runs it",
+            "this deployment file runs as an app, and of apps `test` takes only Python and TypeScript ones\nhint: `rekindle run` runs it",
         )),
         None => deployment::test::run(args, global, output),
     }

@@ -1,49 +1,35 @@
 /**
- * A checkout between a shop and a bank.
+ * Charges a card, and asks for an approval first if the order is large. The card is charged once, whatever crashes.
  *
- *     rekindle run app.ts --input '{"item": "sofa", "amount": 900}'   # also installs the `rekindle` package here
- *     tsc                                                             # checks the roles against the protocol
- *     npm run codegen                                                 # after you change protocol.scr
- *     rekindle deploy app.ts                                          # to the cluster in REKINDLE_ENDPOINTS
+ *     rekindle run app.ts                                               # one session; also installs the `rekindle` package
+ *     rekindle run app.ts --input '{"item": "piano", "amount": 5000}'   # asks for the approval
+ *     rekindle test app.test.ts                                         # with mocks, skipped time and crashes
+ *     rekindle deploy app.ts                                            # to the cluster in REKINDLE_ENDPOINTS
  */
 
-import { App } from "rekindle";
+import { App, step } from "rekindle";
 
-import * as states from "./protocol.states.js";
-import type { Order, Receipt } from "./types.js";
+export const app = new App("my-app", { onOrphan: "pause", commit: "pipelined" });
 
-class CardDeclined extends Error {}
-
-export const app = new App("my-app", { protocol: "protocol.scr", errors: [CardDeclined], onOrphan: "pause" });
-
-// As the first role, it returns the session's result.
-app.role(
-  "shop",
-  states.shop(async (start, order: Order = { item: "book", amount: 42 }) => {
-    const waiting = await start.sendCharge(order);
-    const reply = await waiting.receive();
-    return reply.next.done(`${order.item}: ${reply.label === "paid" ? reply.payload : "declined"}`);
-  }),
-);
-
-app.role(
-  "bank",
-  states.bank(async (start) => {
-    const { payload: order, next } = await start.receive();
-    try {
-      // Side effects belong in steps. After a crash the role runs again, and a finished step returns its result.
-      const receipt = await start.ctx.step("charge", () => chargeCard(order), { idempotent: true });
-      return (await next.sendPaid(receipt)).done();
-    } catch (error) {
-      if (!(error instanceof CardDeclined)) throw error;
-      return (await next.sendDeclined()).done();
-    }
-  }),
-);
-
-/** Stands in for a payment provider, to which you would pass the `idempotencyKey` that a step's function receives. */
-function chargeCard({ amount }: Order): Receipt {
-  if (amount > 1000) throw new CardDeclined(`${amount} exceeds the card's limit`);
-  console.log("charging", amount);
-  return `paid ${amount}`;
+export interface Order {
+  item: string;
+  amount: number;
 }
+
+// Side effects belong in steps. After a crash the workflow runs again, and a finished step returns its recorded result.
+const charge = step(
+  "charge",
+  async ({ amount }: Order) => {
+    // Stands in for a payment provider, to which you would pass `idempotencyKey()`.
+    console.log("charging", amount);
+    return `paid ${amount}`;
+  },
+  { idempotent: true, retry: 5 },
+);
+
+export const checkout = app.workflow("checkout", async (ctx, order: Order = { item: "book", amount: 42 }) => {
+  // With `about`, an approval counts only for the order that its sender has seen.
+  const question = { about: order, schema: { type: "boolean" }, timeout: "3d" };
+  if (order.amount > 1000 && (await ctx.signal("approve", question)) !== true) return `${order.item}: declined`;
+  return `${order.item}: ${await charge(order)}`;
+});

@@ -179,12 +179,25 @@ def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
 
 @pytest.mark.slow
 def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
-    run(cluster, BINARY, "init", tmp_path, "--template", "typescript")
+    run(cluster, BINARY, "init", tmp_path, "--template", "typescript-protocol")
     assert json.loads(run(cluster, BINARY, "run", "app.ts", cwd=tmp_path).stdout) == "book: paid 42"
     codegen = json.loads((tmp_path / "package.json").read_text())["scripts"]["codegen"].split()[1:]
     states = (tmp_path / "protocol.states.ts").read_text()
     run(cluster, BINARY, *codegen, cwd=tmp_path)
     assert (tmp_path / "protocol.states.ts").read_text() == states
+
+
+@pytest.mark.slow
+def test_a_new_project_passes_its_tests_and_the_type_check(cluster, project):
+    run(cluster, BINARY, "init", project, "--template", "typescript")
+    assert "pass 2" in run(cluster, BINARY, "test", "app.test.ts", cwd=project).stdout
+    flags = ["--input", '{"item": "piano", "amount": 5000}', "--signal", "approve=true"]
+    assert json.loads(run(cluster, BINARY, "test", "app.ts", *flags, cwd=project).stdout) == "piano: paid 5000"
+    run(cluster, "tsc", cwd=project)
+
+
+def test_the_test_kit(cluster):
+    assert "fail 0" in run(cluster, BINARY, "test", APPS / "kit.test.ts").stdout
 
 
 def test_a_map_writes_each_result_in_order_and_sets_bad_items_aside(cluster, tmp_path):

@@ -1,8 +1,9 @@
 /**
- * Usage: node prepare.js FILE OUT [ROOT]
+ * Usage: node prepare.js FILE OUT [ROOT [--compile-only]]
  *
  * Writes the manifest of an app file to OUT. The `rekindle` binary unpacks this package and runs this script in the
  * app's directory. It installs the package in the project's ROOT if it is missing, and compiles TypeScript into `.rekindle/`.
+ * With --compile-only, OUT gets the paths of the launcher and of the compiled file instead.
  */
 
 const { spawnSync } = require("node:child_process");
@@ -52,8 +53,9 @@ function installPackage(root) {
  * @param {string} file
  * @param {string} out
  * @param {string} root
+ * @param {boolean} compilesOnly
  */
-function prepare(file, out, root) {
+function prepare(file, out, root, compilesOnly) {
   installPackage(root);
   const build = path.resolve(".rekindle", path.basename(file));
   const launcher = path.resolve(".rekindle/main.cjs");
@@ -62,6 +64,7 @@ function prepare(file, out, root) {
   write(".rekindle/.gitignore", "*\n");
   write(launcher, 'require("rekindle/main");\n');
   for (const output of outputs) write(output.file, output.text);
+  if (compilesOnly) return fs.writeFileSync(out, JSON.stringify([launcher, path.resolve(entry)]));
 
   const node = [process.execPath, "--enable-source-maps", path.relative(".", launcher)];
   const command = ["sh", "-c", LAUNCH, ...node, "worker", entry];
@@ -81,8 +84,8 @@ function prepare(file, out, root) {
 }
 
 try {
-  const [file = "", out = "", root = "."] = process.argv.slice(2);
-  prepare(path.resolve(file), out, root);
+  const [file = "", out = "", root = ".", flag] = process.argv.slice(2);
+  prepare(path.resolve(file), out, root, flag === "--compile-only");
 } catch (error) {
   console.error(`error: ${error instanceof Error ? error.message : String(error)}`);
   process.exit(1);

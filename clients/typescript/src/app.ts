@@ -9,6 +9,8 @@ import type { Compensate, Context } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";
 import { type LimitOptions, declareLimit } from "./flow.js";
+import type { Hook } from "./hooks.js";
+import type { Manifest } from "./manifest.js";
 import { type MapFunction, type MapOptions, type MapResult, declareMap } from "./map.js";
 import type { Parser } from "./parser.js";
 import { Protocol } from "./protocol.js";
@@ -75,6 +77,8 @@ export interface AppOptions extends HostingOptions {
   claimTimeout?: Duration;
   /** How many earlier checkpoints are kept, so that their rounds can be forked. */
   keepCheckpoints?: number;
+  /** With "pipelined", a role sees a step's result before it is durable, which saves commits. Default: "sync". */
+  commit?: "sync" | "pipelined";
   /** Variables for the workers. */
   environment?: Readonly<Record<string, string>>;
 }
@@ -101,6 +105,8 @@ export interface RoleOptions<Input = unknown> extends HostingOptions, Replicatio
   deterministic?: boolean;
   /** With "rollback", a role whose replay differs keeps what it now does, and its dependants roll back. */
   onDivergence?: "pause" | "rollback";
+  /** Allows the failure of a role that another service owns to roll this one back. */
+  acceptRollback?: boolean;
 }
 
 export interface ScheduleOptions {
@@ -153,6 +159,12 @@ export class App {
   readonly recordsArguments: boolean;
   /** @internal By their names within the app. */
   readonly workflows = new Map<string, App>();
+  /** @internal */
+  readonly stepHooks: Hook[];
+  /** @internal */
+  readonly roleHooks: Hook[];
+  /** @internal Its stack leads to the app's file. */
+  readonly origin = new Error();
   /** `undefined` for a workflow without a protocol. */
   #protocol: string | Protocol | undefined;
   readonly #settings: object;
@@ -176,7 +188,7 @@ export class App {
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
-    const { onOrphan, claimTimeout, keepCheckpoints, ...rest } = ledger;
+    const { onOrphan, claimTimeout, keepCheckpoints, commit, ...rest } = ledger;
     rejectUnknown(`app \`${name}\``, rest);
     if (onOrphan !== undefined && onOrphan !== "pause" && onOrphan !== "report") {
       throw new AppError(`\`onOrphan\` must be "pause" or "report", but is ${JSON.stringify(onOrphan)}`);
@@ -187,6 +199,8 @@ export class App {
     this.#protocol = protocol ?? `${name}.scr`;
     if (parent) this.name = `${parent.name}.${name}`;
     this.errors = parent?.errors ?? new Map();
+    this.stepHooks = parent?.stepHooks ?? [];
+    this.roleHooks = parent?.roleHooks ?? [];
     this.limits = parent?.limits ?? new Map();
     this.compensations = parent?.compensations ?? new Map();
     this.recordsArguments = recordArguments ?? parent?.recordsArguments ?? true;
@@ -207,6 +221,7 @@ export class App {
       claim_timeout_ms: optionalMs(claimTimeout),
       keep_checkpoints: integer("keepCheckpoints", keepCheckpoints, 0),
       spread: spread === true ? "host" : spread === false ? undefined : spread,
+      commit,
       environment,
     };
     for (const type of [...BUILT_IN_ERRORS, ...errors]) {
@@ -282,7 +297,7 @@ export class App {
     }
     const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, labels, ...others } = options;
     const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, resources, ...remaining } = others;
-    const { deterministic, onDivergence, ...replication } = remaining;
+    const { deterministic, onDivergence, acceptRollback, ...replication } = remaining;
     const confinement = splitConfinement(replication);
     const { keys, hooks, rest } = splitReplication(confinement.rest);
     rejectUnknown(`role \`${name}\``, rest);
@@ -296,6 +311,7 @@ export class App {
       checkpoint_interval_ms: optionalMs(checkpointInterval),
       deterministic,
       on_divergence: onDivergence,
+      accept_rollback: acceptRollback || undefined,
       ...confinement.keys,
       ...keys,
     });
@@ -365,13 +381,25 @@ export class App {
     return compensate;
   }
 
+  /** Wraps each attempt that really runs, of any step of the app. The first hook is the outermost. */
+  aroundStep(hook: Hook): this {
+    this.stepHooks.push(checkHook(hook));
+    return this;
+  }
+
+  /** Wraps each run of a role's function. The hook sees no error for an eviction, a cancellation or a repeated failure. */
+  aroundRole(hook: Hook): this {
+    this.roleHooks.push(checkHook(hook));
+    return this;
+  }
+
   /** @internal The role whose return value is the session's result. */
   get resultRole(): string | undefined {
     return [...this.roles.keys()][0];
   }
 
   /** @internal Describes the app for the cluster. */
-  manifest(command: readonly string[]): object {
+  manifest(command?: readonly string[]): Manifest {
     const workflows = [...this.workflows].map(([name, it]) => [name, { ...it.#protocolKeys(), ...it.#settings }]);
     const hasProtocol = workflows.length === 0 || this.#roleSettings.size > 0 || this.#includes.length > 0;
     return {
@@ -410,6 +438,11 @@ export class App {
 function rejectUnknown(owner: string, options: object): void {
   const [unknown] = Object.keys(options);
   if (unknown !== undefined) throw new AppError(`${owner} has no option \`${unknown}\`; \`tsc\` lists the valid ones`);
+}
+
+function checkHook(hook: Hook): Hook {
+  if (typeof hook === "function") return hook;
+  throw new AppError("a hook must be a function: write `(current, next) => next()`");
 }
 
 function optionalMs(duration: Duration | undefined): number | undefined {

@@ -160,6 +160,8 @@ export interface Context extends Signals {
   readonly replica: number | undefined;
   /** The state of the checkpoint from which the role resumes, or `undefined`. `true` if it has no state. */
   readonly restored: unknown;
+  /** The `state` of `app.serve`, `app.run` or a test, such as a database pool. Use it only in steps. */
+  readonly loaded: unknown;
 
   /** The number of members of a family, by default of the role's own. After a resize the roles restart with it. */
   size(family?: string): number;

@@ -7,6 +7,8 @@ import { pathToFileURL } from "node:url";
 import { App } from "./app.js";
 import { traceback } from "./describe.js";
 import { AppError, RekindleError, UsageError } from "./errors.js";
+import { runWorker } from "./serving/command.js";
+import { runTest } from "./testing/command.js";
 import { serve } from "./worker/process.js";
 import { endDeclarations } from "./worker/steps/declarations.js";
 
@@ -22,10 +24,16 @@ async function load(file: string): Promise<App> {
   return app;
 }
 
-async function main([command, file, out, ...worker]: string[]): Promise<void> {
+async function main([command, file, ...rest]: string[]): Promise<void> {
+  const [out, ...worker] = rest;
+  if (command === "serve" && file !== undefined) return runWorker(await load(file), rest);
+  if (command === "test" && file !== undefined) {
+    if (/[._-](test|spec)\.[cm]?js$/.test(file)) return void (await import(pathToFileURL(resolve(file)).href));
+    return runTest(await load(file), out ?? "");
+  }
   if (command === "worker" && file !== undefined) return serve(await load(file));
   if (command !== "describe" || file === undefined || out === undefined) {
-    throw new UsageError("usage: main.js worker FILE | describe FILE OUT COMMAND...");
+    throw new UsageError("usage: main.js serve FILE [--version VERSION] [--role ROLE]... [--grace DURATION]");
   }
   writeFileSync(out, JSON.stringify((await load(file)).manifest(worker)));
   // The app may have opened connections while it loaded.

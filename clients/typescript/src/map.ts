@@ -182,7 +182,9 @@ class Worker {
    */
   async #outcomes(ctx: Context, items: unknown[], retries: boolean): Promise<Outcome[]> {
     const { retry, timeout, limit } = this.options;
-    const options = { retry: retries ? retry : undefined, timeout, limit, args: [items], unknown: recordCrash };
+    // A test's crash runs reuse outcomes by their keys, and so cannot follow a batch that is halved differently.
+    const unknown = scope.getStore()?.instance.environment.mock ? undefined : recordCrash;
+    const options = { retry: retries ? retry : undefined, timeout, limit, args: [items], unknown };
     for (let crashes = 0; crashes <= CRASHES_PER_ITEM; crashes += 1) {
       try {
         const results = await ctx.step<unknown[] | null>(this.name, () => this.#apply(items), options);

@@ -1,16 +1,17 @@
 import { readFileSync } from "node:fs";
 import { relative } from "node:path";
 
+import { creatorOf } from "./manifest.js";
+
 /** A Scribble protocol in the app's file: ``new App("shop", { protocol: new Protocol(`global protocol …`) })``. */
 export class Protocol {
-  readonly #stack = new Error().stack ?? "";
+  readonly #origin = new Error();
 
   constructor(readonly text: string) {}
 
   /** @internal The manifest's keys. White space puts the text at its line and column, for diagnostics. */
   manifest(): { protocol: string; protocol_text: string } {
-    const caller = this.#stack.split("\n").find((line) => /^\s+at /.test(line) && !line.includes("new Protocol"));
-    const file = /(?:\(|at )(?:file:\/\/)?(\/.*?):\d+:\d+\)?$/.exec(caller ?? "")?.[1];
+    const file = creatorOf(this.#origin);
     try {
       const source = readFileSync(file ?? "", "utf8");
       const before = source.slice(0, Math.max(0, source.indexOf(this.text))).split("\n");

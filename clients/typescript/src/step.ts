@@ -1,5 +1,6 @@
 import type { StepFunction, StepOptions } from "./context.js";
 import { UsageError } from "./errors.js";
+import type { Current } from "./hooks.js";
 import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
 import { scope } from "./worker/steps/scope.js";
 
@@ -28,13 +29,17 @@ export function step<Arguments extends unknown[], Result>(
   }
   const declaration = { name, run, lookup, options } as Declaration;
   declareStep(declaration);
-  return async (...values) => {
+  const call = async (...values: Arguments): Promise<Result> => {
     const current = scope.getStore();
     const context = current?.attempt === undefined ? current?.instance.context : undefined;
-    if (context === undefined) return run(...values);
+    if (context === undefined) {
+      const mock = current?.instance.environment.mock?.({ kind: "nested", step: name, values: () => values });
+      return mock ? (mock() as Result) : run(...values);
+    }
     const unknown = bindLookup(declaration, values) as StepFunction<Result> | undefined;
     return context.step(name, bind(declaration, values) as StepFunction<Result>, { ...options, unknown });
   };
+  return Object.defineProperty(call, "name", { value: name });
 }
 
 /** Inside a function of `step`: a UUID that is the same in every attempt and after every crash. Otherwise `undefined`. */
@@ -48,4 +53,10 @@ export function idempotencyKey(): string | undefined {
  */
 export function stepCancelled(): boolean {
   return scope.getStore()?.attempt?.isCancelled ?? false;
+}
+
+/** The session, role and step on whose behalf the calling code runs, or `undefined` outside a session. */
+export function current(): Current | undefined {
+  const ambient = scope.getStore();
+  return ambient?.instance.describe(ambient.attempt);
 }

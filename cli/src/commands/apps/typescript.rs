@@ -1,13 +1,47 @@
-//! `protocol codegen --lang typescript`.
+//! `test` and `protocol codegen` for TypeScript apps.
+
+use std::path::Path;
+use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use rekindle_console::apps::describe::node;
+use rekindle_console::apps::target::Target;
 use rekindle_console::terminal::output::Output;
 use rekindle_console::{exit, protocols};
 use rekindle_protocol::codegen::typescript;
 use serde_json::json;
+use tokio::process::Command;
 
+use super::read_payload;
 use super::refuse_flags;
 use crate::args::ProtocolCodegen;
+use crate::args::test::Test;
+use crate::commands::block_on;
+
+pub(super) fn command(file: &Path, verb: &str) -> Result<Command> {
+    let target = Target::resolve(file)?;
+    block_on(node::command(&target, verb))
+}
+
+/// Crashes an app at each event, or runs a file of `node:test` cases.
+pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode> {
+    let flags = [("--role", args.role.is_some()), ("--at", !args.at.is_empty()), ("--app", !args.app.is_empty())];
+    refuse_flags(&flags, "`testing.run` has the options `crash` and `apps`")?;
+    let input = tempfile::NamedTempFile::new()?;
+    std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
+    let options = json!({
+        "inputFile": input.path().to_string_lossy(),
+        "workflow": args.workflow,
+        "signals": args.signal,
+        "sizes": args.sizes.by_family(),
+        "maxCrashes": args.events,
+        "isText": output.is_text(),
+    });
+    let mut command = command(&args.file, "test")?;
+    command.arg(options.to_string()).envs(args.env.iter().cloned());
+    let status = command.as_std_mut().status().context("cannot run node")?;
+    Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
 
 pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> Result<()> {
     let flags = [("--role", args.role.is_some()), ("--mode", args.mode.is_some())];

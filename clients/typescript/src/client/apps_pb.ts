@@ -37,6 +37,8 @@ export const METHODS = {
   Outputs: ["AppOutputsRequest", "AppOutput"],
   Stream: ["AppStreamRequest", "AppStreamEvent"],
   Logs: ["AppLogsRequest", "AppLogLine"],
+  RegisterWorker: ["RegisterWorkerRequest", "RegisterWorkerReply"],
+  LocateAgents: ["LocateAgentsRequest", "LocateAgentsReply"],
 } as const;
 
 export const MESSAGES = {
@@ -203,6 +205,24 @@ export const MESSAGES = {
     level: [4, "string"],
     text: [5, "string"],
   },
+  RegisterWorkerRequest: {
+    revision: [1, "DeployRequest", "optional"],
+    version: [2, "string"],
+    roles: [3, "string", "repeated"],
+  },
+  RegisterWorkerReply: {
+    app: [1, "string"],
+    revision: [2, "uint64"],
+    created: [3, "bool"],
+    registration: [4, "string"],
+    warnings: [5, "string", "repeated"],
+  },
+  LocateAgentsRequest: {
+    app: [1, "string"],
+  },
+  LocateAgentsReply: {
+    agents: [1, "WorkerAgent", "repeated"],
+  },
   AppRole: {
     name: [1, "string"],
     external: [2, "bool"],
@@ -250,6 +270,18 @@ export const MESSAGES = {
     name: [3, "string"],
     fate: [4, "string"],
     arguments: [5, "string"],
+  },
+  DeployRequest: {
+    manifest: [1, "string"],
+    sources: [2, "string", "map"],
+    bundle: [3, "bytes"],
+    directory: [4, "string"],
+    include: [5, "string", "repeated"],
+    schemas: [170, "string"],
+  },
+  WorkerAgent: {
+    name: [1, "string"],
+    address: [2, "string"],
   },
   AppQuestion: {
     number: [1, "uint64"],

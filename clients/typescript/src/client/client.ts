@@ -24,7 +24,7 @@ export interface ClientOptions {
   token?: string;
   tokenFile?: string;
   secretFile?: string;
-  /** Holds `ca.pem`, `cert.pem` and `key.pem`. */
+  /** Holds `ca.pem`, `cert.pem` and `key.pem`. With a worker token, `ca.pem` is enough. */
   tlsDir?: string;
 }
 

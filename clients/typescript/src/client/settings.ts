@@ -1,6 +1,6 @@
 /** Where the cluster is and how to authenticate, from options or the environment variables of the CLI. */
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { milliseconds } from "../durations.js";
@@ -13,7 +13,7 @@ export interface Settings {
   readonly endpoints: readonly [string, ...string[]];
   readonly timeoutMs: number;
   readonly headers: Readonly<Record<string, string>>;
-  readonly tls: { ca: Buffer; cert: Buffer; key: Buffer } | undefined;
+  readonly tls: { ca: Buffer; cert?: Buffer; key?: Buffer } | undefined;
 }
 
 /** Options take precedence over the environment. */
@@ -46,7 +46,8 @@ function headers(options: ClientOptions): Settings["headers"] {
   const fromEnvironment = { tokenFile: variable("TOKEN_FILE"), secretFile: variable("SECRET_FILE") };
   const { tokenFile, secretFile } = options.tokenFile || options.secretFile ? options : fromEnvironment;
   if (tokenFile) return { authorization: `Bearer ${credential(read(tokenFile).toString(), tokenFile)}` };
-  if (!secretFile) return {};
+  const token = variable("TOKEN");
+  if (!secretFile) return token ? { authorization: `Bearer ${credential(token, "REKINDLE_TOKEN")}` } : {};
   // During a rotation the file has two lines, and every node still accepts the first.
   const [secret = ""] = read(secretFile).toString().trim().split("\n");
   return { "rekindle-secret": credential(secret, secretFile) };
@@ -56,6 +57,9 @@ function tls({ tlsDir = variable("TLS_DIR") }: ClientOptions): Settings["tls"] {
   const file = (name: string): string | undefined =>
     variable(`TLS_${name.toUpperCase()}`) ?? (tlsDir && join(tlsDir, `${name}.pem`));
   const [ca, cert, key] = ["ca", "cert", "key"].map(file);
+  // A worker token needs no client certificate.
+  const isAnonymous = !variable("TLS_CERT") && !variable("TLS_KEY") && ![cert, key].some((it) => it && existsSync(it));
+  if (ca && isAnonymous) return { ca: read(ca) };
   if (ca && cert && key) return { ca: read(ca), cert: read(cert), key: read(key) };
   if (!ca && !cert && !key) return undefined;
   throw new InvalidRequest(

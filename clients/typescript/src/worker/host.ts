@@ -1,8 +1,9 @@
 /** Routes the agent's frames to the instances of one process. */
 
 import type { App } from "../app.js";
-import type { Payload } from "../codecs/envelope.js";
+import { NO_VALUE, type Payload } from "../codecs/envelope.js";
 import { Instance } from "./instance.js";
+import type { Environment } from "./steps/environment.js";
 import { whenBlocked } from "./transport/answer.js";
 import type { Adopted, FromWorker, ToWorker, Write } from "./transport/frames.js";
 
@@ -24,7 +25,17 @@ export class Host {
   constructor(
     readonly app: App,
     readonly write: Write,
+    readonly environment: Environment = {},
   ) {}
+
+  instance(id: bigint): Instance | undefined {
+    return this.#instances.get(id);
+  }
+
+  /** Ends instances at once, and aborts the signals of their steps. Default: all. */
+  drop(ids = [...this.#instances.keys()]): void {
+    for (const id of ids) this.receive(id, { type: "abort", abandoned: true, stopping: true }, NO_VALUE);
+  }
 
   /** Handles a frame from the agent. */
   receive(id: bigint, header: ToWorker, payload: Payload): void {

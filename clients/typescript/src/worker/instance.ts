@@ -6,20 +6,24 @@ import { lostClass } from "../codecs/failures.js";
 import * as plain from "../codecs/plain.js";
 import { summary, traceback } from "../describe.js";
 import { AppError, ReplayDiffers, TerminalError } from "../errors.js";
+import type { Current } from "../hooks.js";
 import { openTelemetry } from "../tracing.js";
 import type { Caller } from "./calls/caller.js";
 import { Checkpoints } from "./calls/checkpoints.js";
 import { RoleContext } from "./calls/context.js";
 import type { Host } from "./host.js";
+import { Cursor } from "./replay/cursor.js";
 import { Gate } from "./replay/gate.js";
 import { Lineage } from "./replay/lineage.js";
 import { Progress } from "./replay/progress.js";
 import { Requests } from "./replay/requests.js";
 import { RoleSpans } from "./replay/spans.js";
 import { Waits } from "./replay/waits.js";
-import { Activity } from "./steps/activity.js";
+import { Activity, type Running } from "./steps/activity.js";
 import { Compensations } from "./steps/compensations.js";
+import type { Environment } from "./steps/environment.js";
 import { settlingStep } from "./steps/ledger.js";
+import { Observation } from "./steps/observation.js";
 import type { StepPlan } from "./steps/plan.js";
 import { scope } from "./steps/scope.js";
 import { Step } from "./steps/step.js";
@@ -32,6 +36,7 @@ import { Outbox } from "./transport/outbox.js";
 /** Runs a role's function and exchanges frames with the agent on its behalf. */
 export class Instance implements Caller {
   readonly app: App;
+  readonly environment: Environment;
   readonly link: Link;
   readonly outbox: Outbox;
   readonly progress: Progress;
@@ -44,6 +49,8 @@ export class Instance implements Caller {
   readonly checkpoints: Checkpoints;
   context: RoleContext | undefined;
   spans: RoleSpans | undefined;
+  readonly #cursor: Cursor;
+  #observation: Observation | undefined;
   readonly #steps = new Map<number, Step>();
   /** After `abort`, the instance is `aborting` until its running steps have ended. */
   #phase: "live" | "aborting" | "gone" = "live";
@@ -60,6 +67,8 @@ export class Instance implements Caller {
   ) {
     const onActivity = (): void => host.watch(this);
     this.app = host.app.workflows.get(start.workflow ?? "") ?? host.app;
+    this.environment = host.environment;
+    this.#cursor = new Cursor(start);
     this.link = new Link(id, start.session, host.write);
     this.outbox = new Outbox(this.link, onActivity);
     this.progress = new Progress(start);
@@ -73,6 +82,23 @@ export class Instance implements Caller {
     this.activity = new Activity(onActivity, () => this.#notify(), onStragglers);
     this.compensations = new Compensations(this.app.compensations);
     this.checkpoints = new Checkpoints(this, this.app.roles.get(declaredName(start.role)), () => this.#isQuiet());
+  }
+
+  /** Whether it waits for a call or a step, and not only for something outside the session. */
+  get isBlocked(): boolean {
+    return !this.activity.isHeld && (this.gate.isClosed || this.#answers().length > 0);
+  }
+
+  describe(attempt?: Running): Current {
+    return {
+      app: this.host.app.name,
+      workflow: this.start.workflow || undefined,
+      session: this.start.session,
+      role: this.start.role,
+      step: attempt?.step,
+      attempt: attempt?.shownNumber,
+      replaying: attempt === undefined && this.#cursor.isReplaying,
+    };
   }
 
   run(input: Payload, checkpoint: Payload | undefined, adopted: Adopted[]): void {
@@ -117,6 +143,7 @@ export class Instance implements Caller {
     this.spans?.noteFrame(header.type);
     this.lineage.noteFrame(header.type);
     this.requests.noteFrame();
+    this.#cursor.noteFrame(header.type);
     if ("now" in header) this.progress.advanceClock(header.now);
     this.waits.deliver(header, payload);
     switch (header.type) {
@@ -170,6 +197,8 @@ export class Instance implements Caller {
   async #play(role: Promise<Payload>): Promise<{ result?: Payload; error?: string }> {
     const interruptible = Promise.race([role, this.#interruption.promise]);
     const [ending] = await Promise.allSettled([interruptible]);
+    if (ending.status === "rejected") this.#announce(ending.reason);
+    this.#observation?.ending.resolve();
     // After `cancel`, `Promise.all` rejects while its other branches still run cleanup steps.
     while (this.gate.cancellation !== undefined) {
       await new Promise<void>(whenBlocked);
@@ -204,6 +233,18 @@ export class Instance implements Caller {
     return error instanceof TerminalError ? { error: summary(error).replace(/^TerminalError: /, "") } : {};
   }
 
+  #announce(error: unknown): void {
+    if (error === this.gate.cancellation && error !== undefined) return;
+    this.environment.onRoleError?.(this.link.id, error);
+    if (!this.#cursor.repeats(summary(error))) this.#observation?.ending.reject(error);
+  }
+
+  #observe(code: () => Promise<unknown>): Promise<unknown> {
+    if (this.app.roleHooks.length === 0) return code();
+    this.#observation = new Observation(this.app.roleHooks, this.describe(), this.link);
+    return this.#observation.run(code);
+  }
+
   async #callRole(input: Payload, checkpoint: Payload | undefined, adopted: Adopted[]): Promise<Payload> {
     const name = declaredName(this.start.role);
     const role = this.app.roles.get(name);
@@ -223,8 +264,9 @@ export class Instance implements Caller {
     this.spans = api && new RoleSpans(api, this.app.name, this.start);
     if (context.recovery !== undefined && role.onRecovery !== undefined) await role.onRecovery(context.recovery);
     this.context = context;
-    const result = await (this.spans ? this.spans.run(() => role.run(context, value)) : role.run(context, value));
-    if (name !== this.app.resultRole) return NO_VALUE;
+    const run = (): Promise<unknown> => this.#observe(() => role.run(context, value));
+    const result = await (this.spans ? this.spans.run(run) : run());
+    if (name !== this.app.resultRole && !this.environment.returnsEveryResult) return NO_VALUE;
     return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result), "it"));
   }
 
@@ -287,6 +329,7 @@ export class Instance implements Caller {
 
   #close(phase: "aborting" | "gone"): void {
     this.#phase = phase;
+    this.#observation?.ending.resolve();
     this.gate.close();
     this.link.close();
   }

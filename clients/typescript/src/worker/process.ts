@@ -4,9 +4,9 @@ import { Socket } from "node:net";
 import { format } from "node:util";
 
 import type { App } from "../app.js";
-import { traceback } from "../describe.js";
-import { CancelledError, UsageError } from "../errors.js";
+import { UsageError } from "../errors.js";
 import { Host } from "./host.js";
+import { containRejections } from "./rejections.js";
 import { scope } from "./steps/scope.js";
 import { startWatchdog } from "./steps/watchdog.js";
 import { frameWriter, readFrames } from "./transport/connection.js";
@@ -32,7 +32,7 @@ export async function serve(app: App): Promise<void> {
   const host = new Host(app, frameWriter(socket));
   readFrames(socket, (id, header, payload) => host.receive(id, header, payload));
   routeConsole();
-  process.on("unhandledRejection", containRejection);
+  containRejections();
   host.write(0n, { type: "hello", protocol: 2 });
   startWatchdog();
 }
@@ -47,13 +47,4 @@ function routeConsole(): void {
       else instance.link.log(level, format(...values));
     };
   }
-}
-
-/** Node would end the process, and with it every other session. */
-function containRejection(error: unknown): void {
-  const current = scope.getStore();
-  if (error instanceof CancelledError) return;
-  if (current === undefined) throw error;
-  if (current.attempt === undefined) current.instance.interrupt(error);
-  else current.instance.link.log("error", `unhandled rejection in a step: ${traceback(error)}`);
 }

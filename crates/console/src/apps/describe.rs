@@ -2,7 +2,7 @@
 
 mod executable;
 mod include;
-mod node;
+pub mod node;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

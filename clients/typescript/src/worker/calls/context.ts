@@ -56,6 +56,10 @@ export class RoleContext extends RoleSignals implements Context {
     return this.#instance.lineage.session;
   }
 
+  get loaded(): unknown {
+    return this.#instance.environment.state;
+  }
+
   get restored(): unknown {
     return this.#instance.checkpoints.restored;
   }
@@ -183,6 +187,7 @@ export class RoleContext extends RoleSignals implements Context {
         key: instance.progress.key(`step/${key}`),
         name: String(key).slice(0, NAME_CHARACTERS),
         run: fn,
+        effect: { kind: "step", step: String(key), values: () => boundCall(fn)?.values ?? (args === undefined ? [] : [args].flat()) },
         retry: policy,
         timeoutMs,
         idempotent: idempotent || readonly,

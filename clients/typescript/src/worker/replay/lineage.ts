@@ -1,9 +1,7 @@
 /** The id that a role of a fork sees: that of the original while it replays the original's events, and then its own. */
 
-import type { Borrowed, Start } from "../transport/frames.js";
+import { ANSWERS, type Borrowed, type Start } from "../transport/frames.js";
 import { declaredName } from "../transport/names.js";
-
-const ANSWERS = new Set(["message", "result", "fired", "child", "signal"]);
 
 /** Whether a send to `W`, `W[*]`, `W[2]` or `W[2..5]` reaches this role. */
 function reaches(to: string, peer: string): boolean {

@@ -5,13 +5,13 @@
  * once, and only marks its start. A step has a span for each attempt that runs, so a replay emits none.
  */
 
+import { maskSecrets } from "../../describe.js";
 import { type Api, type Span, type SpanContext, type SpanOptions, type TraceHeaders, traceHeaders } from "../../tracing.js";
-import type { Outcome, Start } from "../transport/frames.js";
+import { ANSWERS, type Outcome, type Start } from "../transport/frames.js";
 
 /** After this time or so many answers, a role continues in a new trace that links to the earlier ones. */
 const TRACE_MS = 3_600_000;
 const TRACE_ANSWERS = 1000;
-const ANSWERS = new Set(["message", "result", "fired", "child", "signal"]);
 
 export interface AttemptSpan {
   /** Runs the step's function with the span active. */
@@ -73,7 +73,8 @@ export class RoleSpans {
   }
 
   /** Must be called in the scope in which the role called the step. */
-  startAttempt(name: string, attempt: number): AttemptSpan {
+  startAttempt(step: string, attempt: number): AttemptSpan {
+    const name = maskSecrets(step);
     const { api } = this;
     const attributes = { ...this.#attributes, "rekindle.step": name, "rekindle.step.attempt": attempt };
     const span = api.trace.getTracer("rekindle").startSpan(`step ${name}`, { attributes }, this.#within(this.#parent()));
@@ -81,7 +82,7 @@ export class RoleSpans {
       run: (call) => api.context.with(this.#within(span), call),
       end(outcome, error) {
         span.setAttribute("rekindle.step.outcome", outcome);
-        if (error !== undefined) span.setStatus({ code: api.SpanStatusCode.ERROR, message: error });
+        if (error !== undefined) span.setStatus({ code: api.SpanStatusCode.ERROR, message: maskSecrets(error) });
         span.end();
       },
     };
@@ -92,7 +93,7 @@ export class RoleSpans {
     if (this.#isReplaying || this.#isFurtherCopy) return;
     const [tracer, parent] = [this.api.trace.getTracer("rekindle"), this.#within(this.#parent())];
     const span = tracer.startSpan(`fail ${this.start.role}`, { attributes: this.#attributes }, parent);
-    span.setStatus({ code: this.api.SpanStatusCode.ERROR, message: error });
+    span.setStatus({ code: this.api.SpanStatusCode.ERROR, message: maskSecrets(error) });
     span.end();
   }
 

@@ -3,6 +3,9 @@ import { CancelledError } from "../../errors.js";
 
 export interface Running {
   readonly request: number;
+  readonly step: string;
+  /** The number of the attempt, as the user sees it. */
+  readonly shownNumber: number;
   readonly controller: AbortController;
   /** A crash has interrupted an earlier run of this attempt. */
   readonly followsCrash: boolean;

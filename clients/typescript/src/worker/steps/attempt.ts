@@ -1,15 +1,17 @@
 /** Runs one attempt of a step, and reports its outcome. */
 
 import type { AsyncResource } from "node:async_hooks";
+import { url as debuggerUrl } from "node:inspector";
 
 import type { App } from "../../app.js";
 import { JSON_TYPE, NO_VALUE, type Payload, checkSize } from "../../codecs/envelope.js";
 import * as exact from "../../codecs/exact.js";
 import * as failures from "../../codecs/failures.js";
 import type { Attempt, StepFunction } from "../../context.js";
-import { summary } from "../../describe.js";
+import { summary, traceback } from "../../describe.js";
 import { after } from "../../durations.js";
-import { NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge, StepTimeout, TerminalError } from "../../errors.js";
+import { CancelledError, NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge } from "../../errors.js";
+import { StepTimeout, TerminalError } from "../../errors.js";
 import type { Recorder } from "../replay/recorder.js";
 import { lineOf } from "../replay/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
@@ -17,6 +19,9 @@ import type { Outcome, RunFrame } from "../transport/frames.js";
 import type { Activity, Running } from "./activity.js";
 import { watchCaptures } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
+import { attempts } from "./declarations.js";
+import type { Effect } from "./environment.js";
+import { Observation } from "./observation.js";
 import type { StepPlan } from "./plan.js";
 import { preview } from "./previews.js";
 import { type Ambient, scope } from "./scope.js";
@@ -24,6 +29,7 @@ import { onBehalfOf } from "./watchdog.js";
 
 /** The least time that a function gets to end after its timeout, if a second run or an undo depends on its result. */
 const OVERRUN_MS = 30_000;
+const IS_DEV = Boolean(process.env["REKINDLE_DEV_ROOT"]);
 
 /** The parts of an instance that its steps use. */
 export interface StepOwner extends Recorder, Ambient {
@@ -45,6 +51,7 @@ export class RunningAttempt implements Running {
   /** Holds the value of a success that was reported. */
   #success: [unknown] | undefined;
   #span: AttemptSpan | undefined;
+  #observation: Observation | undefined;
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
   #changedVariable: (() => string | undefined) | undefined;
@@ -54,8 +61,16 @@ export class RunningAttempt implements Running {
     private readonly plan: StepPlan,
     readonly request: number,
     private readonly number: number,
-    private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown">,
+    private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown" | "reruns">,
   ) {}
+
+  get step(): string {
+    return this.plan.name;
+  }
+
+  get shownNumber(): number {
+    return this.number + (this.identity.reruns ?? 0);
+  }
 
   get isCancelled(): boolean {
     if (this.#isUndoing) return false;
@@ -74,15 +89,15 @@ export class RunningAttempt implements Running {
     const { instance, plan } = this;
     this.#isLookingUp = isInDoubt && !plan.idempotent;
     instance.activity.add(this);
-    this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.number));
+    this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.shownNumber));
     if (this.#isLookingUp && plan.unknown === undefined) {
       return this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
     }
     const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
     if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
     const noteEnd = instance.activity.execute(this);
-    caller
-      .runInAsyncScope(() => scope.run({ instance, attempt: this }, () => this.#run()))
+    const ending = caller
+      .runInAsyncScope(() => scope.run({ instance, attempt: this }, () => this.#observe()))
       // The timer cannot fire while the function blocks the event loop.
       .finally(() => performance.now() > deadline && this.#timeOut())
       .then(
@@ -90,8 +105,12 @@ export class RunningAttempt implements Running {
         (error: unknown) => this.#finish(() => this.#threw(this.#timeout ?? error)),
       )
       .catch((error: unknown) => instance.interrupt(error))
-      .finally(noteEnd)
-      .finally(() => this.#release?.());
+      .finally(() => {
+        this.#observation?.ending.resolve();
+        noteEnd();
+        this.#release?.();
+      });
+    instance.environment.track?.(ending);
   }
 
   /** Fails an attempt that blocked the event loop of an earlier process beyond its timeout. */
@@ -116,14 +135,25 @@ export class RunningAttempt implements Running {
   /** The role will never get the outcome. One that was reported may have crossed `abort`, so it counts as late too. */
   abandon(): void {
     this.#isAbandoned = true;
-    if (this.#success !== undefined && this.plan.compensate !== undefined) void this.#undo(this.#success[0]);
+    if (this.#success === undefined || this.plan.compensate === undefined) return;
+    const ending = this.#undo(this.#success[0]);
+    this.instance.environment.track?.(ending);
+  }
+
+  #observe(): Promise<unknown> {
+    const { instance } = this;
+    if (instance.app.stepHooks.length === 0) return this.#run();
+    this.#observation = new Observation(instance.app.stepHooks, instance.describe(this), instance.link);
+    const { signal } = this.controller;
+    // The attempt may have ended while a hook waited.
+    return this.#observation.run(() => (signal.aborted ? Promise.reject(signal.reason) : this.#run()));
   }
 
   async #run(): Promise<unknown> {
     const { plan, instance } = this;
     if (this.#isLookingUp && plan.unknown !== undefined) {
       try {
-        return await this.#call(plan.unknown);
+        return await this.#call(plan.unknown, { ...plan.effect, kind: "lookup" });
       } catch (error) {
         if (!(error instanceof NotExecuted) || this.controller.signal.aborted || plan.settles !== undefined) throw error;
       }
@@ -133,11 +163,14 @@ export class RunningAttempt implements Running {
     const changed = plan.compensates === undefined ? watchCaptures(plan.run) : undefined;
     // If the role has run meanwhile, the change may be its own.
     this.#changedVariable = () => (instance.gate.turns === turns ? changed?.() : undefined);
-    return await this.#call(plan.run);
+    return await this.#call(plan.run, plan.effect);
   }
 
-  #call(run: StepFunction<unknown>): unknown {
-    const call = (): unknown => onBehalfOf(this.instance.link.id, () => run(this.#argument()));
+  #call(run: StepFunction<unknown>, effect: Effect, argument = this.#argument()): unknown {
+    const { environment, link } = this.instance;
+    if (environment.isFenced?.()) throw new CancelledError("the worker has lost its lease");
+    const mock = environment.mock?.(effect);
+    const call = (): unknown => onBehalfOf(link.id, () => (mock ? attempts.run(argument, mock) : run(argument)));
     return this.#span ? this.#span.run(call) : call();
   }
 
@@ -150,7 +183,7 @@ export class RunningAttempt implements Running {
     const { instance } = this;
     const { execution } = this.identity;
     return {
-      attempt: this.number,
+      attempt: this.shownNumber,
       get idempotencyKey() {
         return instance.progress.deriveUuid(`step/${key}${execution ? `@${execution}` : ""}`);
       },
@@ -163,6 +196,7 @@ export class RunningAttempt implements Running {
   /** A function cannot be stopped from outside. If a retry would follow, it gets time to end, and its result still counts. */
   #timeOut(): void {
     if (this.#timeout !== undefined || !this.instance.activity.has(this)) return;
+    if (IS_DEV && debuggerUrl() !== undefined) return this.#warn("is past its timeout, which is ignored under a debugger");
     const { instance, plan } = this;
     const error = (this.#timeout = this.#timeoutError());
     const mayOverlap = (plan.idempotent === true && plan.compensate === undefined) || this.#isLookingUp;
@@ -211,7 +245,8 @@ export class RunningAttempt implements Running {
     // its ordinary compensation repeats this one.
     const argument = this.#argument(`undo/${this.#key}${this.#isAbandoned ? "" : "/late"}`, new AbortController());
     try {
-      await scope.run({ instance, attempt: this }, () => undo(value as never, argument));
+      const effect: Effect = { kind: "compensation", step: plan.name, undo, values: () => [value] };
+      await scope.run({ instance, attempt: this }, () => this.#call(() => undo(value as never, argument), effect, argument));
       // This gives the step a new idempotency key, in case it runs again.
       const text = `step \`${plan.name}\` was compensated`;
       const hasLedger = instance.start.ledger !== undefined;
@@ -262,6 +297,10 @@ export class RunningAttempt implements Running {
   }
 
   #fail(outcome: Outcome, error: unknown, retry: boolean): void {
+    if (!(this.controller.signal.reason instanceof CancelledError)) {
+      this.#observation?.ending.reject(error);
+      if (IS_DEV) process.stderr.write(`step \`${this.plan.name}\` threw ${traceback(error)}\n`);
+    }
     this.#complete(outcome, failures.encode(error, retry, this.instance.app.errors), summary(error));
   }
 

@@ -30,6 +30,7 @@ function undoingStep({ key, name, order, result, undo }: Compensation): StepPlan
     name: `compensate ${name}`,
     idempotent: true,
     compensates: order,
+    effect: { kind: "compensation", step: name, undo, values: () => [exact.decode(result)] },
     run: async (attempt) => void (await undo(exact.decode(result) as never, attempt)),
   };
 }

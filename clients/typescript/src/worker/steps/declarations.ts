@@ -46,6 +46,10 @@ export function idOf(declaration: Declaration): string | undefined {
   return `${declaration.name}#${source}#${twins.indexOf(declaration)}`;
 }
 
+export function isDeclared(name: string): boolean {
+  return declared.some((declaration) => declaration.name === name);
+}
+
 export function findDeclaration(id: string): Declaration | undefined {
   return declared.find((declaration) => idOf(declaration) === id);
 }

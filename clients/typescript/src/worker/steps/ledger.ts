@@ -64,7 +64,8 @@ export function settlingStep({ key, name, attempt, intent }: Settle): StepPlan {
   const run = bind(declaration, values);
   const unknown = bindLookup(declaration, values);
   const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
-  return { key, name, run, idempotent, unknown, compensate, timeoutMs, settles: attempt };
+  const effect = { kind: "step", step: name, values: () => values } as const;
+  return { key, name, run, effect, idempotent, unknown, compensate, timeoutMs, settles: attempt };
 }
 
 function encodeIntent(step: string, values: unknown, limitBytes: number): string | undefined {

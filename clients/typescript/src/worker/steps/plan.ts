@@ -2,11 +2,13 @@ import type { Compensate, StepFunction } from "../../context.js";
 import type { StepLimit } from "../../flow.js";
 import type { RetryPolicy } from "../../retry.js";
 import type { LedgerCall } from "../transport/frames.js";
+import type { Effect } from "./environment.js";
 
 export interface StepPlan {
   readonly key: string;
   readonly name: string;
   readonly run: StepFunction<unknown>;
+  readonly effect: Effect;
   readonly retry?: RetryPolicy;
   readonly timeoutMs?: number;
   readonly idempotent?: boolean;

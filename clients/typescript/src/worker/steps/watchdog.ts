@@ -13,7 +13,8 @@ const REPORTER = "rekindle.watchdog";
 
 /** The indices of `shared`. */
 const [BEATS, REPORTED, INSTANCE] = [0, 1, 2];
-const shared = isMainThread ? new BigInt64Array(new SharedArrayBuffer(24)) : (workerData as BigInt64Array);
+const isWatcher = !isMainThread && require.main === module;
+const shared = isWatcher ? (workerData as BigInt64Array) : new BigInt64Array(new SharedArrayBuffer(24));
 
 export function startWatchdog(): void {
   setInterval(() => Atomics.add(shared, BEATS, 1n), BEAT_INTERVAL_MS).unref();
@@ -76,4 +77,4 @@ function watch(): void {
   }, BEAT_INTERVAL_MS);
 }
 
-if (!isMainThread && require.main === module) watch();
+if (isWatcher) watch();

@@ -1,10 +1,10 @@
 /** Frames on the socket to the agent. */
 
-import type { Duplex } from "node:stream";
+import type { Readable } from "node:stream";
 
 import { NO_VALUE } from "../../codecs/envelope.js";
 import { whenBlocked } from "./answer.js";
-import type { Receive, ToWorker, Write } from "./frames.js";
+import type { FromWorker, Receive, ToWorker, Write } from "./frames.js";
 
 const PREFIX_BYTES = 16;
 const LARGE_BYTES = 64 << 10;
@@ -12,7 +12,7 @@ const LARGE_BYTES = 64 << 10;
 const MAX_BATCH_MS = 5;
 
 /** Calls `receive` for each frame. */
-export function readFrames(socket: Duplex, receive: Receive): void {
+export function readFrames<Header = ToWorker>(socket: Readable, receive: Receive<Header>): void {
   let chunks: Buffer[] = [];
   let buffered = 0;
   let needed = PREFIX_BYTES;
@@ -27,7 +27,7 @@ export function readFrames(socket: Duplex, receive: Receive): void {
       const bodyStart = PREFIX_BYTES + data.readUInt32BE(8);
       needed = bodyStart + data.readUInt32BE(12);
       if (data.length < needed) break;
-      const header = JSON.parse(data.toString("utf8", PREFIX_BYTES, bodyStart)) as ToWorker & { content_type?: string };
+      const header = JSON.parse(data.toString("utf8", PREFIX_BYTES, bodyStart)) as Header & { content_type?: string };
       const payload = { contentType: header.content_type ?? "", body: data.subarray(bodyStart, needed) };
       receive(data.readBigUInt64BE(0), header, payload);
       data = data.subarray(needed);
@@ -38,7 +38,7 @@ export function readFrames(socket: Duplex, receive: Receive): void {
 }
 
 /** Returns a function that queues a frame. The queue is written at once when all roles are blocked. */
-export function frameWriter(socket: Duplex): Write {
+export function frameWriter<Header extends object = FromWorker>(socket: { write(bytes: Buffer): unknown }): Write<Header> {
   let batch: Buffer[] = [];
   let deadline = 0;
   const flush = (): void => {

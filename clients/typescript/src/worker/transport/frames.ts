@@ -4,6 +4,9 @@ import type { Payload } from "../../codecs/envelope.js";
 import type { Restart } from "../../replication.js";
 import type { TraceHeaders } from "../../tracing.js";
 
+/** The frames that the journal records. */
+export const ANSWERS = new Set(["message", "result", "fired", "child", "signal"]);
+
 export type Outcome = "ok" | "error" | "unknown";
 
 /** The labels with which a role feeds a family. */
@@ -70,7 +73,7 @@ export interface Start {
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;
   public_url?: string;
-  trace?: TraceHeaders & { started: number; replayed: number };
+  trace?: TraceHeaders & { started: number; replayed: number; trial?: boolean; waited?: boolean };
   /** `pools` replaces `pool` if the role has several over the family. */
   families?: Record<string, { size: number; pool?: Pool; pools?: Pool[] }>;
 }
@@ -119,6 +122,8 @@ export interface RunFrame {
   request: number;
   unknown?: boolean;
   timed_out?: boolean;
+  /** The earlier runs that the number of the attempt does not count. */
+  reruns?: number;
   /** Tells the step from one with the same key that a rollback has displaced. */
   execution?: string;
   /** The key that the call had before a rollback. */
@@ -198,8 +203,8 @@ export type FromWorker =
   | { type: "checkpoint"; stopped?: boolean }
   | { type: "output" | "cancelled" | "aborted" };
 
-export type Write = (instance: bigint, header: FromWorker, payload?: Payload) => void;
-export type Receive = (instance: bigint, header: ToWorker, payload: Payload) => void;
+export type Write<Header = FromWorker> = (instance: bigint, header: Header, payload?: Payload) => void;
+export type Receive<Header = ToWorker> = (instance: bigint, header: Header, payload: Payload) => void;
 
 /** A `child` frame. */
 export type ChildNews = ChildFrame & { payload: Payload };

@@ -14,6 +14,21 @@ const PACKAGE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/typescript.
 
 /// Installs the SDK in the project if it is missing, compiles the app, and writes its manifest.
 pub(super) async fn describe(target: &Target, out: &Path, variables: &Variables) -> Result<()> {
+    prepare(target, out, variables, &[]).await
+}
+
+/// Compiles a file without loading it, and returns the SDK's command `verb` for the result.
+pub async fn command(target: &Target, verb: &str) -> Result<Command> {
+    let out = tempfile::NamedTempFile::new()?;
+    prepare(target, out.path(), &Variables::default(), &["--compile-only"]).await?;
+    let [launcher, entry]: [String; 2] = serde_json::from_slice(&fs::read(out.path())?)?;
+    let mut command = Command::new("node");
+    command.args(["--enable-source-maps", launcher.as_str(), verb, entry.as_str()]);
+    command.env("REKINDLE", std::env::current_exe()?);
+    Ok(command)
+}
+
+async fn prepare(target: &Target, out: &Path, variables: &Variables, flags: &[&str]) -> Result<()> {
     let package = tempfile::tempdir()?;
     for (name, text) in PACKAGE {
         let path = package.path().join(name);
@@ -23,5 +38,6 @@ pub(super) async fn describe(target: &Target, out: &Path, variables: &Variables)
     }
     let mut command = Command::new("node");
     command.arg(package.path().join("bin/prepare.js")).args([&target.file, out, &target.project.root]).envs(variables);
+    command.args(flags);
     run_in_directory_of(&target.file, &mut command, "install Node 20 or later").await
 }

@@ -1,0 +1,100 @@
+/** The TypeScript test kit, used as a user would. It needs the binary, so test_typescript.py runs it. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { App, Protocol, SessionCancelled, SessionFailed, TerminalError, current, idempotencyKey, step, testing } from "rekindle";
+
+const DAY_MS = 86_400_000;
+const realCalls: string[] = [];
+const app = new App("shop", { maxRestarts: 2 });
+const refund = app.compensation("refund", (_receipt: string) => realCalls.push("refund"));
+const charge = step("charge", (_cents: number) => String(realCalls.push("charge")), { idempotent: true, retry: 3, compensate: refund });
+
+const checkout = app.workflow("checkout", async (ctx, cents: number) => {
+  const receipt = await charge(cents);
+  const isDelivered = await ctx.signal<boolean>("delivered", { timeout: "3d" });
+  if (isDelivered === false) throw new TerminalError("lost");
+  return `${receipt}, ${isDelivered ? "delivered" : "overdue"}`;
+});
+
+test("a three-day timeout passes at once, and no crash charges twice", async () => {
+  const keys = new Set();
+  const steps = new Map([[charge, (cents: number) => `${keys.add(idempotencyKey()).size} x ${cents}`]]);
+  const report = await testing.simulate(checkout, 5, { steps, strictMocks: true, crash: "everywhere" });
+  assert.deepEqual([report.result, report.elapsedMs, report.crashes], ["1 x 5, overdue", 3 * DAY_MS, 4]);
+  assert.deepEqual(realCalls, []);
+});
+
+test("signals and cancellations arrive at their simulated time, and compensations have mocks", async () => {
+  const refunded: string[] = [];
+  const steps = { charge: () => "paid", refund: (receipt: string) => refunded.push(receipt) };
+  const signals = [{ name: "delivered", payload: true, after: "2d" }];
+  assert.equal(await testing.run(checkout, 5, { steps, signals }), "paid, delivered");
+  await assert.rejects(testing.run(checkout, 5, { steps, signals, cancelAfter: "1d" }), SessionCancelled);
+  assert.deepEqual([refunded, realCalls], [["paid"], []]);
+});
+
+test("a misspelt mock and a real compensation warn, and do not run in strict mode", async () => {
+  const warnings: string[] = [];
+  process.on("warning", ({ message }) => warnings.push(message));
+  const lost = { steps: { charge: () => "paid" }, signals: { delivered: false } };
+  await assert.rejects(testing.run(checkout, 5, { steps: { chrage: () => "" }, strictMocks: true }), testing.UnmockedStep);
+  await assert.rejects(testing.run(checkout, 5, { ...lost, strictMocks: true }), /compensation of step `charge` has no mock/);
+  await assert.rejects(testing.run(checkout, 5, { mocks: {} } as object), /no option `mocks`/);
+  assert.equal(realCalls.length, 0);
+  await assert.rejects(testing.run(checkout, 5, lost), (it) => it instanceof SessionFailed && it.cause instanceof TerminalError);
+  assert.deepEqual(realCalls.splice(0), ["refund"]);
+  assert.match(warnings.join(), /`chrage` matched no step.*real compensation runs/);
+});
+
+test("crashes find randomness, a lost loop state and a step that cannot recover", async () => {
+  const crash = "everywhere";
+  await assert.rejects(testing.run(app.workflow("dice", async () => Math.random()), 0, { crash }), testing.Nondeterminism);
+  const forgetful = app.workflow("forgetful", async (ctx) => {
+    let sum = 0;
+    for (let round = Number(ctx.restored ?? 0); round < 3; round++) {
+      await ctx.checkpoint(round);
+      sum += await ctx.step("one", () => 1, { idempotent: true });
+    }
+    return sum;
+  });
+  await assert.rejects(testing.run(forgetful, 0, { crash }), /crashes after its event.*without a crash 3/);
+  const mail = app.workflow("mail", (ctx) => ctx.step("send", () => "sent"));
+  assert.equal((await testing.simulate(mail, 0, { crash })).inconclusive, 1);
+  await assert.rejects(testing.run(mail, 0, { crash, strict: true }), /OutcomeUnknown/);
+  await assert.rejects(testing.run(mail, 0, { crash: "everywere" }), /does not have/);
+});
+
+test("protocols, external roles, children and maps run too", async () => {
+  const square = app.map("square", (number: number) => setTimeout(1, number ** 2), { workers: 2, load: () => setTimeout(5) });
+  const protocol = new Protocol("global protocol P(role a, role b) { ask(int) from a to b; ok(int) from b to a; }");
+  const asking = app.addProtocol("asking", { protocol }).external("b");
+  asking.role("a", async (ctx, label: string) => {
+    await ctx.send("b", label, 1);
+    await ctx.output((await ctx.call(square, [(await ctx.receive("b")).payload, ctx.loaded])).results);
+  });
+  const signals = [{ role: "b", name: "ok", payload: 3 }];
+  const report = await testing.simulate(asking, "ask", { signals, state: 4, crash: "everywhere", maxCrashes: 4 });
+  assert.deepEqual([report.outputs["a"], report.messages[0]], [[[9, 16]], ["a", "b", "ask"]]);
+  await assert.rejects(testing.run(asking, "ask"), /`b` must send `ok`/);
+  await assert.rejects(testing.run(asking, "tell"), testing.ProtocolViolation);
+});
+
+test("hooks see each failure once, and cannot change the outcome", async () => {
+  const seen: string[] = [];
+  const observed = new App("observed", { maxRestarts: 3 })
+    .aroundStep(({ step, attempt }, next) => next().catch((error) => seen.push(`${step} ${attempt}: ${error}`)))
+    .aroundStep(() => Promise.reject(new Error("broken hook")))
+    .aroundRole(({ session }, next) => next().catch((error) => seen.push(`${session}: ${error}`)));
+  observed.workflow("flaky", async (ctx) => {
+    if (!current()?.replaying) seen.push("began");
+    const value = await ctx.step("call", ({ attempt }) => (attempt < 2 ? Promise.reject(new Error("busy")) : 7), { retry: 2 });
+    if (ctx.incarnation < 3) throw new Error("bug");
+    return value;
+  });
+  const { result, warnings } = await testing.simulate(observed);
+  assert.deepEqual([result, warnings], [7, ["a hook threw Error: broken hook"]]);
+  assert.deepEqual(seen, ["began", "call 1: Error: busy", "test: Error: bug"]);
+});

@@ -1,0 +1,106 @@
+import { MessageChannel } from "node:worker_threads";
+
+import type { App } from "../app.js";
+import { NO_VALUE } from "../codecs/envelope.js";
+import { after } from "../durations.js";
+import { Host } from "../worker/host.js";
+import type { Environment } from "../worker/steps/environment.js";
+import { Answer } from "../worker/transport/answer.js";
+import { frameWriter } from "../worker/transport/connection.js";
+import type { Write } from "../worker/transport/frames.js";
+import { Lease } from "./lease.js";
+import type { Closed, Dial, Received } from "./sockets.js";
+import type { SocketThread } from "./thread.js";
+
+/** How long steps get to react to their signal once the grace period is over. */
+const ABORT_TIMEOUT_MS = 500;
+
+/** One connection to one agent, and the instances that it hosts. None of them outlives it. */
+export class Attachment {
+  /** The connection's id, or `undefined` if it closes before the agent accepts it. */
+  readonly accepted = new Answer<string | undefined>();
+  readonly closed = new Answer<Closed>();
+  readonly #channel = new MessageChannel();
+  readonly #lease = new Lease();
+  readonly #write = frameWriter<object>({ write: (bytes) => this.#post(bytes) });
+  readonly #unposted: Buffer[] = [];
+  readonly #effects = new Set<Promise<unknown>>();
+  readonly #host: Host;
+  #isStopped = false;
+
+  constructor(app: App, environment: Environment, thread: SocketThread, dial: Omit<Dial, "port" | "lease">) {
+    const write: Write = (id, header, payload) => {
+      if (!this.#isFenced) this.#write(id, header, payload);
+    };
+    this.#host = new Host(app, write, { ...environment, isFenced: () => this.#isFenced, track: (ending) => this.#track(ending) });
+    this.#channel.port1
+      .on("message", (frames: Received[]) => frames.forEach((frame) => this.#receive(frame)))
+      .on("close", () => this.#close({ type: "close", message: "the thread of its socket has ended" }));
+    thread.dial({ ...dial, port: this.#channel.port2, lease: this.#lease.memory });
+  }
+
+  /** Resolves when the steps of a stopped connection have ended. */
+  async quiet(): Promise<void> {
+    while (this.#effects.size > 0) await Promise.allSettled(this.#effects);
+  }
+
+  /** Lets the agent restart the instances of that connection before its lease expires. */
+  confirmEnd(connection: string): void {
+    this.#write(0n, { type: "ended", connection });
+  }
+
+  /** Closes the connection when its running steps are recorded, or after `graceMs`. */
+  async drain(graceMs: number): Promise<void> {
+    const connection = this.accepted.done ? await this.accepted.promise : undefined;
+    if (connection !== undefined) {
+      this.#write(0n, { type: "drain", grace_ms: graceMs });
+      if (await within(graceMs, this.closed.promise)) return;
+    }
+    this.#stop();
+    if (connection !== undefined && (await within(ABORT_TIMEOUT_MS, this.quiet()))) this.confirmEnd(connection);
+    setImmediate(() => this.#channel.port1.postMessage(null));
+    await this.closed.promise;
+  }
+
+  get #isFenced(): boolean {
+    return this.#isStopped || this.#lease.isOver;
+  }
+
+  #receive([id, header, contentType = "", { buffer, byteOffset, length } = NO_VALUE.body]: Received): void {
+    if (header.type === "attached") this.accepted.resolve(header.connection);
+    else if (header.type === "close") this.#close(header);
+    else if (!this.#isFenced) this.#host.receive(id, header, { contentType, body: Buffer.from(buffer, byteOffset, length) });
+  }
+
+  /** The parts of a frame travel together, so that no renewal comes between them. */
+  #post(bytes: Buffer): void {
+    if (this.#unposted.push(bytes) > 1) return;
+    queueMicrotask(() => this.#channel.port1.postMessage(Buffer.concat(this.#unposted.splice(0))));
+  }
+
+  #track(ending: Promise<unknown>): void {
+    const forget = (): boolean => this.#effects.delete(ending);
+    this.#effects.add(ending);
+    ending.then(forget, forget);
+  }
+
+  #stop(): void {
+    this.#isStopped = true;
+    this.#host.drop();
+  }
+
+  #close(reason: Closed): void {
+    this.#stop();
+    this.#channel.port1.close();
+    this.accepted.resolve(undefined);
+    this.closed.resolve(reason);
+  }
+}
+
+/** Whether the event happens in time. */
+function within(ms: number, event: Promise<unknown>): Promise<boolean> {
+  return new Promise((resolve) => {
+    const clear = after(ms, () => resolve(false));
+    void event.then(clear).then(() => resolve(true));
+  });
+}

@@ -1,0 +1,20 @@
+/** `rekindle worker APP_FILE`. */
+
+import { parseArgs } from "node:util";
+
+import type { App } from "../app.js";
+import { serve } from "./serve.js";
+
+/** Serves the app until SIGTERM or SIGINT. */
+export async function runWorker(app: App, args: string[]): Promise<void> {
+  const text = { type: "string" } as const;
+  const { values } = parseArgs({ args, options: { version: text, grace: text, role: { ...text, multiple: true } } });
+  const { version, grace, role: roles } = values as { version?: string; grace?: string; role?: string[] };
+  const serving = await serve(app, { version, grace, roles });
+  const signalled = new Promise((resolve) => process.once("SIGTERM", resolve).once("SIGINT", resolve));
+  console.error(`serving app ${app.name}`);
+  await signalled;
+  await serving.close();
+  // The app may have opened connections.
+  process.exit(0);
+}

@@ -1,0 +1,31 @@
+/** The cluster of a process that has no endpoints. The binary shares it between processes, and ends it after the last. */
+
+import { createInterface } from "node:readline";
+
+import { Binary } from "../binary.js";
+import type { ClientOptions } from "../client/client.js";
+import { AppError } from "../errors.js";
+
+type Announcement = { directory: string; endpoints: string[]; secret_file: string } | { error: string | { message: string } };
+
+const announced = new Set<string>();
+
+export async function joinEmbedded(): Promise<{ access: ClientOptions; binary: Binary }> {
+  const binary = new Binary("embedded", "--for-parent", "-o", "json");
+  try {
+    const firstLine = new Promise<string>((resolve) => createInterface(binary.child.stdout).once("line", resolve));
+    const line = await Promise.race([firstLine, binary.ended]);
+    if (typeof line !== "string") throw line;
+    const cluster = JSON.parse(line) as Announcement;
+    if ("error" in cluster) throw new AppError(typeof cluster.error === "string" ? cluster.error : cluster.error.message);
+    // A container that lacks its endpoints would otherwise keep sessions on a temporary disk unnoticed.
+    if (!announced.has(cluster.directory)) {
+      process.stderr.write(`rekindle: sessions are stored in ${cluster.directory}; set REKINDLE_ENDPOINTS to use a cluster\n`);
+    }
+    announced.add(cluster.directory);
+    return { access: { endpoints: cluster.endpoints, secretFile: cluster.secret_file }, binary };
+  } catch (error) {
+    await binary.stop();
+    throw error;
+  }
+}

@@ -1,0 +1,16 @@
+import type { ClientOptions, StartOptions } from "../client/client.js";
+import type { Duration } from "../durations.js";
+
+/** Without `endpoints` or `REKINDLE_ENDPOINTS`, an embedded cluster runs on `.rekindle/`, or on `REKINDLE_DIR`. */
+export interface ServeOptions extends ClientOptions {
+  /** Becomes `ctx.loaded`. */
+  state?: unknown;
+  /** Names this release of the code, such as its image's tag. New sessions go to the newest version that has workers. */
+  version?: string;
+  /** Serves only these roles of the protocol. Other services supply the rest. */
+  roles?: readonly string[];
+  /** How long `close` lets running steps finish. Default: 25 seconds. */
+  grace?: Duration;
+}
+
+export interface RunOptions extends Omit<ServeOptions, "timeout">, StartOptions {}

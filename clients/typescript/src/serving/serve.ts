@@ -1,0 +1,99 @@
+/** `App.serve` and `App.run`. They are added here, because the worker and the client depend on `App`. */
+
+import { App } from "../app.js";
+import { Client, type ClientOptions } from "../client/client.js";
+import { resolveSettings } from "../client/settings.js";
+import { milliseconds } from "../durations.js";
+import { UsageError } from "../errors.js";
+import { joinEmbedded } from "./embedded.js";
+import type { RunOptions, ServeOptions } from "./options.js";
+import { describe } from "./registration.js";
+import { Service } from "./service.js";
+
+declare module "../app.js" {
+  interface App {
+    /**
+     * Runs the app's roles in this process until the result is closed. It reconnects without limit, and installs no signal
+     * handler.
+     *
+     * @throws ClientError if the cluster refuses the app or the token, or no agent accepts the worker within `timeout`.
+     */
+    serve(options?: ServeOptions): Promise<Serving>;
+
+    /**
+     * Serves the app for one session, and returns its result. With the same `id`, a later call continues that session.
+     *
+     * @throws SessionError if the session has no result, or pauses.
+     */
+    run<Input, Result>(workflow: Workflow<Input, Result>, input?: Input, options?: RunOptions): Promise<Result>;
+  }
+}
+
+declare global {
+  interface SymbolConstructor {
+    readonly asyncDispose: unique symbol;
+  }
+}
+
+/** An attached worker, and a client of its cluster. It keeps the process alive. */
+export class Serving extends Client {
+  readonly #stop: () => Promise<void>;
+  #closing: Promise<void> | undefined;
+
+  /** @internal */
+  constructor(options: ClientOptions, stop: () => Promise<void>) {
+    super(options);
+    this.#stop = stop;
+  }
+
+  /** Lets running steps finish within `grace`, and hands the sessions to other workers. */
+  override close(): Promise<void> {
+    return (this.#closing ??= this.#stop().finally(() => super.close()));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}
+
+/** @internal */
+export async function serve(app: App, options: ServeOptions = {}): Promise<Serving> {
+  const { state, version, roles = [], grace = "25s", endpoints, timeout, token, tokenFile, secretFile, tlsDir, ...rest } = options;
+  const [misspelt] = Object.keys(rest);
+  if (misspelt !== undefined) throw new UsageError(`\`serve\` and \`run\` have no option \`${misspelt}\``);
+  const graceMs = milliseconds(grace);
+  const request = describe(app, version || "default", roles);
+  const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded() : undefined;
+  const access = { timeout, ...(embedded?.access ?? { endpoints, token, tokenFile, secretFile, tlsDir }) };
+  let service: Service | undefined;
+  const stop = async (): Promise<void> => {
+    await service?.stop(graceMs);
+    await embedded?.binary.stop();
+  };
+  try {
+    service = new Service(app, request, resolveSettings(access), { state, returnsEveryResult: roles.length > 0 });
+    await service.start();
+    return new Serving(access, stop);
+  } catch (error) {
+    await stop();
+    throw error;
+  }
+}
+
+App.prototype.serve = function (options) {
+  return serve(this.parent ?? this, options);
+};
+
+App.prototype.run = async function (workflow, input, options = {}) {
+  if (!(workflow instanceof App) || (workflow.parent ?? workflow) !== (this.parent ?? this)) {
+    throw new UsageError(`the first argument of \`run\` must be app \`${this.name}\` or one of its workflows`);
+  }
+  const { id, timeout, delay, sizes, key, priority, debounce, labels, signal, reuse, ...serving } = options;
+  const client = await this.serve(serving);
+  try {
+    const handle = await client.start(workflow, input, { id, timeout, delay, sizes, key, priority, debounce, labels, signal, reuse });
+    return await handle.result({ orPaused: true });
+  } finally {
+    await client.close();
+  }
+};

@@ -1,0 +1,183 @@
+/** Registers an app, and keeps one connection to each agent that hosts it. */
+
+import { hostname } from "node:os";
+import { setTimeout } from "node:timers/promises";
+
+import type { App } from "../app.js";
+import { Router } from "../client/router.js";
+import type { RequestOf } from "../client/schema.js";
+import type { Settings } from "../client/settings.js";
+import { after } from "../durations.js";
+import { Forbidden, InvalidRequest, Unauthenticated, Unavailable } from "../errors.js";
+import { containRejections } from "../worker/rejections.js";
+import type { Environment } from "../worker/steps/environment.js";
+import { Answer } from "../worker/transport/answer.js";
+import { Attachment } from "./attachment.js";
+import type { Closed } from "./sockets.js";
+import { SocketThread } from "./thread.js";
+
+const MIN_BACKOFF_MS = 50;
+const MAX_BACKOFF_MS = 2000;
+const REFUSED_BACKOFF_MS = 5000;
+const REFUSALS = new Map<string | undefined, new (message: string) => Error>([
+  ["unauthenticated", Unauthenticated],
+  ["forbidden", Forbidden],
+  ["invalid", InvalidRequest],
+]);
+
+/** What outlasts the connections to one agent. */
+interface Agent {
+  readonly name: string;
+  /** The address that worked last: its own, or that of a node, which relays. */
+  route?: string;
+  attachment?: Attachment;
+  /** The earlier connections whose steps have ended, until the agent is told. */
+  readonly ended: string[];
+}
+
+export class Service {
+  readonly #router: Router;
+  readonly #thread = new SocketThread();
+  readonly #releaseRejections = containRejections();
+  readonly #stopping = new AbortController();
+  readonly #ready = new Answer<void>();
+  readonly #agents = new Map<string, Agent>();
+  readonly #attachments = new Set<Attachment>();
+  /** Of the agents that the cluster lists. */
+  #addresses = new Map<string, string>();
+  #registration = "";
+  /** Those since the last attachment, each of which is reported once. */
+  readonly #problems = new Set<string>();
+
+  constructor(
+    private readonly app: App,
+    private readonly request: RequestOf<"RegisterWorker">,
+    private readonly settings: Settings,
+    private readonly environment: Environment,
+  ) {
+    this.#router = new Router(settings);
+  }
+
+  /** Resolves when an agent has accepted the worker. */
+  async start(): Promise<void> {
+    await this.#register();
+    void this.#locate();
+    const clear = after(this.settings.timeoutMs, () => {
+      const problems = [...this.#problems].join("; ") || "the cluster has no agent that takes sessions";
+      this.#ready.reject(new Unavailable(`app \`${this.app.name}\` could not attach: ${problems}`));
+    });
+    await this.#ready.promise.finally(clear);
+  }
+
+  async stop(graceMs: number): Promise<void> {
+    this.#stopping.abort();
+    this.#router.close();
+    await Promise.all(Array.from(this.#attachments, (attachment) => attachment.drain(graceMs)));
+    await this.#thread.stop();
+    this.#releaseRejections();
+  }
+
+  get #isStopping(): boolean {
+    return this.#stopping.signal.aborted;
+  }
+
+  async #register(): Promise<void> {
+    const { registration, warnings } = await this.#router.unary("RegisterWorker", this.request, { signal: this.#stopping.signal });
+    this.#registration = registration;
+    for (const warning of warnings) process.emitWarning(warning, "RekindleWarning");
+  }
+
+  async #locate(): Promise<void> {
+    for (let round = 0; !this.#isStopping; round += 1) {
+      try {
+        const { agents } = await this.#router.unary("LocateAgents", { app: this.app.name }, { signal: this.#stopping.signal });
+        this.#addresses = new Map(agents.map(({ name, address }) => [name, address]));
+        for (const { name } of agents) if (!this.#agents.has(name)) void this.#serve({ name, ended: [] });
+      } catch (error) {
+        this.#report(`cannot list its agents: ${(error as Error).message}`);
+      }
+      await this.#pause(this.#ready.done ? MAX_BACKOFF_MS : backoffMs(round));
+    }
+  }
+
+  /** Reconnects for as long as the agent is listed. */
+  async #serve(agent: Agent): Promise<void> {
+    this.#agents.set(agent.name, agent);
+    for (let failures = 0; !this.#isStopping && this.#addresses.has(agent.name); failures += 1) {
+      const startedMs = performance.now();
+      const { code, message } = await this.#connect(agent);
+      if (performance.now() - startedMs > MAX_BACKOFF_MS) failures = 0;
+      this.#report(`has no connection to agent \`${agent.name}\`: ${message}`);
+      const Refusal = REFUSALS.get(code);
+      if (Refusal !== undefined) this.#ready.reject(new Refusal(message));
+      if (code === "unregistered") await this.#register().catch((error: Error) => this.#report(`cannot register: ${error.message}`));
+      await this.#pause(Refusal ? REFUSED_BACKOFF_MS : backoffMs(failures));
+    }
+    this.#agents.delete(agent.name);
+  }
+
+  /** Tries each route until the agent answers, and returns why that connection closed. */
+  async #connect(agent: Agent): Promise<Closed> {
+    const failures: string[] = [];
+    for (const address of new Set([agent.route, this.#addresses.get(agent.name), ...this.settings.endpoints])) {
+      if (!address || this.#isStopping) continue;
+      const dial = { address, ca: this.settings.tls?.ca.toString(), attach: this.#attachFrame(agent) };
+      const attachment = new Attachment(this.app, this.environment, this.#thread, dial);
+      this.#attachments.add(attachment);
+      const connection = await attachment.accepted.promise;
+      agent.route = connection && address;
+      if (connection !== undefined) void this.#follow(agent, attachment, connection);
+      const closed = await attachment.closed.promise;
+      this.#attachments.delete(attachment);
+      if (connection !== undefined || closed.code !== undefined) return closed;
+      failures.push(closed.message);
+    }
+    return { type: "close", message: failures.join("; ") };
+  }
+
+  async #follow(agent: Agent, attachment: Attachment, connection: string): Promise<void> {
+    this.#ready.resolve();
+    this.#problems.clear();
+    agent.attachment = attachment;
+    confirmEnds(agent);
+    await attachment.closed.promise;
+    agent.attachment = undefined;
+    await attachment.quiet();
+    agent.ended.push(connection);
+    confirmEnds(agent);
+  }
+
+  #attachFrame(agent: Agent): object {
+    const { authorization, "rekindle-secret": secret } = this.settings.headers;
+    return {
+      type: "attach",
+      protocol: 2,
+      agent: agent.name,
+      app: this.app.name,
+      version: this.request.version,
+      roles: this.request.roles,
+      registration: this.#registration,
+      name: `${hostname()}:${process.pid}`,
+      authorization,
+      secrets: secret === undefined ? [] : [secret],
+    };
+  }
+
+  #report(problem: string): void {
+    if (this.#isStopping || this.#problems.has(problem)) return;
+    this.#problems.add(problem);
+    if (this.#ready.done) process.emitWarning(`the worker of app \`${this.app.name}\` ${problem}; retrying`, "RekindleWarning");
+  }
+
+  #pause(ms: number): Promise<void> {
+    return setTimeout(ms, undefined, { signal: this.#stopping.signal }).catch(() => undefined);
+  }
+}
+
+function confirmEnds({ attachment, ended }: Agent): void {
+  if (attachment !== undefined) for (const connection of ended.splice(0)) attachment.confirmEnd(connection);
+}
+
+function backoffMs(failures: number): number {
+  return Math.min(MIN_BACKOFF_MS * 2 ** failures, MAX_BACKOFF_MS) * (0.5 + Math.random() / 2);
+}

@@ -1,0 +1,143 @@
+/** The program of the thread that owns the connections to agents. It renews their leases while the user's event loop is busy. */
+
+import { type Socket, connect, isIP } from "node:net";
+import { connect as connectTls } from "node:tls";
+import { type MessagePort, parentPort, workerData } from "node:worker_threads";
+
+import { frameWriter, readFrames } from "../worker/transport/connection.js";
+import type { ToWorker, Write } from "../worker/transport/frames.js";
+import { Lease, monotonicMs } from "./lease.js";
+
+const CONNECT_TIMEOUT_MS = 2000;
+const ATTACH_TIMEOUT_MS = 15_000;
+const CLOSE_TIMEOUT_MS = 1000;
+const RENEWALS_PER_LEASE = 10;
+const STALL_MS = 5000;
+const STALL_REPORT = "    the event loop of an attached worker is blocked";
+
+/** Asks for a connection. `port` then takes whole encoded frames, and `null` to close it. */
+export interface Dial {
+  port: MessagePort;
+  address: string;
+  ca: string | undefined;
+  attach: object;
+  lease: SharedArrayBuffer;
+}
+
+/** Without a code, the agent has not answered. */
+export interface Closed {
+  type: "close";
+  code?: string;
+  message: string;
+}
+
+type Attached = { type: "attached"; connection: string; lease_ms: number };
+type Renewed = { type: "renewed"; number: number };
+export type Received = [id: bigint, header: ToWorker | Attached | Closed, contentType?: string, body?: Uint8Array];
+
+/** When the main thread last ran its timers. */
+const heartbeat = workerData as BigInt64Array;
+
+class Line {
+  readonly #socket: Socket;
+  readonly #write: Write<object>;
+  readonly #lease: Lease;
+  /** When each unanswered renewal was sent. Number 0 is `attach`. */
+  readonly #sent = new Map<number, number>();
+  readonly #received: Received[] = [];
+  #renewals = 0;
+  #leaseMs = 0;
+  #stallReportMs = 0;
+  #timer: NodeJS.Timeout | undefined;
+  #isClosed = false;
+
+  constructor(private readonly dial: Dial) {
+    this.#lease = new Lease(dial.lease);
+    this.#socket = open(dial);
+    this.#write = frameWriter(this.#socket);
+    this.#failAfter(CONNECT_TIMEOUT_MS);
+    this.#socket.once(dial.ca === undefined ? "connect" : "secureConnect", () => this.#attach());
+    this.#socket.on("error", ({ message }) => this.#close(message)).on("close", () => this.#close("the connection was closed"));
+    readFrames<Received[1] | Renewed>(this.#socket, (id, header, { contentType, body }) => {
+      if (this.#isClosed) return;
+      if (header.type === "renewed") return this.#extend(header.number);
+      if (header.type === "close") return this.#close(header.message, header.code);
+      if (header.type === "attached") this.#hold(header.lease_ms);
+      this.#pass([id, header, contentType, body]);
+    });
+    dial.port.on("message", (bytes: Uint8Array | null) => {
+      if (this.#isClosed) return;
+      if (bytes !== null) return void this.#socket.write(bytes);
+      this.#socket.end();
+      this.#failAfter(CLOSE_TIMEOUT_MS);
+    });
+  }
+
+  #attach(): void {
+    this.#socket.setNoDelay();
+    this.#failAfter(ATTACH_TIMEOUT_MS);
+    this.#sent.set(0, monotonicMs());
+    this.#write(0n, this.dial.attach);
+  }
+
+  /** An embedded cluster grants no lease, so that a breakpoint ends nothing. */
+  #hold(leaseMs: number): void {
+    if (this.#socket.writableEnded) return;
+    clearTimeout(this.#timer);
+    if (leaseMs === 0) return;
+    this.#leaseMs = leaseMs;
+    this.#extend(0);
+    this.#timer = setInterval(() => this.#renew(), leaseMs / RENEWALS_PER_LEASE);
+  }
+
+  #renew(): void {
+    if (this.#lease.isOver) return this.#close("its lease was not renewed in time", "expired");
+    const now = monotonicMs();
+    this.#sent.set((this.#renewals += 1), now);
+    this.#write(0n, { type: "renew", number: this.#renewals });
+    if (now - Math.max(Number(Atomics.load(heartbeat, 0)), this.#stallReportMs) < STALL_MS) return;
+    // The agent would take the silence for a worker that does not read.
+    this.#write(0n, { type: "log", level: "rekindle-stall", text: STALL_REPORT });
+    this.#stallReportMs = now;
+  }
+
+  #extend(answered: number): void {
+    const sentMs = this.#sent.get(answered);
+    if (sentMs !== undefined) this.#lease.extend(sentMs, this.#leaseMs);
+    for (const number of this.#sent.keys()) if (number <= answered) this.#sent.delete(number);
+  }
+
+  #pass(frame: Received): void {
+    if (this.#received.push(frame) === 1) process.nextTick(() => this.dial.port.postMessage(this.#received.splice(0)));
+  }
+
+  #failAfter(ms: number): void {
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#close(`${this.dial.address} does not answer`), ms);
+  }
+
+  #close(message: string, code?: string): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#lease.end();
+    clearTimeout(this.#timer);
+    this.#socket.destroy();
+    this.#pass([0n, { type: "close", code, message }]);
+  }
+}
+
+function open({ address, ca }: Dial): Socket {
+  const colon = address.lastIndexOf(":");
+  const host = address.slice(0, colon).replace(/^\[|\]$/g, "");
+  const port = Number(address.slice(colon + 1));
+  if (ca === undefined) return connect({ host, port });
+  return connectTls({ host, port, ca, minVersion: "TLSv1.3", servername: isIP(host) ? undefined : host });
+}
+
+parentPort?.on("message", (dial: Dial) => {
+  try {
+    new Line(dial);
+  } catch (error) {
+    dial.port.postMessage([[0n, { type: "close", message: String(error) }]]);
+  }
+});

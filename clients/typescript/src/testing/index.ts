@@ -1,0 +1,6 @@
+/** Runs sessions in the test's process, on the real engine, with mocks, skipped time and crashes. */
+
+export { Deadlock, Nondeterminism, ProtocolViolation, UnmockedStep } from "./errors.js";
+export { real } from "./options.js";
+export type { Mock, Report, ScriptedSignal, TestOptions } from "./options.js";
+export { run, simulate } from "./runner.js";

@@ -1,0 +1,73 @@
+/** Finds the mock for each effect, and notices the real functions that a test would run by mistake. */
+
+import type { App } from "../app.js";
+import { UsageError } from "../errors.js";
+import { isDeclared } from "../worker/steps/declarations.js";
+import type { Effect } from "../worker/steps/environment.js";
+import { UnmockedStep } from "./errors.js";
+import { type Mock, type TestOptions, real } from "./options.js";
+
+export class Mocks {
+  /** Ends the test, even if the role catches it. */
+  refusal: UnmockedStep | undefined;
+  readonly #mocks = new Map<string, Mock>();
+  readonly #used = new Set<string>();
+  readonly #warnings = new Set<string>();
+
+  constructor(
+    steps: NonNullable<TestOptions["steps"]>,
+    private readonly isStrict: boolean,
+    private readonly apps: readonly App[],
+  ) {
+    for (const [step, mock] of steps instanceof Map ? steps : Object.entries(steps)) {
+      const name = typeof step === "function" ? (step as () => unknown).name : String(step);
+      if (typeof mock !== "function" && mock !== real) throw new UsageError(`the mock of \`${name}\` must be a function`);
+      this.#mocks.set(name, mock as Mock);
+    }
+  }
+
+  /** Throws in strict mode if there is none. */
+  find(effect: Effect): (() => unknown) | undefined {
+    const { kind, step } = effect;
+    const names = this.#namesOf(effect);
+    for (const name of names) {
+      const mock = this.#mocks.get(name);
+      if (mock === undefined) continue;
+      this.#used.add(name);
+      if (mock === real) return undefined;
+      return kind === "compensation" ? async () => void (await mock(...effect.values())) : () => mock(...effect.values());
+    }
+    if (kind === "nested" || this.#mocks.get(step) === real) return undefined;
+    const hint = `hint: add "${String(names[0])}" to \`steps\`, with a mock or \`testing.real\``;
+    if (this.isStrict) {
+      const subject = kind === "step" ? "step" : `the ${kind} of step`;
+      const known = [...this.#mocks.keys()].join(", ") || "none";
+      throw (this.refusal ??= new UnmockedStep(`${subject} \`${step}\` has no mock; the mocks are: ${known}\n${hint}`));
+    }
+    if (this.#mocks.has(step)) this.#warn(`step \`${step}\` is mocked, but its real ${kind} runs\n${hint}`);
+    return undefined;
+  }
+
+  /** A mock may be unused because the session took another branch. */
+  warnOfMisspellings(): void {
+    const roles = this.apps.flatMap((app) => [app, ...app.workflows.values()]).flatMap((app) => [...app.roles.values()]);
+    const code = roles.map(({ run }) => String(run).replace(/['`]/g, '"')).join();
+    for (const name of this.#mocks.keys()) {
+      const step = name.replace(/^(compensate|look up) /, "");
+      if (this.#used.has(name) || this.#used.has(step) || isDeclared(step) || code.includes(`"${step}"`)) continue;
+      if (this.apps.some((app) => app.compensations.has(name))) continue;
+      this.#warn(`the mock \`${name}\` matched no step; if it is misspelt, only \`strictMocks\` keeps the real step from running`);
+    }
+  }
+
+  #namesOf({ kind, step, undo }: Effect): string[] {
+    if (undo === undefined) return [kind === "lookup" ? `look up ${step}` : step];
+    const named = this.apps.flatMap((app) => [...app.compensations]).filter(([, compensate]) => compensate === undo);
+    return [`compensate ${step}`, ...named.map(([name]) => name), undo.name].filter((name) => name !== step);
+  }
+
+  #warn(text: string): void {
+    if (!this.#warnings.has(text)) process.emitWarning(text, "MockWarning");
+    this.#warnings.add(text);
+  }
+}

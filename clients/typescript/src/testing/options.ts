@@ -1,0 +1,80 @@
+/** What a test passes, and what it gets back. */
+
+import type { App } from "../app.js";
+import type { Duration } from "../durations.js";
+
+/** In place of a mock: runs the real function. */
+export const real: unique symbol = Symbol("real");
+
+/** Takes the arguments of a function of `step`, the `args` of a closure, or for a compensation the step's result. */
+// With `never[]`, a mock without annotations could not use its arguments.
+export type Mock = ((...values: any[]) => unknown) | typeof real;
+
+/** It is sent as soon as it can be received, but not before `after` of simulated time. */
+export interface ScriptedSignal {
+  /** The name of a signal or request, "callback", or with `role` the label of a message. */
+  name: string;
+  payload?: unknown;
+  after?: Duration;
+  /** The external role that sends it. */
+  role?: string;
+}
+
+export interface TestOptions {
+  /**
+   * Functions that run in place of steps, by name. A compensation goes by its own name or "compensate STEP", and a lookup
+   * by "look up STEP". The keys of a `Map` may also be functions of `step`.
+   */
+  steps?: Readonly<Record<string, Mock>> | ReadonlyMap<string | ((...values: never[]) => unknown), Mock>;
+  /** Throws `UnmockedStep` instead of running a step, compensation or lookup that `steps` does not list. */
+  strictMocks?: boolean;
+  /** A list, or payloads by name. */
+  signals?: readonly ScriptedSignal[] | Readonly<Record<string, unknown>>;
+  /**
+   * "everywhere" crashes each role after each event and during each step, one crash per run. A role's name limits that to
+   * the role or family, and `[role, n]` to its n-th event. These crashes trigger no `on failure` or `crash` branch.
+   */
+  crash?: string | readonly [role: string, event: number];
+  /** Kills these roles at the n-th event of the first, which counts as a failure. It excludes `crash`. */
+  kill?: readonly [roles: string | readonly string[], event: number];
+  /** Also compares the runs in which a crash interrupts a step that has neither `idempotent` nor a lookup. */
+  strict?: boolean;
+  /** The most crash points per role or family; a longer run is sampled evenly. Default: 200. */
+  maxCrashes?: number;
+  /** Cancels the session if it waits at this simulated time. */
+  cancelAfter?: Duration;
+  /** The session's id. Default: "test". */
+  id?: string;
+  /** By family, instead of its `count`. */
+  sizes?: Readonly<Record<string, number>>;
+  /** The other apps whose sessions it starts. */
+  apps?: readonly App[];
+  /** Becomes `ctx.loaded`. */
+  state?: unknown;
+}
+
+/** The run without a crash, which all other runs matched. */
+export interface Report<Result = unknown> {
+  result: Result;
+  /** Simulated time. */
+  elapsedMs: number;
+  /** By role. */
+  outputs: Record<string, unknown[]>;
+  streams: Record<string, unknown[]>;
+  /** A description of each event, by role. `crash` and `kill` count these. */
+  events: Record<string, string[]>;
+  messages: [sender: string, receiver: string, label: string][];
+  published: unknown[];
+  replies: unknown[];
+  labels: Record<string, string>;
+  /** What the SDK has written to the session's log. */
+  warnings: string[];
+  /** The number of runs with a crash. */
+  crashes: number;
+  /** The number of further runs, which were not compared because the crash left the outcome of a step unknown. */
+  inconclusive: number;
+  /** The names of the steps whose effects a rollback has left behind. */
+  orphanedSteps: string[];
+  /** The same for each run with a crash that had any, by a description of the crash. */
+  crashOrphans: Record<string, string[]>;
+}

@@ -1,0 +1,26 @@
+/** What differs between an agent's own worker, an attached worker and a test. */
+
+/** A function of the app that is about to have an effect. */
+export interface Effect {
+  /** "nested" is a function of `step` that another step calls. */
+  readonly kind: "step" | "lookup" | "compensation" | "nested";
+  readonly step: string;
+  /** The function of a compensation. */
+  readonly undo?: { readonly name: string };
+  /** The step's arguments, or for a compensation its result. */
+  values(): unknown[];
+}
+
+export interface Environment {
+  /** Becomes `ctx.loaded`. */
+  readonly state?: unknown;
+  /** Another service may decide which role returns the result of the session. */
+  readonly returnsEveryResult?: boolean;
+  /** Once this is true, another worker may have taken over, and no effect starts. */
+  isFenced?(): boolean;
+  /** Receives the end of each step function and late compensation that starts. */
+  track?(ending: Promise<unknown>): void;
+  /** Returns a function to run instead. */
+  mock?(effect: Effect): (() => unknown) | undefined;
+  onRoleError?(instance: bigint, error: unknown): void;
+}
