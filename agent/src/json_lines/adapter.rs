@@ -241,7 +241,11 @@ impl Adapter {
                 self.end(DONE);
             }
             ToWorker::Abort { .. } => self.end(FromWorker::Aborted),
-            ToWorker::Fired { .. } | ToWorker::Child { .. } | ToWorker::Adopt { .. } | ToWorker::Signal { .. } => {}
+            ToWorker::Fired { .. }
+            | ToWorker::Child { .. }
+            | ToWorker::Adopt { .. }
+            | ToWorker::Signal { .. }
+            | ToWorker::Stopping { .. } => {}
         }
         Ok(())
     }

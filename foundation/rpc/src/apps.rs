@@ -106,6 +106,11 @@ impl Client {
         Ok(self.call_apps(None, v1::ListAppsRequest {}, rpc!(list_apps)).await?.apps)
     }
 
+    /// The schemas of an app's latest revision as JSON, or nothing.
+    pub async fn app_schemas(&self, app: &str) -> Result<String, ClientError> {
+        Ok(self.call_apps(None, v1::AppInterfaceRequest { app: app.to_owned() }, rpc!(interface)).await?.schemas)
+    }
+
     /// The recovery table of a revision; of the latest if `revision` is 0.
     pub async fn recovery_table(&self, app: &str, revision: u64) -> Result<v1::AppRecoveryTable, ClientError> {
         self.call_apps(None, v1::AppRecoveryTableRequest { app: app.to_owned(), revision }, rpc!(recovery_table)).await

@@ -237,6 +237,7 @@ impl Metrics {
     pub(super) fn app_finished(&self, summary: &Summary) {
         if self.0.leads.load(Ordering::Relaxed) {
             self.0.sessions.app_finished(summary);
+            self.0.apps.finished(summary);
         }
     }
 

@@ -139,6 +139,7 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         expires_ms: due.unwrap_or_default().0,
         type_name: listener.type_name.clone(),
         exclusive: listener.about.is_some(),
+        ..v1::AppQuestion::default()
     };
     let role = |(id, role): (RoleId, &RoleDetails)| v1::AppRole {
         waits: details.waits.iter().filter(|it| it.role == id).map(wait).collect(),

@@ -38,7 +38,12 @@ pub fn timeline(recorded: &Timeline, session: &v1::AppSession) -> v1::AppTimelin
         let at = entries.iter().rposition(precedes).map_or(0, |at| at + 1);
         entries.insert(at, other);
     }
-    v1::AppTimeline { entries, omitted: recorded.omitted(), ..v1::AppTimeline::default() }
+    let model_usage = recorded.model_usage().map(|total| v1::AppModelUsage {
+        calls: total.calls,
+        input_tokens: total.input_tokens,
+        output_tokens: total.output_tokens,
+    });
+    v1::AppTimeline { entries, model_usage, omitted: recorded.omitted(), ..v1::AppTimeline::default() }
 }
 
 fn row(kind: RowKind, time_ms: u64, role: String, name: String) -> Row {
@@ -108,6 +113,19 @@ impl Rows<'_> {
                 self.rows.push(Row { kind: RowKind::Signal.into(), name: label, input: payload, ..new });
             }
             Kind::TimerSet { key, duration_ms } => self.set_timer(role, key, duration_ms, new),
+            Kind::StepClaimed { key, from, former_key } => {
+                let from = self.name(from);
+                if let Some(at) = self.claim(new, |row| row.role == from && row.key == former_key) {
+                    self.rows[at].key.clone_from(&key);
+                    self.steps.insert((role, key), at);
+                }
+            }
+            Kind::ChildClaimed { id } => {
+                self.claim(new, |row| {
+                    row.session.strip_prefix(id.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'))
+                });
+            }
+            Kind::ModelUsed(_) => {}
             Kind::RolledBack => self.roll_back(role, &new),
             Kind::WaitBegun { key, name, timeout_ms } => {
                 // A rollback also closes the waits from before its line, and the role opens them again.
@@ -146,7 +164,7 @@ impl Rows<'_> {
         for row in own.filter(|row| row.undone_ms == 0 && !row.compensation) {
             let is_open_step = row.kind() == RowKind::Step && row.outcome() == Outcome::Running;
             if row.position >= line.position || is_open_step {
-                row.undone_ms = line.time_ms;
+                (row.undone_ms, row.kept_ms) = (line.time_ms, 0);
             }
         }
         let rows = &mut self.rows;
@@ -157,6 +175,16 @@ impl Rows<'_> {
             }
             !is_over
         });
+    }
+
+    /// Returns the newest matching row that a rollback has undone to the run, at the place of `claim`.
+    fn claim(&mut self, claim: Row, matches: impl Fn(&Row) -> bool) -> Option<usize> {
+        let at = self.rows.iter().rposition(|row| row.undone_ms > 0 && matches(row))?;
+        let row = &mut self.rows[at];
+        row.kept_ms = std::mem::take(&mut row.undone_ms);
+        (row.role, row.position) = (claim.role, claim.position);
+        self.steps.retain(|_, its| *its != at);
+        Some(at)
     }
 
     fn set_timer(&mut self, role: RoleId, key: String, duration_ms: u64, new: Row) {

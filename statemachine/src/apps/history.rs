@@ -149,8 +149,17 @@ impl History {
     }
 
     /// Keeps the blobs of other sessions among these values for as long as the history has this session.
-    pub(crate) fn borrow_blobs<'a>(&mut self, borrower: Generation, values: impl Iterator<Item = &'a Payload>) {
-        let is_foreign = |name: &Name| matches!(name, Name::Reported { session, .. } if *session != borrower);
+    pub(crate) fn borrow_blobs<'a>(
+        &mut self,
+        (borrower, is_renamed): (Generation, bool),
+        values: impl Iterator<Item = &'a Payload>,
+    ) {
+        let is_foreign = |name: &Name| match name {
+            Name::Reported { session, .. } => *session != borrower,
+            // An upload belongs to an id.
+            Name::Uploaded { .. } => is_renamed,
+            Name::Archived { .. } => false,
+        };
         let names: BTreeSet<Name> = values.filter_map(Reference::of).map(|it| it.name).filter(is_foreign).collect();
         if let Some(index) = self.stored.as_mut().filter(|_| !names.is_empty()) {
             index.borrowed_blobs.insert(borrower, names.into_iter().collect());

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::SessionId;
+use crate::ids::{Generation, SessionId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppReply {
@@ -19,6 +19,11 @@ pub enum AppReply {
     /// A debounced start has replaced the input of this session.
     Debounced {
         id: SessionId,
+    },
+    /// A start has buffered its signal under this number, but the role has stopped waiting and may be about to return.
+    Late {
+        session: Generation,
+        signal: u64,
     },
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct Permits {
     seen: (u64, BTreeSet<u64>),
     unused: Vec<Grant>,
     used: Vec<UsedGrant>,
+    /// The grants of interrupted attempts whose code still runs.
+    held: Vec<Grant>,
 }
 
 #[derive(Debug)]
@@ -149,6 +151,18 @@ impl Permits {
             step.is_some() || is_ending
         });
         next_start
+    }
+
+    /// Keeps the grants of these requests beyond the end of their attempts.
+    pub(crate) fn hold(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool) {
+        let running = self.used.extract_if(.., |used| used.grant.role == role && is_running(used.request));
+        self.held.extend(running.map(|used| used.grant));
+    }
+
+    pub(crate) fn release_held(&mut self, reporter: &mut Reporter) {
+        for Grant { role, number, .. } in self.held.drain(..) {
+            reporter.push_now(Record::Permit { role, change: PermitChange::Release { number } });
+        }
     }
 
     /// Releases the grants that no attempt is about to use.

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::expectations::signal_key;
 use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_name};
 use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
 use rekindle_statemachine::apps::limits;
@@ -132,6 +133,17 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
             let held_for = (env.spec.has_nondeterministic_role() && !mistyped).then_some(0);
             Note::Reply { signal, reply: error.map(truncated).map_or(Ok(body), Err), held_for }
         }
+        FromWorker::Expect { form, .. } if form.len() > limits::FORM_BYTES => {
+            return Err(format!("the form of a signal or callback exceeds {} bytes", limits::FORM_BYTES));
+        }
+        FromWorker::Expect { name, callback: true, web, form, .. } if env.has_ledger => {
+            Note::Expect { name: callback_name(&name), form, is_web: web }
+        }
+        FromWorker::Expect { name, type_name, form, .. } if env.has_ledger => {
+            check_name(&name).map_err(|refusal| refusal.to_string())?;
+            Note::Expect { name: signal_key(&name, &excerpt(&type_name, limits::LABEL_BYTES)), form, is_web: false }
+        }
+        FromWorker::Unread { signal } if env.has_ledger => Note::Unread(signal),
         FromWorker::DeadLetters { total } => Note::DeadLetters(total),
         FromWorker::Callback { token, closed: true, .. } => Note::CloseCallback { name: callback_name(&token) },
         FromWorker::Callback { token, key: Some(key), public_url, .. }
@@ -153,11 +165,13 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
     Ok(())
 }
 
-/// Reports a note. During replay only replies are reported again, because other notes could overwrite newer ones.
+/// Reports a note. A replay omits those that could overwrite newer ones.
 pub(crate) fn report(role: RoleId, note: Box<Note>, is_live: bool, env: &Env, reporter: &mut Reporter) {
     match *note {
         Note::Reply { .. } if is_live => _ = reporter.push_now(Record::Note { role, note }),
         Note::Reply { .. } => reporter.push_soon(Record::Note { role, note }, env.now),
+        // Each travels with the record that follows it. A replay may open a callback again, and a new revision may expect other fields.
+        Note::Expect { .. } | Note::Unread(_) => reporter.push(Record::Note { role, note }),
         _ if !is_live => {}
         Note::OpenCallback { .. } | Note::CloseCallback { .. } => {
             reporter.push_now(Record::Note { role, note });

@@ -6,7 +6,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, Message, Record, StepOutcome, Verdict};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::apps::timeline::{Entry, Kind, cut, preview};
+use rekindle_statemachine::apps::timeline::{Entry, Kind, MODEL_CALL, ModelUsage, cut, preview};
 use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::ids::EntryTime;
 
@@ -21,6 +21,7 @@ const MAX_PENDING_MESSAGES: usize = 256;
 pub(crate) struct Recorder {
     is_enabled: bool,
     records_arguments: bool,
+    sums_tokens: bool,
     pending: VecDeque<Entry>,
     omitted: u64,
 }
@@ -28,7 +29,7 @@ pub(crate) struct Recorder {
 impl Recorder {
     pub(crate) fn new(level: Level, spec: &RevisionSpec) -> Self {
         let (is_enabled, records_arguments) = (level.has(Feature::Extensions), !spec.omits_arguments);
-        Recorder { is_enabled, records_arguments, ..Recorder::default() }
+        Recorder { is_enabled, records_arguments, sums_tokens: level.has(Feature::ModelUsage), ..Recorder::default() }
     }
 
     /// Whether the cluster's feature level has timelines and trace context.
@@ -39,7 +40,7 @@ impl Recorder {
     /// A worker's description of a step's arguments in parentheses, or nothing if it is not recorded.
     pub(crate) fn arguments(&self, preview: Option<&str>) -> String {
         let recorded = preview.filter(|_| self.records_arguments);
-        recorded.map(|text| format!("({})", cut(text, limits::PREVIEW_BYTES))).unwrap_or_default()
+        recorded.map(|text| format!("({})", bounded(text))).unwrap_or_default()
     }
 
     pub(crate) fn step_started(&mut self, track: &Track, attempt: &Attempt, shown: &str, now: EntryTime) {
@@ -57,12 +58,15 @@ impl Recorder {
     ) {
         let value = match (outcome.verdict, result) {
             (Verdict::Ok, None) => preview(&outcome.value, limits::PREVIEW_BYTES),
-            (Verdict::Ok, Some(result)) => cut(result, limits::PREVIEW_BYTES),
+            (Verdict::Ok, Some(result)) => bounded(result),
             _ => cut(&outcome.error, limits::PREVIEW_BYTES),
         };
         let duration_ms = started.map_or(0, |started| outcome.time.0.saturating_sub(started.0));
         let kind = Kind::StepEnded { attempt: outcome.attempt.clone(), verdict: outcome.verdict, duration_ms, value };
         self.add(track, outcome.time, kind);
+        if let Some(usage) = result.filter(|_| self.sums_tokens).and_then(model_usage) {
+            self.add(track, outcome.time, Kind::ModelUsed(usage));
+        }
     }
 
     /// Records the start of a rollback's compensation, which runs outside the journal. Pass the result to [`Recorder::compensation_ended`].
@@ -123,4 +127,14 @@ impl Recorder {
         self.pending.front()?;
         Some(Record::Timeline { entries: self.pending.drain(..).collect(), omitted: std::mem::take(&mut self.omitted) })
     }
+}
+
+fn bounded(preview: &str) -> String {
+    cut(preview, if preview.starts_with(MODEL_CALL) { limits::MODEL_PREVIEW_BYTES } else { limits::PREVIEW_BYTES })
+}
+
+fn model_usage(preview: &str) -> Option<ModelUsage> {
+    let call: serde_json::Value = serde_json::from_str(preview.strip_prefix(MODEL_CALL)?.strip_suffix('}')?).ok()?;
+    let [input_tokens, output_tokens] = ["input_tokens", "output_tokens"].map(|key| call[key].as_u64().unwrap_or(0));
+    Some(ModelUsage { calls: call["calls"].as_u64().unwrap_or(1), input_tokens, output_tokens })
 }

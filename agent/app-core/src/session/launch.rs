@@ -22,7 +22,14 @@ pub(super) struct Identity {
     pub(super) trace: Option<TraceContext>,
 }
 
-pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores: &Stores, out: &mut Vec<Output>) {
+pub(super) fn launch(
+    slots: &mut [Slot],
+    identity: &Identity,
+    is_trial: bool,
+    env: &Env,
+    stores: &Stores,
+    out: &mut Vec<Output>,
+) {
     let gate = compensation::gate(slots, &stores.calls);
     let network = &*env.network;
     let prompts = lineage::prompts(slots, env, stores);
@@ -59,6 +66,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
         let effects = stores.calls.state.effects_of(track.role);
         let ledger = env.has_ledger.then(|| {
             Box::new(LedgerInfo {
+                extended: true,
                 fork: lineage::info(track, &stores.calls.state, network, &prompts),
                 callbacks: effects.map(|it| it.callback_executions.clone()).unwrap_or_default(),
                 nondeterministic: track.is_nondeterministic(),
@@ -105,6 +113,8 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
                 parent: identity.trace.clone(),
                 started: identity.started.0,
                 replayed: track.recorded_answers(),
+                waited: env.has_ledger && role.waited_at == Some(track.end()),
+                trial: env.has_ledger && is_trial,
             })),
         };
         match compensation {

@@ -26,6 +26,8 @@ pub(crate) struct Residence {
     leaving_since: Option<EntryTime>,
     /// Whether the session must leave this agent even if it is not paused.
     pub(super) is_draining: bool,
+    /// Whether the code of an interrupted step still runs.
+    pub(crate) has_stragglers: bool,
 }
 
 #[derive(Debug, Default)]
@@ -65,6 +67,9 @@ impl Residence {
         };
         if is_finished(slots, env, &stores.channels) && self.is_running() && !is_rolling_back() {
             let result = env.stop.is_none().then(|| std::mem::take(&mut stores.reporter.result));
+            if self.has_stragglers && env.has_ledger {
+                stores.reporter.push(Record::Straggling);
+            }
             stores.reporter.push_now(Record::Finish { result });
             self.stage = Stage::Closed;
         } else if let Some(reason) = exceeded_limit(slots, env, &stores.channels) {
@@ -142,6 +147,10 @@ impl Residence {
 
     /// A session with a long journal stays longer, because resuming it costs a replay.
     pub(super) fn eviction_time(&self, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<EntryTime> {
+        // Only this agent can tell when the key and the permits become free.
+        if self.has_stragglers && env.stop.is_some() {
+            return None;
+        }
         let events: usize = slots.iter().map(|slot| slot.track.len()).sum();
         let delay = env.spec.evict_after_ms?.saturating_add(events as u64);
         let at = EntryTime(self.waiting_since?.0.saturating_add(delay));

@@ -93,7 +93,11 @@ impl Instance {
                 if role == "shop" { self.order() } else { self.await_order() }
             }
             ToWorker::Due { stop } => self.due = Some(stop),
-            ToWorker::Credit { .. } | ToWorker::Child { .. } | ToWorker::Adopt { .. } | ToWorker::Signal { .. } => {}
+            ToWorker::Credit { .. }
+            | ToWorker::Stopping { .. }
+            | ToWorker::Child { .. }
+            | ToWorker::Adopt { .. }
+            | ToWorker::Signal { .. } => {}
             ToWorker::Abort { .. } => {
                 self.emit(FromWorker::Aborted, 0);
                 self.gone = true;

@@ -243,7 +243,7 @@ class ListAppsReply(_message.Message):
     def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
 
 class AppInfo(_message.Message):
-    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workers")
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workflows", "limits", "workers")
     class SessionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -260,6 +260,8 @@ class AppInfo(_message.Message):
     MAX_CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     QUEUED_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOWS_FIELD_NUMBER: _ClassVar[int]
+    LIMITS_FIELD_NUMBER: _ClassVar[int]
     WORKERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     revisions: _containers.RepeatedCompositeFieldContainer[AppRevision]
@@ -270,8 +272,10 @@ class AppInfo(_message.Message):
     max_concurrent: int
     queued_since_ms: int
     sessions: _containers.ScalarMap[str, int]
+    workflows: _containers.RepeatedCompositeFieldContainer[AppWorkflow]
+    limits: _containers.RepeatedCompositeFieldContainer[AppLimit]
     workers: _containers.RepeatedCompositeFieldContainer[AppWorker]
-    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workflows: _Optional[_Iterable[_Union[AppWorkflow, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[AppLimit, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ...) -> None: ...
 
 class AppWorker(_message.Message):
     __slots__ = ("name", "version", "roles", "agents", "revisions", "token", "leaving")
@@ -290,6 +294,41 @@ class AppWorker(_message.Message):
     token: str
     leaving: bool
     def __init__(self, name: _Optional[str] = ..., version: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., agents: _Optional[_Iterable[str]] = ..., revisions: _Optional[_Iterable[int]] = ..., token: _Optional[str] = ..., leaving: _Optional[bool] = ...) -> None: ...
+
+class AppWorkflow(_message.Message):
+    __slots__ = ("name", "sessions", "max_concurrent", "max_concurrent_per_key")
+    class SessionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    MAX_CONCURRENT_FIELD_NUMBER: _ClassVar[int]
+    MAX_CONCURRENT_PER_KEY_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    sessions: _containers.ScalarMap[str, int]
+    max_concurrent: int
+    max_concurrent_per_key: int
+    def __init__(self, name: _Optional[str] = ..., sessions: _Optional[_Mapping[str, int]] = ..., max_concurrent: _Optional[int] = ..., max_concurrent_per_key: _Optional[int] = ...) -> None: ...
+
+class AppLimit(_message.Message):
+    __slots__ = ("name", "concurrent", "rate", "period_ms", "held", "waiting")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
+    RATE_FIELD_NUMBER: _ClassVar[int]
+    PERIOD_MS_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    concurrent: int
+    rate: int
+    period_ms: int
+    held: int
+    waiting: int
+    def __init__(self, name: _Optional[str] = ..., concurrent: _Optional[int] = ..., rate: _Optional[int] = ..., period_ms: _Optional[int] = ..., held: _Optional[int] = ..., waiting: _Optional[int] = ...) -> None: ...
 
 class AppRevision(_message.Message):
     __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles", "workflows", "version", "absent_roles", "stranded")
@@ -568,7 +607,7 @@ class AppWaitRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., or_paused: _Optional[bool] = ..., details: _Optional[bool] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "workflow")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "workflow", "waiting_for", "wakes_ms", "held_by")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -597,6 +636,9 @@ class AppSession(_message.Message):
     ORPHANED_STEPS_FIELD_NUMBER: _ClassVar[int]
     ORPHANED_STEP_COUNT_FIELD_NUMBER: _ClassVar[int]
     WORKFLOW_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    WAKES_MS_FIELD_NUMBER: _ClassVar[int]
+    HELD_BY_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
     revision: int
@@ -618,7 +660,10 @@ class AppSession(_message.Message):
     orphaned_steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
     orphaned_step_count: int
     workflow: str
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., workflow: _Optional[str] = ...) -> None: ...
+    waiting_for: _containers.RepeatedScalarFieldContainer[str]
+    wakes_ms: int
+    held_by: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppRole(_message.Message):
     __slots__ = ("name", "external", "outputs", "question", "agents", "waits", "published")
@@ -639,7 +684,14 @@ class AppRole(_message.Message):
     def __init__(self, name: _Optional[str] = ..., external: _Optional[bool] = ..., outputs: _Optional[int] = ..., question: _Optional[_Union[AppQuestion, _Mapping]] = ..., agents: _Optional[_Iterable[str]] = ..., waits: _Optional[_Iterable[_Union[AppQuestion, _Mapping]]] = ..., published: _Optional[_Union[Payload, _Mapping]] = ...) -> None: ...
 
 class AppQuestion(_message.Message):
-    __slots__ = ("number", "sender", "label", "payload", "answers", "expires_ms", "type_name", "exclusive")
+    __slots__ = ("number", "sender", "label", "payload", "answers", "expires_ms", "type_name", "exclusive", "form", "answer_types")
+    class AnswerTypesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
@@ -648,6 +700,8 @@ class AppQuestion(_message.Message):
     EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     TYPE_NAME_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
+    FORM_FIELD_NUMBER: _ClassVar[int]
+    ANSWER_TYPES_FIELD_NUMBER: _ClassVar[int]
     number: int
     sender: str
     label: str
@@ -656,7 +710,9 @@ class AppQuestion(_message.Message):
     expires_ms: int
     type_name: str
     exclusive: bool
-    def __init__(self, number: _Optional[int] = ..., sender: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., answers: _Optional[_Iterable[str]] = ..., expires_ms: _Optional[int] = ..., type_name: _Optional[str] = ..., exclusive: _Optional[bool] = ...) -> None: ...
+    form: str
+    answer_types: _containers.ScalarMap[str, str]
+    def __init__(self, number: _Optional[int] = ..., sender: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., answers: _Optional[_Iterable[str]] = ..., expires_ms: _Optional[int] = ..., type_name: _Optional[str] = ..., exclusive: _Optional[bool] = ..., form: _Optional[str] = ..., answer_types: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class AppStep(_message.Message):
     __slots__ = ("role", "name", "attempts", "succeeded", "running", "errors", "time_ms", "retrying")
@@ -795,17 +851,29 @@ class AppRewindReply(_message.Message):
     def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ...) -> None: ...
 
 class AppTimeline(_message.Message):
-    __slots__ = ("entries", "omitted", "graphs")
+    __slots__ = ("entries", "omitted", "graphs", "model_usage")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     OMITTED_FIELD_NUMBER: _ClassVar[int]
     GRAPHS_FIELD_NUMBER: _ClassVar[int]
+    MODEL_USAGE_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[AppTimelineEntry]
     omitted: int
     graphs: _containers.RepeatedCompositeFieldContainer[AppRoleGraph]
-    def __init__(self, entries: _Optional[_Iterable[_Union[AppTimelineEntry, _Mapping]]] = ..., omitted: _Optional[int] = ..., graphs: _Optional[_Iterable[_Union[AppRoleGraph, _Mapping]]] = ...) -> None: ...
+    model_usage: AppModelUsage
+    def __init__(self, entries: _Optional[_Iterable[_Union[AppTimelineEntry, _Mapping]]] = ..., omitted: _Optional[int] = ..., graphs: _Optional[_Iterable[_Union[AppRoleGraph, _Mapping]]] = ..., model_usage: _Optional[_Union[AppModelUsage, _Mapping]] = ...) -> None: ...
+
+class AppModelUsage(_message.Message):
+    __slots__ = ("calls", "input_tokens", "output_tokens")
+    CALLS_FIELD_NUMBER: _ClassVar[int]
+    INPUT_TOKENS_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_TOKENS_FIELD_NUMBER: _ClassVar[int]
+    calls: int
+    input_tokens: int
+    output_tokens: int
+    def __init__(self, calls: _Optional[int] = ..., input_tokens: _Optional[int] = ..., output_tokens: _Optional[int] = ...) -> None: ...
 
 class AppTimelineEntry(_message.Message):
-    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms", "compensation")
+    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms", "compensation", "kept_ms")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -823,6 +891,7 @@ class AppTimelineEntry(_message.Message):
     KEY_FIELD_NUMBER: _ClassVar[int]
     UNDONE_MS_FIELD_NUMBER: _ClassVar[int]
     COMPENSATION_FIELD_NUMBER: _ClassVar[int]
+    KEPT_MS_FIELD_NUMBER: _ClassVar[int]
     kind: AppTimelineKind
     time_ms: int
     role: str
@@ -840,7 +909,8 @@ class AppTimelineEntry(_message.Message):
     key: str
     undone_ms: int
     compensation: bool
-    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ..., compensation: _Optional[bool] = ...) -> None: ...
+    kept_ms: int
+    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ..., compensation: _Optional[bool] = ..., kept_ms: _Optional[int] = ...) -> None: ...
 
 class AppAttempt(_message.Message):
     __slots__ = ("number", "time_ms", "duration_ms", "outcome", "error")

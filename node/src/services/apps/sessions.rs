@@ -1,5 +1,6 @@
 //! The RPCs that read or change app sessions.
 
+pub(super) mod callbacks;
 pub(super) mod follow;
 mod forks;
 mod graph;
@@ -10,3 +11,4 @@ pub(super) mod rewinds;
 pub(crate) mod search;
 pub(super) mod signals;
 pub(super) mod snapshots;
+pub(super) mod waiting;

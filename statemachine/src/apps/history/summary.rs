@@ -106,6 +106,10 @@ pub struct Details {
     pub exchanges: Vec<Exchange>,
     /// Set only in the history; an unfinished session holds its timeline itself.
     pub timeline: Timeline,
+    /// The numbers of the signals that a finished session did not receive.
+    pub unread: Vec<u64>,
+    /// The names of the web callbacks that a finished session has used.
+    pub used_callbacks: Vec<String>,
 }
 
 impl Details {
@@ -161,6 +165,8 @@ impl Details {
             waits: session.open_waits().into_iter().cloned().collect(),
             exchanges: Vec::new(),
             timeline: Timeline::default(),
+            unread: Vec::new(),
+            used_callbacks: Vec::new(),
         }
     }
 
@@ -173,6 +179,7 @@ impl Details {
     pub(crate) fn close_inbox(&mut self, session: &AppSession, now: EntryTime) {
         let Some(inbox) = session.signals.inbox() else { return };
         self.waits.clear();
+        self.used_callbacks = inbox.expectations.used();
         self.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();
         if let Some(first) = session.signals.buffered.first() {
             let (count, name) = (session.signals.buffered.len(), first.name());

@@ -70,6 +70,7 @@ pub enum Measurement {
         wait_ms: u64,
     },
     Attempt {
+        workflow: String,
         step: String,
         verdict: Verdict,
         duration_ms: u64,

@@ -104,6 +104,8 @@ pub enum Record {
         key: String,
         at: EntryTime,
     },
+    /// Precedes `Finish` if the code of an interrupted step still runs.
+    Straggling,
 }
 
 impl Record {

@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use self::placement::seats;
 use super::{
-    Activity, AppEffect, ChildRequest, Children, EarlierCopy, Inbox, Journal, Lifecycle, LogLine, Payload, Phase,
-    Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers, Traces, Wait, limits,
+    Activity, AppEffect, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine, Payload,
+    Phase, Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers, Traces, Wait,
+    limits,
 };
 use crate::cluster::features::Feature;
 use crate::cluster::leases::Host;
@@ -124,6 +125,7 @@ impl AppSession {
         let own = SESSION_BYTES + self.input.size() + network;
         let own = own + self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
         let own = own + self.signals.inbox().map_or(0, Inbox::bytes);
+        let own = own + self.signals.successor.as_ref().map_or(0, |successor| successor.bytes());
         let own = own + self.activity.timeline.bytes();
         let own = own + self.earlier.iter().map(|copy| copy.encoded.len()).sum::<usize>();
         self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.activity.log.bytes;
@@ -142,6 +144,20 @@ impl AppSession {
 
     pub fn open_waits(&self) -> Vec<&Wait> {
         self.signals.open_waits(&self.timers)
+    }
+
+    /// The time of a buffered signal, if it came after its role's last timer or wait had run out, and the role has begun nothing else since.
+    pub fn late_since(&self, number: u64) -> Option<EntryTime> {
+        let signal = self.signals.buffered.iter().find(|signal| signal.number == number)?;
+        let journal = &self.roles[signal.role.index()].journal;
+        let timers = || self.timers.iter().filter(|timer| timer.role == signal.role);
+        let has_timed_out = timers().next().is_some() || matches!(journal.events.last(), Some(Event::Fired(_)));
+        let may_return = has_timed_out
+            && timers().all(|timer| timer.due <= signal.time)
+            && journal.begun.is_empty()
+            && self.children.unfinished.is_empty()
+            && self.lifecycle.pause.is_none();
+        may_return.then_some(signal.time)
     }
 
     pub(crate) fn is_debouncing(&self) -> bool {
@@ -221,8 +237,8 @@ impl Outputs {
     }
 }
 
-/// Appends the parent's generation to an id. If the result would be too long, a hash replaces the end of the id.
-pub(crate) fn with_suffix(id: &SessionId, parent: Generation) -> SessionId {
+/// Appends a generation to an id. If the result would be too long, a hash replaces the end of the id.
+pub fn with_suffix(id: &SessionId, parent: Generation) -> SessionId {
     let mut suffix = format!("@{}", parent.0);
     if id.0.len() + suffix.len() > limits::ID_BYTES {
         suffix.insert_str(0, &blake3::hash(id.0.as_bytes()).to_hex()[..32]);

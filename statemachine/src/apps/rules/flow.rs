@@ -7,6 +7,7 @@
 //! * each key has at most `max_concurrent_per_key` admitted sessions, counting terminated ones that may still run ([`remnants`]);
 //! * queued sessions of one key and priority are admitted in the order of their starts.
 
+pub(crate) mod deadlocks;
 pub(crate) mod remnants;
 
 use std::collections::BTreeSet;

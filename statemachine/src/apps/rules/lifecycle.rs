@@ -15,4 +15,5 @@ pub(crate) mod revisions;
 pub(crate) mod schedules;
 pub(crate) mod scheduling;
 pub(crate) mod starting;
+pub(crate) mod succession;
 pub(crate) mod validation;

@@ -116,7 +116,16 @@ pub(crate) fn measure_record(record: &Record, session: &AppSession, app: &str, e
         Record::Timeline { entries, .. } => {
             for entry in entries {
                 if let timeline::Kind::StepEnded { ref attempt, verdict, duration_ms, .. } = entry.kind {
-                    emit(effects, app, Measurement::Attempt { step: attempt.name.clone(), verdict, duration_ms });
+                    emit(
+                        effects,
+                        app,
+                        Measurement::Attempt {
+                            workflow: session.workflow.clone(),
+                            step: attempt.name.clone(),
+                            verdict,
+                            duration_ms,
+                        },
+                    );
                 }
             }
         }

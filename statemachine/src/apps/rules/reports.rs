@@ -5,7 +5,7 @@ use rekindle_protocol::mutants::Mutant;
 
 use super::children::{self, request_child};
 use super::context::ApplyContext;
-use super::lifecycle::scheduling::finish;
+use super::lifecycle::succession::finish_and_continue;
 use super::lifecycle::{reshaping, revisions};
 use super::placement::end_delegations;
 use super::recovery::journals::{append, release_output, release_outputs, retract, store_checkpoint};
@@ -67,13 +67,17 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     };
     follow_report(context, report);
     flow::grant(context, report.session)?;
+    flow::deadlocks::detect(context, report.session);
+    if report.records.iter().any(|record| matches!(record, Record::Straggling)) {
+        flow::remnants::leave(context, report.session);
+    }
     match (report.records.last(), stop) {
         (Some(Record::Finish { result: None }), Some(stop)) => {
-            finish(context, report.session, stop.status, stop.reason, None);
+            finish_and_continue(context, report.session, (stop.status, stop.reason), None);
         }
         // The session completed before its agent learned of a stop, so nothing was compensated.
         (Some(Record::Finish { result }), _) => {
-            finish(context, report.session, Status::Completed, String::new(), result.clone());
+            finish_and_continue(context, report.session, (Status::Completed, String::new()), result.clone());
         }
         (Some(Record::Release(Release::Reshaped { .. })), None) => revisions::collect(context, revision),
         (_, Some(_)) => children::follow_stop(context, report.session),
@@ -100,6 +104,7 @@ fn role_of(record: &Record) -> Option<RoleId> {
         Record::Rollback(_)
         | Record::Timeline { .. }
         | Record::ChildTrace { .. }
+        | Record::Straggling
         | Record::Recovery(_)
         | Record::Log(_)
         | Record::Fail { .. }
@@ -186,7 +191,7 @@ fn apply_record(
         Record::ChildTrace { id, context } if session.children.has_unstarted(id) => {
             session.traces.note_child(id, context);
         }
-        Record::ChildTrace { .. } | Record::Timeline { .. } => {}
+        Record::ChildTrace { .. } | Record::Timeline { .. } | Record::Straggling => {}
         Record::Finish { .. } => release_outputs(session, |_, _| true, effects),
     }
 }

@@ -38,6 +38,7 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
         }
         // The rollback has closed the row of a timer that is now claimed, and keeps running.
         Record::Rollback(change) => {
+            note_claim(session, change, now);
             if let Change::Ledger(Decision::Claim { role, leftover: (_, id), call, .. }) = &**change
                 && call.kind() == ledger::Kind::Timer
                 && let Some(due) = session.timers.get(*role, id).map(|timer| timer.due)
@@ -69,6 +70,18 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
         }
         _ => {}
     }
+}
+
+/// A step or child that is claimed after a rollback belongs to the run again.
+fn note_claim(session: &mut AppSession, change: &Change, now: EntryTime) {
+    let Change::Ledger(Decision::Claim { role, key, leftover, call, .. }) = change else { return };
+    let Some(former) = session.rollbacks.as_ref().and_then(|it| it.leftover(leftover)) else { return };
+    let kind = match call.kind() {
+        ledger::Kind::Step => Kind::StepClaimed { key: key.clone(), from: leftover.0, former_key: former.key.clone() },
+        ledger::Kind::Child => Kind::ChildClaimed { id: call.name.clone() },
+        _ => return,
+    };
+    note_entry(session, now, *role, kind);
 }
 
 pub(crate) fn note_signal(session: &mut AppSession, now: EntryTime, role: RoleId, label: &str, payload: &Payload) {

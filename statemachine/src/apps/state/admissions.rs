@@ -1,6 +1,7 @@
 //! The queues of sessions that wait for `max_concurrent` or `max_concurrent_per_key`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use super::Apps;
 use super::fair_queue::{FairQueue, Item};
@@ -30,7 +31,8 @@ impl Admissions {
         let queues = self.queues.entry(app.to_owned()).or_default();
         let queue = queues.entry(workflow.clone()).or_default();
         if is_counted {
-            queue.active = if is_added { queue.active + 1 } else { queue.active - 1 };
+            let holder = (session.flow.lane(), session.generation);
+            _ = if is_added { queue.holders.insert(holder) } else { queue.holders.remove(&holder) };
             queue.sessions.set_active(session.flow.lane(), is_added);
         } else {
             queue.sessions.set_waiting(session.flow.lane(), queue_item(session), is_added);
@@ -57,7 +59,7 @@ impl Admissions {
         let count = at_most(limit.saturating_sub(active));
         let queues = self.queues.get(app).into_iter().flatten();
         let own = |(workflow, queue): (&String, &Queue)| {
-            queue.sessions.next(count.min(at_most(free_slots(apps, (app, workflow), queue.active))))
+            queue.sessions.next(count.min(at_most(free_slots(apps, (app, workflow), queue.active()))))
         };
         let mut ranks: Vec<_> = queues.flat_map(own).collect();
         ranks.sort_unstable();
@@ -69,7 +71,7 @@ impl Admissions {
         let limit = apps.app(app).and_then(|app| app.max_concurrent);
         let allows = |(workflow, queue): (&String, &Queue)| {
             let (lane, item) = (session.flow.lane(), queue_item(session));
-            let free = free_slots(apps, (app, workflow), queue.active);
+            let free = free_slots(apps, (app, workflow), queue.active());
             // Keys compete only for a `max_concurrent`, and workflows only for that of their app.
             if *workflow != session.workflow {
                 return limit.is_none() || free == 0 || queue.sessions.leads_others(None, &item);
@@ -89,6 +91,21 @@ impl Admissions {
         queue.sessions.first_in(session.flow.key())
     }
 
+    /// Whether a workflow has reached its own `max_concurrent`.
+    pub(super) fn is_full(&self, apps: &Apps, (app, workflow): (&str, &str)) -> bool {
+        let queue = self.queues.get(app).and_then(|queues| queues.get(workflow));
+        free_slots(apps, (app, workflow), queue.map_or(0, Queue::active)) == 0
+    }
+
+    /// The admitted sessions of a workflow, or of one of its keys. Within a key, the newest comes first.
+    pub(super) fn holders(&self, (app, workflow): (&str, &str), key: Option<&str>) -> impl Iterator<Item = Generation> {
+        let bound =
+            |generation| key.map_or(Bound::Unbounded, |key| Bound::Included((key.to_owned(), Generation(generation))));
+        let queue = self.queues.get(app).and_then(|queues| queues.get(workflow));
+        let holders = queue.map(|queue| queue.holders.range((bound(0), bound(u64::MAX)))).unwrap_or_default();
+        holders.rev().map(|(_, generation)| *generation)
+    }
+
     pub(crate) fn bursts(&self, app: &str, key: &str) -> impl Iterator<Item = Generation> {
         let bound = |generation| (app.to_owned(), key.to_owned(), Generation(generation));
         self.bursts.range(bound(0)..=bound(u64::MAX)).map(|(.., generation)| *generation)
@@ -99,7 +116,14 @@ impl Admissions {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Queue {
     sessions: FairQueue<Generation>,
-    active: u64,
+    /// The admitted sessions, by key.
+    holders: BTreeSet<(String, Generation)>,
+}
+
+impl Queue {
+    fn active(&self) -> u64 {
+        self.holders.len() as u64
+    }
 }
 
 fn queue_item(session: &AppSession) -> Item<Generation> {

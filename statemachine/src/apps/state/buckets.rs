@@ -112,6 +112,13 @@ impl Buckets {
         }
     }
 
+    /// The numbers of held and of waiting permits.
+    pub(crate) fn usage(&self, app: &str, limit: &str) -> (u64, u64) {
+        let first = BucketId { app: app.to_owned(), limit: StepLimit { name: limit.to_owned(), key: String::new() } };
+        let own = self.in_use.range(first..).take_while(|(id, _)| id.app == app && id.limit.name == limit);
+        own.fold((0, 0), |(held, waiting), (_, bucket)| (held + bucket.held, waiting + bucket.queue.waiting()))
+    }
+
     pub(crate) fn next_due(&self) -> Option<EntryTime> {
         self.due.first().map(|(at, _)| *at)
     }

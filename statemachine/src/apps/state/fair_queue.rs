@@ -98,6 +98,10 @@ impl<Id: Copy + Ord> FairQueue<Id> {
         self.open.keys().next().map(|(.., id)| *id)
     }
 
+    pub(super) fn waiting(&self) -> u64 {
+        self.lanes.values().map(|lane| lane.waiting.len() as u64).sum()
+    }
+
     pub(super) fn lanes(&self) -> usize {
         self.lanes.len()
     }

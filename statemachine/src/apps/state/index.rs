@@ -20,10 +20,10 @@ pub struct AppIndex {
     unplaced: BTreeSet<Generation>,
     sizing: BTreeSet<Generation>,
     queues: BTreeMap<String, BTreeSet<Generation>>,
-    active: BTreeMap<String, u64>,
+    active: BTreeMap<String, BTreeSet<Generation>>,
     revisions: BTreeMap<RevisionId, u64>,
-    /// The session counts of each app, in the order of [`UNFINISHED`].
-    statuses: BTreeMap<String, [u64; UNFINISHED.len()]>,
+    /// The session counts of each app and workflow, in the order of [`UNFINISHED`].
+    statuses: BTreeMap<(String, String), [u64; UNFINISHED.len()]>,
     pub(crate) admissions: Admissions,
     pub(crate) buckets: Buckets,
     paused: u64,
@@ -57,7 +57,7 @@ impl AppIndex {
         self.unplaced.extend(session.placement.unplaced().next().map(|_| generation));
         self.sizing.extend(session.children.sized().next().map(|_| generation));
         if session.lifecycle.admitted {
-            *self.active.entry(app.to_owned()).or_default() += 1;
+            self.active.entry(app.to_owned()).or_default().insert(generation);
         }
         for revision in session.revisions().into_iter().flatten() {
             *self.revisions.entry(revision).or_default() += 1;
@@ -84,7 +84,7 @@ impl AppIndex {
         self.unplaced.remove(&generation);
         self.sizing.remove(&generation);
         if session.lifecycle.admitted {
-            decrement(&mut self.active, app);
+            take(&mut self.active, app, generation);
         }
         session.revisions().iter().flatten().for_each(|revision| decrement(&mut self.revisions, revision));
         self.count_status(session, app, -1);
@@ -94,20 +94,33 @@ impl AppIndex {
     }
 
     fn count_status(&mut self, session: &AppSession, app: &str, change: i64) {
-        let counts = self.statuses.entry(app.to_owned()).or_default();
+        let counts = self.statuses.entry((app.to_owned(), session.workflow.clone())).or_default();
         for (_, count) in
             UNFINISHED.iter().zip(&mut *counts).filter(|(it, _)| **it == Status::of(&session.lifecycle.phase))
         {
             *count = count.saturating_add_signed(change);
         }
         if counts.iter().all(|count| *count == 0) {
-            self.statuses.remove(app);
+            self.statuses.remove(&(app.to_owned(), session.workflow.clone()));
         }
     }
 
     /// The number of an app's sessions with each unfinished status.
     pub fn statuses(&self, app: &str) -> impl Iterator<Item = (Status, u64)> + use<> {
-        UNFINISHED.into_iter().zip(self.statuses.get(app).copied().unwrap_or_default())
+        let own = self.statuses.range((app.to_owned(), String::new())..).take_while(|((its, _), _)| its == app);
+        let totals: [u64; UNFINISHED.len()] = std::array::from_fn(|at| own.clone().map(|(_, counts)| counts[at]).sum());
+        UNFINISHED.into_iter().zip(totals)
+    }
+
+    /// The number of a workflow's sessions with each unfinished status.
+    pub fn workflow_statuses(&self, app: &str, workflow: &str) -> impl Iterator<Item = (Status, u64)> + use<> {
+        let counts = self.statuses.get(&(app.to_owned(), workflow.to_owned())).copied();
+        UNFINISHED.into_iter().zip(counts.unwrap_or_default())
+    }
+
+    /// The held and the awaited permits of a limit, over all its keys.
+    pub fn permits(&self, app: &str, limit: &str) -> (u64, u64) {
+        self.buckets.usage(app, limit)
     }
 
     /// Delays, timers and timeouts, earliest first.
@@ -176,7 +189,12 @@ impl AppIndex {
 
     /// Sessions of an app that count against `max_concurrent`.
     pub fn active(&self, app: &str) -> u64 {
-        self.active.get(app).copied().unwrap_or(0)
+        self.active.get(app).map_or(0, |sessions| sessions.len() as u64)
+    }
+
+    /// The [`AppIndex::active`] sessions, newest first.
+    pub(super) fn admitted(&self, app: &str) -> impl Iterator<Item = Generation> {
+        self.active.get(app).into_iter().flatten().rev().copied()
     }
 
     pub fn sessions_of(&self, revision: RevisionId) -> u64 {

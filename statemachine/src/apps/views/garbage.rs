@@ -85,6 +85,7 @@ fn references(session: &AppSession) -> impl Iterator<Item = Reference> {
     let child_inputs = session.children.unfinished.iter().map(|child| &child.request.input);
     let child_results = session.timers.iter().filter_map(|timer| timer.outcome.as_ref()).map(|child| &child.result);
     let values = [&session.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
+    let values = values.chain(session.signals.successor.iter().flat_map(|successor| successor.values()));
     let values = values.chain(session.earlier.iter().flat_map(|copy| &copy.blobs));
     values.chain(session.rollbacks.iter().flat_map(|it| it.values())).filter_map(Reference::of)
 }

@@ -95,6 +95,10 @@ impl Custody {
     /// Records and renames a frame on its way to a worker.
     pub fn input(&mut self, worker: WorkerId, frame: &mut Frame<ToWorker>) {
         let Some(worker) = self.workers.get_mut(&worker) else { return };
+        if let ToWorker::Stopping { instance } = &mut frame.header {
+            *instance = worker.own_id(InstanceId(*instance)).0;
+            return;
+        }
         frame.instance = worker.own_id(frame.instance);
         worker.info.last_instance = worker.info.last_instance.max(frame.instance.0);
         if let Some(transcript) = worker.transcripts.get_mut(&frame.instance) {

@@ -137,6 +137,9 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Reply { .. }
         | FromWorker::DeadLetters { .. }
         | FromWorker::Callback { .. }
+        | FromWorker::Expect { .. }
+        | FromWorker::Unread { .. }
+        | FromWorker::Straggling { .. }
         | FromWorker::Output { .. }
         | FromWorker::Stream { .. }
         | FromWorker::Checkpoint { .. }
@@ -164,6 +167,7 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Run { .. }
         | ToWorker::Due { .. }
         | ToWorker::Credit { .. }
+        | ToWorker::Stopping { .. }
         | ToWorker::Cancel { .. }
         | ToWorker::Abort { .. } => None,
     }

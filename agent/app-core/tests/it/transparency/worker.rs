@@ -124,7 +124,7 @@ impl Instance {
             | ToWorker::Signal { request, .. }
             | ToWorker::Fired { request, .. }
             | ToWorker::Child { request, .. } => self.answer(request, 0, body, context),
-            ToWorker::Due { .. } | ToWorker::Credit { .. } => {}
+            ToWorker::Due { .. } | ToWorker::Credit { .. } | ToWorker::Stopping { .. } => {}
         }
         if !self.is_gone && !self.pending.is_empty() && self.running.is_empty() {
             self.emit(FromWorker::Idle { seen: self.seen }, "");

@@ -10,7 +10,7 @@ use rekindle_statemachine::apps::cursors;
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::revision::{Revision, unknown_role};
 use rekindle_statemachine::apps::saved::Saved;
-use rekindle_statemachine::apps::session::{AppSession, Log, Outputs};
+use rekindle_statemachine::apps::session::{AppSession, Log, Outputs, with_suffix};
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::apps::{SessionRef, limits};
 use rekindle_statemachine::ids::{Generation, SessionId};
@@ -44,9 +44,14 @@ fn locate(cluster: &ClusterService, id: &SessionId, only: Option<Generation>) ->
     if let Some((session, revision)) = state.apps().share(id).filter(|(session, _)| is_meant(session.generation)) {
         return Ok(Located::Unfinished(session, revision));
     }
-    let finished = cluster.consensus.history().find(state.apps(), id).map_err(unreadable)?;
-    let finished = finished.filter(|finished| finished.kind.is_of_app() && is_meant(finished.generation));
-    finished.map(|finished| Located::Finished(finished.generation)).ok_or_else(|| unknown(id))
+    // A session that has a successor has left its id to that.
+    for id in std::iter::once(id.clone()).chain(only.map(|generation| with_suffix(id, generation))) {
+        let finished = cluster.consensus.history().find(state.apps(), &id).map_err(unreadable)?;
+        if let Some(finished) = finished.filter(|finished| finished.kind.is_of_app() && is_meant(finished.generation)) {
+            return Ok(Located::Finished(finished.generation));
+        }
+    }
+    Err(unknown(id))
 }
 
 /// The generation of the session that [`find`] would return.

@@ -1,4 +1,4 @@
-//! Delivers signals, requests and callbacks to roles that run code, and reads the values that those roles publish.
+//! Delivers signals and requests to roles that run code, and reads the values that those roles publish.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,30 +6,21 @@ use std::time::Duration;
 use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
-use rekindle_statemachine::apps::inbox::{Delivery, RequestKey, callback_name};
-use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::inbox::{Delivery, RequestKey};
 use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::ids::{Generation, RequestId, SessionId};
 use tokio::time::{Instant, timeout_at};
 
+use super::callbacks::inline;
 use super::follow::Follower;
 use super::lookup::{self, Found};
 use crate::services::apps::{AppsService, values};
 use crate::services::authorization::Caller;
 
 const MAX_QUERY_WAIT: Duration = Duration::from_mins(1);
-
-/// Converts and validates a payload that must fit in the log, because it is never moved to the blob store.
-fn inline(wire: Option<v1::Payload>, what: &str) -> Result<Payload, RequestError> {
-    let payload = convert::payload(wire);
-    payload.check_inline(what)?;
-    if payload.content_type == REFERENCE {
-        return Err(RequestError::invalid(format!("the content type `{REFERENCE}` of {what} is reserved")));
-    }
-    Ok(payload)
-}
+/// How long after a late signal its session may still be returning. It is below the timeout of the HTTP API.
+const RETURN_TIMEOUT_MS: u64 = 4_000;
 
 /// Extracts the signal of a start request. With a signal, `reuse` or debouncing, the session id alone
 /// does not make a retry idempotent, so the request id is returned too.
@@ -78,7 +69,7 @@ pub(crate) async fn send(
     }
     let request_id = request::request_id(&request.request_id)?;
     let reply = commit(service, caller, (Some(request_id), None), request).await?;
-    Ok(v1::AppSignalReply { buffered: reply == AppReply::Buffered })
+    Ok(v1::AppSignalReply { buffered: reply == AppReply::Buffered, duplicate: false })
 }
 
 pub(crate) async fn ask(
@@ -139,19 +130,23 @@ fn published(found: Found, role: &str) -> Result<(v1::AppQueryReply, bool), Requ
     Ok((v1::AppQueryReply { value: values.get(id).cloned().map(Into::into), role }, is_active && !is_asking))
 }
 
-pub(crate) async fn call_back(
+/// Holds back the answer to a start-or-signal while its session may be returning, and refuses it if the session does.
+pub(crate) async fn confirm(
     service: &AppsService,
-    caller: &Caller,
-    request: v1::AppCallbackRequest,
+    caller: Caller,
+    (id, session): (SessionId, Generation),
+    signal: u64,
 ) -> Result<(), RequestError> {
-    let (id, name) = (SessionId(request.id), callback_name(&request.token));
-    let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
-    // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
-    service.cluster.consensus.read_barrier().await?;
-    let is_open =
-        service.cluster.replica.state().apps().find(&id).is_some_and(|it| it.signals.callback_role(&name).is_some());
-    if !is_open {
-        return Err(Refusal::UnknownCallback.into());
+    let mut follower = Follower::of(Arc::clone(&service.cluster), caller, id.clone(), session);
+    loop {
+        let since = match follower.look().await? {
+            Found::Finished(record) if record.1.unread.contains(&signal) => return Err(Refusal::Finished(id).into()),
+            found => found.unfinished().and_then(|session| session.late_since(signal)),
+        };
+        let Some(since) = since else { return Ok(()) };
+        let left_ms = (since.0 + RETURN_TIMEOUT_MS).saturating_sub(service.cluster.replica.now().0);
+        let deadline = Instant::now() + Duration::from_millis(left_ms);
+        let Ok(changed) = timeout_at(deadline, follower.changed()).await else { return Ok(()) };
+        changed?;
     }
-    service.commit(caller, Some(request_id), AppCommand::Callback { id, name, payload }).await.map(drop)
 }

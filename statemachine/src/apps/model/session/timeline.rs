@@ -92,6 +92,28 @@ pub enum Kind {
     WaitAnswered {
         key: String,
     },
+    /// The role has claimed, under `key`, a step that the role `from` had run under `former_key` before a rollback.
+    StepClaimed {
+        key: String,
+        from: RoleId,
+        former_key: String,
+    },
+    /// The role has claimed the child that it had requested under this id before a rollback.
+    ChildClaimed {
+        id: String,
+    },
+    /// Only adds to the timeline's total.
+    ModelUsed(ModelUsage),
+}
+
+/// Begins a preview that describes a model call as JSON.
+pub const MODEL_CALL: &str = r#"{"model_call":"#;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ModelUsage {
+    pub calls: u64,
+    pub input_tokens: u64,
+    pub output_tokens: u64,
 }
 
 /// Entries are kept encoded, because most are never read and a waiting session should take little memory.
@@ -101,6 +123,9 @@ pub struct Timeline {
     encoded: Vec<u8>,
     count: usize,
     omitted: u64,
+    /// Includes the calls whose entries are omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    model_usage: Option<Box<ModelUsage>>,
 }
 
 impl Timeline {
@@ -115,6 +140,10 @@ impl Timeline {
         self.omitted
     }
 
+    pub fn model_usage(&self) -> Option<ModelUsage> {
+        self.model_usage.as_deref().copied()
+    }
+
     pub(crate) fn omit(&mut self, count: u64) {
         self.omitted = self.omitted.saturating_add(count);
     }
@@ -124,6 +153,13 @@ impl Timeline {
     }
 
     pub(crate) fn push(&mut self, entry: &Entry) {
+        if let Kind::ModelUsed(used) = &entry.kind {
+            let total = self.model_usage.get_or_insert_default();
+            total.calls = total.calls.saturating_add(used.calls);
+            total.input_tokens = total.input_tokens.saturating_add(used.input_tokens);
+            total.output_tokens = total.output_tokens.saturating_add(used.output_tokens);
+            return;
+        }
         self.encoded.extend(bytes::encode(entry));
         self.count += 1;
         if self.count <= limits::TIMELINE_ENTRIES && self.encoded.len() <= limits::TIMELINE_BYTES {

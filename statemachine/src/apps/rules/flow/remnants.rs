@@ -10,7 +10,7 @@ use crate::cluster::leases::Host;
 use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};
 
-/// Creates a session's remnant. Called just before the session is terminated.
+/// Creates a session's remnant. Called just before the session is terminated, or finishes while an interrupted step runs.
 pub(crate) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some(session) = context.state.session(generation) else { return };
     let delegates = session.placement.delegations().iter().map(|delegation| &delegation.share.host);
@@ -24,7 +24,9 @@ pub(crate) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
     };
     if !remnant.hosts.is_empty() && (remnant.key.is_some() || !remnant.limits.is_empty()) {
         remnant.count(context.index, true);
-        context.state.flow.remnants.insert(generation, remnant);
+        if let Some(earlier) = context.state.flow.remnants.insert(generation, remnant) {
+            earlier.count(context.index, false);
+        }
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         spilled_bytes: _,
         earlier: _,
     } = &mut renumbered;
-    let Signals { buffered, count: _, inbox: _ } = signals;
+    let Signals { buffered, count: _, inbox: _, successor: _ } = signals;
     for signal in buffered {
         signal.role = require(signal.role, &format!("a signal `{}`", signal.name()))?;
     }

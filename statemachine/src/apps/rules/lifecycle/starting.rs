@@ -18,6 +18,7 @@ use crate::apps::rules::recovery::revocations;
 use crate::apps::rules::recovery::rewind;
 use crate::apps::rules::{flow, observations, signals};
 use crate::cluster::features::Feature;
+use crate::encoding::bytes;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::printable::excerpt;
 use crate::reply::{AppReply, Refusal};
@@ -66,10 +67,20 @@ impl Saved {
 }
 
 pub(crate) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
-    start_from(context, start, None)
+    start_from(context, start, None, false)
 }
 
-fn start_from(context: &mut ApplyContext<'_>, start: &Start, saved: Option<&Saved>) -> Result<AppReply, Refusal> {
+/// Applies a start that was accepted earlier, so a full queue does not refuse it.
+pub(super) fn repeat(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
+    start_from(context, start, None, true)
+}
+
+fn start_from(
+    context: &mut ApplyContext<'_>,
+    start: &Start,
+    saved: Option<&Saved>,
+    is_accepted: bool,
+) -> Result<AppReply, Refusal> {
     check(start)?;
     flow::check(start)?;
     if let Some(reply) = flow::debounce(context, start) {
@@ -83,7 +94,7 @@ fn start_from(context: &mut ApplyContext<'_>, start: &Start, saved: Option<&Save
             let unknown = resolved.err().filter(|refusal| matches!(refusal, Refusal::UnknownWorkflow(_)));
             return Err(unknown.unwrap_or_else(|| Refusal::IdInUse(start.id.clone())));
         }
-        Some(true) if !is_reused => return send_signal(context, start).and(Ok(AppReply::Started { created: false })),
+        Some(true) if !is_reused => return signal_existing(context, start),
         Some(true) | None => {}
     }
     let (id, spec) = resolved?;
@@ -106,7 +117,9 @@ fn start_from(context: &mut ApplyContext<'_>, start: &Start, saved: Option<&Save
     let generation = Generation(context.entry);
     let mut session = new_session(start, generation, (id, spec), context.now);
     session.stable_keys = context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.stable_keys);
-    check_capacity(context, &session, spec)?;
+    if !is_accepted {
+        check_capacity(context, &session, spec)?;
+    }
     session.apps.clone_from(&start.apps);
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);
@@ -124,6 +137,30 @@ fn start_from(context: &mut ApplyContext<'_>, start: &Start, saved: Option<&Save
     send_signal(context, start)?;
     wake(context, generation, host)?;
     Ok(AppReply::Started { created: true })
+}
+
+/// Handles a start whose id is in use. See `succession` for a signal that the session does not receive.
+fn signal_existing(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
+    send_signal(context, start)?;
+    let is_tracked = start.signal.is_some() && context.level.has(Feature::Successors);
+    if let Some(session) = context.state.find(&start.id).filter(|_| is_tracked) {
+        let signal = session.signals.count;
+        if start.reuses_finished {
+            context.change(session.generation, |session, _, _| note_successor(session, start))?;
+        } else if session.late_since(signal).is_some() {
+            return Ok(AppReply::Late { session: session.generation, signal });
+        }
+    }
+    Ok(AppReply::Started { created: false })
+}
+
+fn note_successor(session: &mut AppSession, start: &Start) {
+    let successor = session.signals.successor.get_or_insert_default();
+    let before = successor.bytes() as u64;
+    successor.start = bytes::encode(&Start { input: <_>::default(), signal: None, host: None, ..start.clone() }).into();
+    successor.input = start.input.clone();
+    successor.add(session.signals.count, &session.signals.buffered);
+    session.bytes = (session.bytes + successor.bytes() as u64).saturating_sub(before);
 }
 
 /// Sends the start's signal, if it has one.
@@ -213,7 +250,7 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         apps: saved.apps.clone(),
         ..Start::default()
     };
-    let reply = start_from(context, &start, Some(saved))?;
+    let reply = start_from(context, &start, Some(saved), false)?;
     if saved.starts_fork {
         revocations::register(context, Generation(context.entry));
     }

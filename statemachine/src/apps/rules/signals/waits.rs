@@ -5,8 +5,8 @@ use rekindle_protocol::image::RoleId;
 use crate::apps::model::interactions::shown::Value;
 use crate::apps::model::session::timeline::Kind;
 use crate::apps::model::{
-    ADDRESS_SEPARATOR, AppSession, CALLBACK_PREFIX, HeldReply, Inbox, Listener, NEVER, Note, Payload, Signal, Wait,
-    limits,
+    ADDRESS_SEPARATOR, AppSession, CALLBACK_PREFIX, Event, HeldReply, Inbox, Listener, NEVER, Note, Payload, Signal,
+    Wait, limits,
 };
 use crate::apps::rules::timeline::note_entry;
 use crate::cluster::features::Feature;
@@ -23,6 +23,7 @@ pub(crate) fn change_inbox(session: &mut AppSession, change: impl FnOnce(&mut In
 
 /// Ends the wait that a received signal answers. The agent selects the wait by the same rule.
 pub(crate) fn end_wait(session: &mut AppSession, signal: &Signal) {
+    session.signals.successor.iter_mut().for_each(|successor| successor.note_received(signal.number));
     let mut waits = session.signals.waits();
     let wait =
         waits.find(|it| it.role == signal.role && it.listener.accepts(signal) && it.timer(&session.timers).is_some());
@@ -91,11 +92,28 @@ pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, no
             open_callback(session, role, name, now);
         }
         Note::CloseCallback { name } => close_callback(session, name),
+        Note::Expect { name, form, is_web } => change_inbox(session, |inbox| {
+            inbox.expectations.describe(name, form, *is_web, |name| inbox.callbacks.contains_key(name));
+        }),
+        Note::Unread(number) => take_back(session, role, *number),
+    }
+}
+
+fn take_back(session: &mut AppSession, role: RoleId, number: u64) {
+    let signal = session.roles[role.index()].journal.events.iter().rev().find_map(|event| match event {
+        Event::Signal(signal) if signal.number == number => Some(signal),
+        _ => None,
+    });
+    if let (Some(signal), Some(successor)) = (signal, &mut session.signals.successor) {
+        successor.take_back(signal);
     }
 }
 
 pub(crate) fn close_callback(session: &mut AppSession, name: &str) {
-    change_inbox(session, |inbox| _ = inbox.callbacks.remove(name));
+    change_inbox(session, |inbox| {
+        inbox.callbacks.remove(name);
+        inbox.expectations.remove(name);
+    });
     session.signals.buffered.retain(|signal| signal.label != name);
 }
 
@@ -108,12 +126,17 @@ fn note_overwritten(session: &mut AppSession, role: RoleId, before: Value) {
 
 /// Makes the reply to a request readable by the client, unless the request already has a reply.
 pub(crate) fn release_reply(session: &mut AppSession, signal: u64, reply: Result<Payload, String>) {
+    let mut used = None;
     change_inbox(session, |inbox| {
+        used = inbox.expectations.judge(signal, reply.is_ok()).inspect(|name| _ = inbox.callbacks.remove(name));
         if let Some(exchange) = inbox.exchanges.iter_mut().find(|it| it.signal == signal) {
             exchange.reply.get_or_insert(reply);
             inbox.trim_exchanges();
         }
     });
+    if let Some(name) = used {
+        session.signals.buffered.retain(|other| other.label != name || other.number == signal);
+    }
 }
 
 fn listen(session: &mut AppSession, role: RoleId, listener: &Listener, timeout_ms: Option<u64>, now: EntryTime) {
@@ -137,6 +160,7 @@ fn listen(session: &mut AppSession, role: RoleId, listener: &Listener, timeout_m
 
 fn open_callback(session: &mut AppSession, role: RoleId, name: &str, now: EntryTime) {
     if session.signals.callback_role(name).is_some()
+        || session.signals.expectation(name).is_some_and(|it| it.is_used)
         || session.signals.buffered.iter().any(|signal| signal.label == name)
     {
         return;

@@ -1,0 +1,113 @@
+//! Describes and delivers callbacks. No error reveals whether a session exists.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rekindle_proto::convert::{apps as convert, request};
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::blobs::REFERENCE;
+use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
+use rekindle_statemachine::apps::expectations::delivery_key;
+use rekindle_statemachine::apps::inbox::{RequestKey, callback_name};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::{RequestId, SessionId};
+use tokio::time::{Instant, timeout_at};
+
+use super::follow::Follower;
+use super::lookup::{self, Found};
+use crate::services::authorization::Caller;
+use crate::services::cluster::ClusterService;
+
+/// How long a delivery waits for the role's verdict. An attempt of the HTTP API's call times out later.
+const VERDICT_TIMEOUT: Duration = Duration::from_millis(1_500);
+const DUPLICATE: v1::AppSignalReply = v1::AppSignalReply { buffered: false, duplicate: true };
+
+/// Converts and validates a payload that must fit in the log, because it is never moved to the blob store.
+pub(super) fn inline(wire: Option<v1::Payload>, what: &str) -> Result<Payload, RequestError> {
+    let payload = convert::payload(wire);
+    payload.check_inline(what)?;
+    if payload.content_type == REFERENCE {
+        return Err(RequestError::invalid(format!("the content type `{REFERENCE}` of {what} is reserved")));
+    }
+    Ok(payload)
+}
+
+pub(crate) async fn inspect(
+    cluster: &ClusterService,
+    id: &SessionId,
+    token: &str,
+) -> Result<v1::AppCallbackInfo, RequestError> {
+    cluster.consensus.read_barrier().await?;
+    if !lookup::exists(cluster, id)? {
+        return Err(Refusal::UnknownCallback.into());
+    }
+    describe(&lookup::find(cluster, id, None).await?, &callback_name(token))
+}
+
+fn describe(found: &Found, name: &str) -> Result<v1::AppCallbackInfo, RequestError> {
+    let info = match found {
+        Found::Finished(record) => {
+            let is_used = record.1.used_callbacks.iter().any(|used| used == name);
+            is_used.then(|| v1::AppCallbackInfo { web: true, used: true, ..<_>::default() })
+        }
+        Found::Unfinished(session, _) => {
+            let expected = session.signals.expectation(name).cloned().unwrap_or_default();
+            (expected.is_used || session.signals.callback_role(name).is_some()).then(|| v1::AppCallbackInfo {
+                form: expected.form,
+                web: expected.is_web,
+                used: expected.is_used,
+                awaited: session.signals.is_awaited(name),
+            })
+        }
+    };
+    info.ok_or_else(|| Refusal::UnknownCallback.into())
+}
+
+pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
+    cluster: &Arc<ClusterService>,
+    caller: &Caller,
+    request: v1::AppCallbackRequest,
+    commit: impl FnOnce(RequestId, AppCommand) -> F,
+) -> Result<v1::AppSignalReply, RequestError> {
+    let (id, name) = (SessionId(request.id), callback_name(&request.token));
+    let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
+    // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
+    let info = inspect(cluster, &id, &request.token).await?;
+    if info.used {
+        return Ok(DUPLICATE);
+    }
+    let key = delivery_key(&name, &payload);
+    let mut follower = Follower::new(Arc::clone(cluster), caller.clone(), id.0.clone(), false).await?;
+    let committed = commit(request_id, AppCommand::Callback { id, name: name.clone(), payload }).await;
+    if committed.is_err() && info.web && describe(&follower.look().await?, &name)?.used {
+        return Ok(DUPLICATE);
+    }
+    committed?;
+    if !info.web {
+        return Ok(v1::AppSignalReply::default());
+    }
+    let deadline = Instant::now() + VERDICT_TIMEOUT;
+    loop {
+        if let Some(reply) = verdict(&follower.look().await?, &name, &key)? {
+            return Ok(reply);
+        }
+        match timeout_at(deadline, follower.changed()).await {
+            Ok(changed) => changed?,
+            Err(_) => return Ok(v1::AppSignalReply { buffered: true, duplicate: false }),
+        }
+    }
+}
+
+/// `None` until the role has judged the delivery with this key, or has accepted another.
+fn verdict(found: &Found, name: &str, key: &RequestKey) -> Result<Option<v1::AppSignalReply>, RequestError> {
+    let exchange = match found {
+        Found::Unfinished(session, _) => session.signals.exchange(key),
+        Found::Finished(record) => record.1.exchange(key),
+    };
+    match exchange.and_then(|exchange| exchange.reply.as_ref()) {
+        Some(Ok(_)) => Ok(Some(v1::AppSignalReply::default())),
+        Some(Err(reason)) => Err(RequestError::invalid(reason.clone())),
+        None => Ok(describe(found, name)?.used.then_some(DUPLICATE)),
+    }
+}
