@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import inspect
 import json
 import math
 import os
@@ -10,7 +12,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from weakref import WeakSet
 
-from . import codecs
+from . import callbacks, codecs
+from .callbacks import CallbackRequest, Verify
 from .durations import Duration, seconds
 from .errors import PayloadError, PayloadTooLarge, UsageError, printable
 
@@ -23,6 +26,9 @@ D = TypeVar("D")
 _VALUE_BYTES = 512 << 10
 _NAME_BYTES = 64
 _LABEL_BYTES = 256
+_PROMPT_CHARACTERS = 1000
+_SCALARS = (None, bool, int, float, str)
+"""Their names are all that a form needs."""
 _REMEMBERED_TOKENS = 256
 _MAX_TIMEOUT_MS = 1 << 50
 _URL_VARIABLE = "REKINDLE_PUBLIC_URL"
@@ -79,12 +85,24 @@ class Callback(Generic[T]):
 
     Attributes:
         path: The URL without its scheme and host.
+        request: The HTTP request that a web callback has accepted. It is empty until then, and if a test or a client
+            with a token has answered instead.
     """
 
-    def __init__(self, context: Signals, type: Any) -> None:
+    def __init__(
+        self, context: Signals, type: Any, web: bool = False, verify: Verify | None = None, prompt: str | None = None
+    ) -> None:
         from urllib.parse import quote
 
         run = context._enter_signals("callback")
+        if web and not run.is_extended:
+            raise UsageError("a web callback needs feature level 7\nhint: upgrade all nodes and agents")
+        if prompt is not None and not (isinstance(prompt, str) and len(prompt) <= _PROMPT_CHARACTERS):
+            raise UsageError(f"the `prompt` of a callback must be a string of at most {_PROMPT_CHARACTERS} characters")
+        if verify is not None and not callable(verify):
+            raise UsageError("`verify` must be a function that takes the request, and returns True or False")
+        self._is_web, self._verify = web, verify
+        self.request = CallbackRequest()
         progress = run.progress
         progress.note_call()
         self._context, self._run, self._type = context, run, type
@@ -97,6 +115,10 @@ class Callback(Generic[T]):
         self._is_open = True
         self.path = f"/api/v1/callbacks/{quote(session, safe='')}/{self._token}"
         run.checkpoint.holds += 1
+        if run.is_extended:
+            form = callbacks.form(type, prompt and printable(prompt))
+            expected = {"type": "expect", "name": self._token, "callback": True, "web": web, "form": form}
+            run.link.write(json.dumps(expected))
         header = {"type": "callback", "token": self._token, "public_url": self._base}
         run.link.write(json.dumps(header | {"key": key} if run.has_ledger else header))
 
@@ -126,11 +148,38 @@ class Callback(Generic[T]):
         A body of the wrong type is logged as a warning, and the URL can be used again.
         """
         if self._is_open:
-            received = await self._context._next_signal("callback", self._token, self._type, timeout, _UNSET)
+            judge = self._judge if self._is_web else None
+            wait = self._context._next_signal
+            received = await wait("callback", self._token, self._type, timeout, _UNSET, judge=judge)
             if received is not None:
                 self._value = received[1]
             self.close()
         return default if self._value is _UNSET else self._value
+
+    async def _judge(self, number: int, content_type: str, body: codecs.Body) -> tuple[int, Any] | None:
+        """Accepts a delivery of a web callback, unless it fails verification or has the wrong type."""
+        request = CallbackRequest()
+        if content_type == callbacks.DELIVERY:
+            request, content_type, body = callbacks.unpack(body)
+            if problem := await self._objection(request):
+                self._run.link.log("warning", f"a delivery of a callback is refused: `verify` {problem}")
+                _reply(self._run, number, ("", ()), "the delivery failed verification", mistyped=True)
+                return None
+        value = codecs.decode(content_type, body, self._type)
+        self.request = request
+        _reply(self._run, number, ("", ()), None, mistyped=True)
+        return number, value
+
+    async def _objection(self, request: CallbackRequest) -> str | None:
+        try:
+            verdict = self._verify is None or self._verify(request)
+            verdict = await verdict if inspect.isawaitable(verdict) else verdict
+        except UsageError:
+            raise
+        except Exception as error:
+            # A missing header must not let a sender crash the role.
+            return printable(f"raised {error!r}")
+        return None if verdict else f"returned {verdict!r}"
 
     def close(self) -> None:
         """Makes the URL invalid."""
@@ -241,12 +290,26 @@ class Signals:
         return None if received is None else Request(self, received[0], name, received[1])
 
     @overload
-    def callback(self, type: type[T]) -> Callback[T]: ...
+    def callback(
+        self, type: type[T], *, web: bool = False, verify: Verify | None = None, prompt: str | None = None
+    ) -> Callback[T]: ...
     @overload
-    def callback(self, type: Any = None) -> Callback[Any]: ...
-    def callback(self, type: Any = None) -> Callback[Any]:
-        """Opens a callback for a webhook or an approval link. Hand out its `url` in a step, and then await it."""
-        return Callback(self, type)
+    def callback(
+        self, type: Any = None, *, web: bool = False, verify: Verify | None = None, prompt: str | None = None
+    ) -> Callback[Any]: ...
+    def callback(
+        self, type: Any = None, *, web: bool = False, verify: Verify | None = None, prompt: str | None = None
+    ) -> Callback[Any]:
+        """Opens a callback for a webhook or an approval link. Hand out its `url` in a step, and then await it.
+
+        Args:
+            type: The annotation that decodes the body, and that gives the confirmation page its form.
+            web: Refuses a wrong body with status 400, answers a redelivery with 200, and provides `request`.
+            verify: Checks each request, for example its signature, and implies `web`. If it raises or returns a false
+                value, the delivery is refused and the URL stays open. Make it a step if its secret may change.
+            prompt: The heading of the confirmation page.
+        """
+        return Callback(self, type, bool(web) or verify is not None, verify, prompt)
 
     async def publish(self, value: Any) -> None:
         """Replaces the value that `handle.query` returns, also while the session waits and after it has finished.
@@ -272,7 +335,14 @@ class Signals:
         return run
 
     async def _next_signal(
-        self, call: str, name: str, type: Any, timeout: Duration | datetime | None, about: Any, state: Any = _UNSET
+        self,
+        call: str,
+        name: str,
+        type: Any,
+        timeout: Duration | datetime | None,
+        about: Any,
+        state: Any = _UNSET,
+        judge: Callable[[int, str, codecs.Body], Awaitable[tuple[int, Any] | None]] | None = None,
     ) -> tuple[int, Any] | None:
         """The number and payload of the next signal that has the type."""
         run = self._enter_signals(call)
@@ -297,6 +367,8 @@ class Signals:
             timeout = timeout.timestamp() - run.now_ms / 1000
         limit_ms = None if timeout is None else min(math.ceil(round(seconds(timeout) * 1000, 3)), _MAX_TIMEOUT_MS)
         began_ms = run.now_ms
+        if run.is_extended and call != "callback" and type not in _SCALARS:
+            run.inbox.describe(name, _type_name(type), lambda: callbacks.form(type))
         while True:
             left_ms = None if limit_ms is None else max(0, limit_ms - (run.now_ms - began_ms))
             fields = {"callback": call == "callback", "timeout_ms": left_ms, "type_name": _type_name(type)}
@@ -307,7 +379,13 @@ class Signals:
                 return None
             header, body = delivery
             try:
-                return header["number"], codecs.decode(header["content_type"], body, type)
+                if judge is None:
+                    return header["number"], codecs.decode(header["content_type"], body, type)
+                if accepted := await judge(header["number"], header["content_type"], body):
+                    return accepted
+            except asyncio.CancelledError:
+                run.inbox.put_back(name, delivery)
+                raise
             except PayloadError as error:
                 problem = printable(f"`{label}` has the wrong type, and is ignored: {error}")
                 run.link.log("warning", f"signal {problem}")

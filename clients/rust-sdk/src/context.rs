@@ -5,6 +5,7 @@ mod signals;
 mod source;
 #[cfg(test)]
 mod tests;
+mod web;
 
 use std::fmt;
 use std::future::poll_fn;
@@ -20,6 +21,7 @@ use rand::RngCore;
 
 pub use self::family::Family;
 pub use self::signals::{Callback, Request, Signal};
+pub use self::web::{CallbackRequest, Web};
 use crate::child::ChildCall;
 use crate::error::{Error, ErrorKind, Result};
 use crate::frames::{Restart, Take, ToAgent};

@@ -72,7 +72,8 @@ impl Host {
     }
 
     fn route(self: &Arc<Self>, frame: Frame, tasks: &mut JoinSet<()>) {
-        let (mut routes, id) = (self.routes(), frame.instance);
+        let id = if let FromAgent::Stopping { instance } = frame.kind { instance } else { frame.instance };
+        let mut routes = self.routes();
         if let Some(inbox) = routes.inboxes.get(&id) {
             let _ = inbox.send(frame);
             return;
@@ -120,6 +121,7 @@ impl Host {
         attempts.shutdown().await;
         if matches!(ending, Ending::Failed(_) | Ending::Aborted) {
             drop(instance.stragglers.write().await);
+            instance.threads.report();
         }
         {
             // The functions of steps may hold a context, and so the instance itself.

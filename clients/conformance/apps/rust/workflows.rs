@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rekindle_sdk::{App, Context, Result, RoleSettings};
+use rekindle_sdk::{App, Context, Result, RoleSettings, Web};
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -17,6 +17,8 @@ async fn main() -> ExitCode {
         .workflow("double", |_: Context, number: i64| async move { Ok(2 * number) })
         .workflow("refund", refund)
         .workflow("named", named)
+        .workflow("hook", hook)
+        .add_workflow(App::without_protocol("blocking").max_concurrent_per_key(1).role("blocking", blocking))
         .add_workflow(App::without_protocol("counter").role_with(
             "counter",
             counter,
@@ -62,4 +64,26 @@ async fn counter(ctx: Context) -> Result<i64> {
         total += add.payload;
         add.reply(&total)?;
     }
+}
+
+async fn hook(ctx: Context) -> Result<i64> {
+    let callback = ctx.web_callback(Web::default().verify(|request| request.query == "signed"))?;
+    ctx.publish(&callback.url()?).await?;
+    Ok(callback.receive().await?)
+}
+
+async fn hold(directory: PathBuf) -> Result {
+    let cancellation = rekindle_sdk::cancellation()?;
+    let thread = tokio::task::spawn_blocking(move || {
+        while !directory.join("release").exists() {
+            std::fs::write(directory.join(if cancellation.is_cancelled() { "told" } else { "began" }), "")?;
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Ok(())
+    });
+    thread.await?
+}
+
+async fn blocking(ctx: Context, directory: PathBuf) -> Result {
+    Ok(ctx.step("hold", move || hold(directory.clone())).cancel_grace(Duration::from_millis(100)).await?)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 
 use super::Context;
+use super::web::Web;
 use crate::error::{Error, ErrorKind, shortened};
 use crate::frames::ToAgent;
 use crate::instance::inbox::Received;
@@ -29,6 +30,7 @@ pub struct Signal<'a> {
     context: &'a Context,
     name: String,
     is_callback: bool,
+    web: Option<&'a Web>,
     timeout: Option<Duration>,
     about: Option<Result<Payload, Error>>,
     state: Option<Result<Payload, Error>>,
@@ -52,6 +54,7 @@ pub struct Callback<T> {
     token: String,
     base: String,
     is_used: bool,
+    web: Option<Web>,
     value: PhantomData<fn() -> T>,
 }
 
@@ -67,11 +70,36 @@ impl Context {
     /// # Ok(()) }
     /// ```
     pub fn signal(&self, name: &str) -> Signal<'_> {
-        Signal { context: self, name: name.to_owned(), is_callback: false, timeout: None, about: None, state: None }
+        Signal {
+            context: self,
+            name: name.to_owned(),
+            is_callback: false,
+            web: None,
+            timeout: None,
+            about: None,
+            state: None,
+        }
     }
 
     /// Opens a callback for a webhook or an approval link. Hand out its URL in a step, and then wait for it.
     pub fn callback<T: Decode>(&self) -> Result<Callback<T>, Error> {
+        self.open_callback(None)
+    }
+
+    /// Opens a callback that decodes forms, refuses a wrong delivery without using up its URL, and answers a redelivery with 200.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] below feature level 7, and [`ErrorKind::Limit`] if the prompt and the schema exceed 8 KiB.
+    pub fn web_callback<T: Decode>(&self, web: Web) -> Result<Callback<T>, Error> {
+        if !self.instance.is_extended {
+            let problem = "`Context::web_callback` needs feature level 7\nhint: upgrade all nodes and agents";
+            return Err(Error::new(ErrorKind::Usage, problem));
+        }
+        self.open_callback(Some(web))
+    }
+
+    fn open_callback<T: Decode>(&self, web: Option<Web>) -> Result<Callback<T>, Error> {
+        let form = web.as_ref().unwrap_or(&Web::default()).form::<T>()?;
         let (mut state, start) = (self.enter_signals("callback")?, &self.instance.start);
         self.instance.store_choices(&mut state, false);
         state.requests.progress.note_call();
@@ -83,13 +111,16 @@ impl Context {
         state.callbacks.insert(token.clone());
         let base = std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty());
         let base = base.as_ref().unwrap_or(&start.public_url).trim_end_matches('/').to_owned();
+        if self.instance.is_extended {
+            self.instance.port.write(ToAgent::Expect { name: token.clone(), callback: true, web: web.is_some(), form });
+        }
         self.instance.port.write(ToAgent::Callback {
             token: token.clone(),
             key,
             closed: false,
             public_url: base.clone(),
         });
-        Ok(Callback { context: self.clone(), session, token, base, is_used: false, value: PhantomData })
+        Ok(Callback { context: self.clone(), session, token, base, is_used: false, web, value: PhantomData })
     }
 
     /// Replaces the value that [`Handle::query`](crate::client::Handle::query) returns, also after the session has finished.
@@ -175,8 +206,19 @@ impl Signal<'_> {
         let deadline_ms = self.timeout.map(|timeout| instance.state().now_ms + milliseconds(timeout));
         let type_name = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().trim_end_matches('>');
         while let Some((number, payload)) = self.listen(deadline_ms, type_name, about.clone()).await? {
+            let verified = if let Some(web) = self.web { web.unpack(payload) } else { Some(payload) };
+            let Some(payload) = verified else {
+                instance.log("warning", "a delivery of a callback failed verification, and is ignored");
+                reject(instance, number, "the delivery failed verification", true);
+                continue;
+            };
             match payload.decode() {
-                Ok(payload) => return Ok(Some(Request { payload, context: self.context.clone(), number })),
+                Ok(payload) => {
+                    if self.web.is_some() {
+                        instance.port.write(ToAgent::Reply { signal: number, error: None, mistyped: true });
+                    }
+                    return Ok(Some(Request { payload, context: self.context.clone(), number }));
+                }
                 Err(error) => {
                     let problem = format!("`{}` has the wrong type, and is ignored: {error}", self.label());
                     instance.log("warning", &format!("signal {problem}"));
@@ -306,7 +348,7 @@ impl<T: Decode> Callback<T> {
     }
 
     fn signal(&self) -> Signal<'_> {
-        Signal { is_callback: true, ..self.context.signal(&self.token) }
+        Signal { is_callback: true, web: self.web.as_ref(), ..self.context.signal(&self.token) }
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 
 use crate::frames::{Frame, FromAgent, ToAgent};
+use crate::instance::cancellation::Stage;
 use crate::instance::{self, Instance};
 
 /// Most waits are shorter, and then cost no `idle` frame.
@@ -73,6 +74,7 @@ pub(super) async fn drive(
                         return Ending::Abandoned;
                     }
                     None | Some(Frame { kind: FromAgent::Abort { .. }, .. }) => return Ending::Aborted,
+                    Some(Frame { kind: FromAgent::Stopping { .. }, .. }) => instance.threads.advance(Stage::Stopping),
                     frame => break frame,
                 },
                 Some(_) = attempts.join_next() => break None,

@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result, is_terminal, summary};
 use crate::frames::{Adopt, ToAgent, UndoMode};
 use crate::instance::attempt::{Options, Plan};
+use crate::instance::cancellation::Stage;
 use crate::instance::compensations::Compensation;
 use crate::instance::functions::Action;
 use crate::instance::progress::Progress;
@@ -45,8 +46,14 @@ pub(super) async fn live(
     if returned.as_ref().is_err_and(|error| is_terminal(&**error)) {
         // The agent cannot apply the grace period, because it learns of the error only after the steps.
         instance.state().steps.start_grace();
+        instance.threads.advance(Stage::Stopping);
     }
     until(&instance, |state| !state.steps.is_pending()).await;
+    if instance.is_extended && returned.is_ok() {
+        until(&instance, |state| !state.inbox.is_withdrawing()).await;
+        instance.state().inbox.report_unread(&instance.port);
+    }
+    instance.threads.report();
 
     let cancelled = instance.state().cancelled.is_some();
     let (result, error) = match returned {

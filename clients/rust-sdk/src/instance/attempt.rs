@@ -1,6 +1,7 @@
 //! Runs one attempt of a step, and reports its outcome.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::channel::oneshot;
@@ -10,6 +11,7 @@ use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::cancellation::{GivesUp, Threads};
 use super::compensations::Undo;
 use super::functions::{Action, Returned};
 use crate::error::{BoxError, Error, ErrorKind, Result, is_marked, is_terminal, summary};
@@ -90,6 +92,8 @@ pub(crate) struct Attempt {
     pub(crate) port: Port,
     pub(crate) request: u64,
     pub(crate) number: u32,
+    /// The failed runs before restarts and resumes, which the retry policy does not count.
+    pub(crate) reruns: u32,
     pub(crate) idempotency_key: String,
     pub(crate) beginning: Beginning,
     /// Ends the content type of a successful outcome.
@@ -100,6 +104,8 @@ pub(crate) struct Attempt {
     pub(crate) abandoned: Shared<oneshot::Receiver<()>>,
     pub(crate) stragglers: Arc<RwLock<()>>,
     pub(crate) undo_keys: UndoKeys,
+    pub(crate) threads: Arc<Threads>,
+    pub(crate) is_given_up: Arc<AtomicBool>,
 }
 
 /// The idempotency keys for the compensation of a success that the role does not get.
@@ -141,6 +147,7 @@ impl Drop for Owned {
 impl Attempt {
     pub(crate) async fn run(self) {
         let this = Arc::new(self);
+        let _gives_up = GivesUp(Arc::clone(&this.is_given_up));
         let mut success = None;
         let (outcome, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
             (Outcome::Unknown, Some(this.plan.unknown_outcome().to_string()), Payload::default())
@@ -183,6 +190,7 @@ impl Attempt {
         let Some(grace) = self.plan.options.grace() else { return std::future::pending().await };
         self.role_failed.notified().await;
         tokio::time::sleep(grace).await;
+        self.threads.report();
         format!("step `{}` was interrupted because the session is stopping", self.plan.name)
     }
 
@@ -246,6 +254,7 @@ impl Attempt {
     /// Stops a call that has timed out. If a retry would follow, it waits for the call's end, and a success still counts.
     async fn overrun(self: &Arc<Self>, mut task: Owned, limit: Duration) -> Result<Result<Payload, Error>, Miss> {
         task.0.abort();
+        self.is_given_up.store(true, Ordering::Relaxed);
         let options = &self.plan.options;
         let may_overlap = options.idempotent && options.undo.is_none();
         let is_retried = self.failure(Miss::Timeout { may_retry: true }, false).await.retry;
@@ -275,7 +284,12 @@ impl Attempt {
             return self.warn(&format!("still ran after its {limit}, and has succeeded; its effect stays"));
         };
         self.warn(&format!("still ran after its {limit}, and has succeeded; it is compensated now"));
-        let identity = Arc::new(Attempt { idempotency_key: idempotency_key.to_owned(), ..self.clone() });
+        let identity = Arc::new(Attempt {
+            idempotency_key: idempotency_key.to_owned(),
+            is_given_up: Arc::default(),
+            threads: Arc::new(Threads::new(None)),
+            ..self.clone()
+        });
         match CURRENT.scope(identity, panics::catch(async move { (undo.function)(result).await })).await {
             Ok(()) => {
                 let mut undone = Some(self.plan.key.clone());

@@ -40,6 +40,13 @@ impl Inbox {
         !self.unclaimed.is_empty()
     }
 
+    /// Tells the agent which signals no call has taken.
+    pub(crate) fn report_unread(&self, port: &Port) {
+        for (_, (signal, _)) in &self.unclaimed {
+            port.write(ToAgent::Unread { signal: *signal });
+        }
+    }
+
     pub(crate) fn forget_requests(&mut self) {
         self.waits.clear();
     }

@@ -59,7 +59,7 @@ impl Steps {
 
     /// Handles `run`.
     pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
-        let Run { request, unknown: interrupted, timed_out, execution, key } = run;
+        let Run { request, unknown: interrupted, timed_out, reruns, execution, key } = run;
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
         let derive = |prefix: &str, suffix: &str| {
@@ -97,11 +97,14 @@ impl Steps {
             port,
             request,
             number: step.attempt,
+            reruns,
             idempotency_key,
             beginning,
             undo_description,
             undo_keys: undo_keys.unwrap_or_default(),
             role_failed,
+            threads: Arc::clone(&instance.threads),
+            is_given_up: Arc::default(),
             abandoned: abandoned.shared(),
             stragglers: Arc::clone(&instance.stragglers),
         })

@@ -1,15 +1,12 @@
-//! Signals, requests, callbacks and published values.
+//! Signals, requests and published values.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use rekindle_console::apps::{random_id, views};
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::payload::JSON;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -17,12 +14,8 @@ use serde_json::value::RawValue;
 use super::error::{ApiError, Reply};
 use super::extract::{Body, Caller, Parameters, Segments};
 use super::sessions::{DEFAULT_WAIT_MS, IDEMPOTENCY_KEY, decode};
-use crate::Site;
 
 const DEFAULT_QUERY_WAIT_MS: u64 = 5_000;
-/// The limit is small, because a callback's body is read before its token is checked.
-const MAX_CALLBACK_BYTES: usize = 1 << 20;
-const CALLBACK_BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -100,28 +93,4 @@ pub(super) async fn query(
     let (role, wait_ms) = (query.role.unwrap_or_default(), query.wait_ms.unwrap_or(DEFAULT_QUERY_WAIT_MS));
     let reply = client.query_app_session(v1::AppQueryRequest { id, role, wait_ms }).await?;
     Ok(Json(views::query(&reply)).into_response())
-}
-
-/// The URL is the credential, so the request may come from any site and user.
-pub(super) async fn callback(
-    State(site): State<Arc<Site>>,
-    Segments((id, token)): Segments<(String, String)>,
-    request: Request,
-) -> Reply {
-    let declared = request.headers().get(header::CONTENT_TYPE);
-    let claims_json = declared.is_some_and(|kind| kind.as_bytes().starts_with(JSON.as_bytes()));
-    let body = axum::body::to_bytes(request.into_body(), MAX_CALLBACK_BYTES);
-    let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "INVALID", "the body did not arrive within 30 seconds");
-    let large = |_| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "LIMIT", "the body is incomplete or exceeds 1 MiB");
-    let body = tokio::time::timeout(CALLBACK_BODY_TIMEOUT, body).await.map_err(late)?.map_err(large)?;
-    // The sender cannot choose the content type, because an SDK's native formats can name classes to instantiate.
-    let payload = match (serde_json::from_slice::<&RawValue>(&body), str::from_utf8(&body)) {
-        _ if body.is_empty() => None,
-        (Ok(json), _) => decode(Some(json), None)?,
-        (Err(error), _) if claims_json => return Err(ApiError::invalid(&format!("invalid body: {error}"))),
-        (_, Ok(text)) => Some(v1::Payload { content_type: JSON.to_owned(), data: json!(text).to_string().into() }),
-        (_, Err(_)) => Some(v1::Payload { content_type: "application/octet-stream".to_owned(), data: body.clone() }),
-    };
-    site.callbacks.use_app_callback(v1::AppCallbackRequest { request_id: Vec::new(), id, token, payload }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,6 +16,8 @@ from ..transport.link import Link
 from .checkpoints.progress import Progress
 from .mailbox import Delivery
 from .tasks import Tasks
+
+_REMEMBERED_FORMS = 16
 
 
 @dataclass
@@ -29,7 +33,7 @@ class _Listen:
 class Inbox:
     """A cancelled call withdraws its request. A signal that crosses the withdrawal is left to the next call."""
 
-    __slots__ = ("_link", "_progress", "_tasks", "_unclaimed", "listens")
+    __slots__ = ("_described", "_link", "_progress", "_tasks", "_unclaimed", "listens")
 
     def __init__(self, link: Link, progress: Progress, tasks: Tasks) -> None:
         self._link = link
@@ -37,6 +41,7 @@ class Inbox:
         self._tasks = tasks
         self.listens: dict[int, _Listen] = {}
         self._unclaimed: list[tuple[str, Delivery]] = []
+        self._described: tuple[tuple[str, str], ...] = ()
 
     def is_empty(self) -> bool:
         """Whether a checkpoint would lose nothing."""
@@ -63,6 +68,24 @@ class Inbox:
                 self._withdraw(listen)
             raise
         return received
+
+    def describe(self, name: str, type_name: str, form: Callable[[], str]) -> None:
+        """Sends the form for the waits with this name and type, unless it was sent recently."""
+        if (name, type_name) not in self._described:
+            self._described = (*self._described, (name, type_name))[-_REMEMBERED_FORMS:]
+            self._link.write(json.dumps({"type": "expect", "name": name, "type_name": type_name, "form": form()}))
+
+    def put_back(self, name: str, delivery: Delivery) -> None:
+        """Leaves a signal to the next call."""
+        self._unclaimed.insert(0, (name, delivery))
+
+    async def report_unread(self) -> None:
+        """Tells the agent which signals the role, which has returned, did not read."""
+        # The session may be cancelled meanwhile.
+        with contextlib.suppress(asyncio.CancelledError):
+            await self.settle()
+        for _, (header, _) in self._unclaimed:
+            self._link.write(json.dumps({"type": "unread", "signal": header["number"]}))
 
     def take(self, name: str) -> Delivery | None:
         """Removes the oldest unclaimed signal of this name."""

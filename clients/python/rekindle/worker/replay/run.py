@@ -13,6 +13,7 @@ from ..transport import Header
 from ..transport.introspection import Answer
 from ..transport.link import Credit, Link
 from .checkpoints.progress import Progress
+from .cursor import Cursor
 from .inbox import Inbox
 from .lineage import Lineage
 from .mailbox import Batch, Delivery, Mailbox
@@ -54,6 +55,8 @@ class RoleRun:
         self.link = link
         self.start = start
         self.has_ledger = "ledger" in start
+        self.is_extended = self.has_ledger and "extended" in start["ledger"]
+        """The agent accepts `expect`, `unread` and `straggling`."""
         self.loop = loop
         self.resources = resources
         self.now_ms: int = start["now"]
@@ -64,6 +67,7 @@ class RoleRun:
         self.progress = Progress(start)
         self.checkpoint = NextCheckpoint()
         self.position = Position(start)
+        self.cursor = Cursor(start)
         self.lineage = Lineage(start)
         self.mailbox = Mailbox()
         self.inbox = Inbox(link, self.progress, self.tasks)

@@ -54,14 +54,15 @@ def idempotency_key() -> str:
 def step_attempt() -> int:
     """Returns the number of the running step's attempt, starting at 1.
 
-    Each retry increments it. An attempt that runs again after a crash keeps its number.
+    Each failure increments it, whether a retry, a restart or a resume follows. An attempt that a crash has
+    interrupted keeps its number.
 
     Raises:
         UsageError: No step is running.
     """
     if (attempt := current_attempt.get()) is None:
         return _direct_call("step_attempt").attempt
-    return attempt.number
+    return attempt.true_number
 
 
 def step_cancelled() -> bool:

@@ -59,6 +59,9 @@ spec:
           {{- end }}
             - --listen=0.0.0.0:7101
             - --web=0.0.0.0:7180
+            {{- if not (contains "--public-url" (join " " $nodes.extraArgs)) }}
+            - --public-url={{ .Values.publicUrl | default (printf "http://%s.%s.svc:7180" (include "rekindle.name" .) .Release.Namespace) }}
+            {{- end }}
             - --metrics=0.0.0.0:9101
             - --data-dir=/data/node
             - --history-budget={{ $nodes.historyBudget }}

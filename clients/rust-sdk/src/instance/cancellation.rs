@@ -1,0 +1,109 @@
+//! Lets the blocking code of a step, which no dropped future stops, ask whether it should end.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::frames::{Port, ToAgent};
+
+/// Tells a step whether it should end. Get it with [`cancellation`](crate::cancellation), and move it into blocking code.
+///
+/// While it exists, a stopped session keeps its key and the step's permit.
+pub struct Cancellation {
+    threads: Arc<Threads>,
+    request: u64,
+    follows_stop: bool,
+    is_given_up: Arc<AtomicBool>,
+}
+
+impl Cancellation {
+    pub(crate) fn new(threads: &Arc<Threads>, request: u64, follows_stop: bool, is_given_up: &Arc<AtomicBool>) -> Self {
+        threads.state().requests.push(request);
+        Cancellation { threads: Arc::clone(threads), request, follows_stop, is_given_up: Arc::clone(is_given_up) }
+    }
+
+    /// Whether the session is stopping, or the attempt has timed out or was abandoned. The code should then return an error.
+    pub fn is_cancelled(&self) -> bool {
+        self.is_given_up.load(Ordering::Relaxed) || (self.follows_stop && self.threads.state().stage == Stage::Stopping)
+    }
+}
+
+impl Clone for Cancellation {
+    fn clone(&self) -> Self {
+        Cancellation::new(&self.threads, self.request, self.follows_stop, &self.is_given_up)
+    }
+}
+
+impl Drop for Cancellation {
+    fn drop(&mut self) {
+        let mut state = self.threads.state();
+        if let Some(at) = state.requests.iter().position(|request| *request == self.request) {
+            state.requests.swap_remove(at);
+        }
+        if state.requests.is_empty() && std::mem::take(&mut state.is_reported) {
+            self.threads.write(Vec::new());
+        }
+    }
+}
+
+/// Sets the flag when the attempt that owns it ends or is dropped.
+pub(crate) struct GivesUp(pub(crate) Arc<AtomicBool>);
+
+impl Drop for GivesUp {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    #[default]
+    Running,
+    Stopping,
+    /// The steps that run now are cleanup, which has to finish.
+    CleaningUp,
+}
+
+/// The [`Cancellation`]s of one instance.
+pub(crate) struct Threads {
+    /// `None` if the agent does not accept `straggling`.
+    port: Option<Port>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    stage: Stage,
+    /// One for each handle.
+    requests: Vec<u64>,
+    is_reported: bool,
+}
+
+impl Threads {
+    pub(crate) fn new(port: Option<Port>) -> Self {
+        Threads { port, state: Mutex::default() }
+    }
+
+    pub(crate) fn advance(&self, stage: Stage) {
+        let mut state = self.state();
+        state.stage = state.stage.max(stage);
+    }
+
+    /// Tells the agent which attempts run on. Precedes a frame after which it would free their permits or the session's key.
+    pub(crate) fn report(&self) {
+        let mut state = self.state();
+        if !state.requests.is_empty() {
+            state.is_reported = true;
+            self.write(state.requests.clone());
+        }
+    }
+
+    fn write(&self, requests: Vec<u64>) {
+        if let Some(port) = &self.port {
+            port.write(ToAgent::Straggling { requests });
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,155 @@
+//! The URLs of callbacks. The URL is the credential, so a request may come from any site and user. Only a POST changes anything.
+
+mod forms;
+mod page;
+mod schema;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use rekindle_proto::v1;
+use rekindle_rpc::ClientError;
+use rekindle_statemachine::apps::expectations::DELIVERY;
+use rekindle_statemachine::apps::payload::JSON;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::error::{ApiError, Reply};
+use super::extract::Segments;
+use crate::Site;
+
+/// The limit is small, because a callback's body is read before its token is checked.
+const MAX_BODY_BYTES: usize = 1 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The confirmation page.
+pub(super) async fn show(
+    State(site): State<Arc<Site>>,
+    Segments((id, token)): Segments<(String, String)>,
+    headers: HeaderMap,
+) -> Response {
+    let accepted = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok()).unwrap_or_default();
+    match inspect(&site, &id, &token).await {
+        Ok(info) if info.used => page::answered(true),
+        Ok(info) => page::question(&form_of(&info)),
+        Err(error) if accepted.contains("text/html") => page::refusal(&error),
+        Err(error) => error.into_response(),
+    }
+}
+
+pub(super) async fn deliver(
+    State(site): State<Arc<Site>>,
+    Segments((id, token)): Segments<(String, String)>,
+    request: Request,
+) -> Reply {
+    let (head, body) = request.into_parts();
+    let body = axum::body::to_bytes(body, MAX_BODY_BYTES);
+    let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "INVALID", "the body did not arrive within 30 seconds");
+    let large = |_| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "LIMIT", "the body is incomplete or exceeds 1 MiB");
+    let body = tokio::time::timeout(BODY_TIMEOUT, body).await.map_err(late)?.map_err(large)?;
+    let outcome = forward(&site, (id, token), &head, &body).await;
+    let is_navigation = head.headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate");
+    if is_navigation || is_from_page(&head) {
+        return Ok(outcome.map_or_else(|error| page::refusal(&error), |(_, reply)| page::answered(reply.duplicate)));
+    }
+    let status = match outcome? {
+        (info, _) if !info.web => StatusCode::NO_CONTENT,
+        (_, reply) if reply.buffered => StatusCode::ACCEPTED,
+        // Some senders retry after any other status.
+        _ => StatusCode::OK,
+    };
+    Ok(status.into_response())
+}
+
+fn is_from_page(head: &Parts) -> bool {
+    head.uri.query() == Some(page::QUERY)
+}
+
+fn form_of(info: &v1::AppCallbackInfo) -> Value {
+    serde_json::from_str(&info.form).unwrap_or_default()
+}
+
+async fn inspect(site: &Site, id: &str, token: &str) -> Result<v1::AppCallbackInfo, ApiError> {
+    match site.callbacks.inspect_app_callback(id, token).await {
+        // The leader has an earlier release, and so there are only plain callbacks.
+        Err(ClientError::Refused { code: tonic::Code::Unimplemented, .. }) => Ok(v1::AppCallbackInfo::default()),
+        info => Ok(info?),
+    }
+}
+
+async fn forward(
+    site: &Site,
+    (id, token): (String, String),
+    head: &Parts,
+    body: &Bytes,
+) -> Result<(v1::AppCallbackInfo, v1::AppSignalReply), ApiError> {
+    let info = inspect(site, &id, &token).await?;
+    if info.used {
+        return Ok((info, v1::AppSignalReply { buffered: false, duplicate: true }));
+    }
+    let schema = &form_of(&info)["schema"];
+    let mut payload =
+        value(head, body, schema, info.web).map_err(|why| ApiError::invalid(&format!("invalid body: {why}")))?;
+    // A waiting role is the better judge, because its decoder may accept more than the schema says.
+    let needs_check = if info.web { !info.awaited } else { is_from_page(head) };
+    if needs_check && [JSON, ""].contains(&payload.content_type.as_str()) {
+        let value = serde_json::from_slice(&payload.data).unwrap_or_default();
+        schema::check(&value, schema, "the body").map_err(|why| ApiError::invalid(&why))?;
+    }
+    if info.web {
+        payload = envelope(&payload, head, body);
+    }
+    let request = v1::AppCallbackRequest { request_id: Vec::new(), id, token, payload: Some(payload) };
+    Ok((info, site.callbacks.use_app_callback(request).await?))
+}
+
+/// The sender cannot choose the content type, because an SDK's native formats can name classes to instantiate.
+fn value(head: &Parts, body: &Bytes, schema: &Value, is_web: bool) -> Result<v1::Payload, String> {
+    let declared = head.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let as_json = |text: String| v1::Payload { content_type: JSON.to_owned(), data: text.into() };
+    if body.is_empty() {
+        return Ok(v1::Payload::default());
+    }
+    // JSON comes first, because `curl --data` declares it as a form.
+    match serde_json::from_slice::<&RawValue>(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)) {
+        Ok(json) => return Ok(as_json(json.get().to_owned())),
+        Err(error) if declared.starts_with(JSON) => return Err(error.to_string()),
+        Err(_) => {}
+    }
+    let takes_forms = is_from_page(head) || schema::kind(schema).map_or(is_web, |kind| kind != "string");
+    if takes_forms && let Some(fields) = forms::fields(declared, body) {
+        return Ok(as_json(schema::from_fields(fields?, schema).to_string()));
+    }
+    Ok(match str::from_utf8(body) {
+        Ok(text) => as_json(json!(text).to_string()),
+        Err(_) => v1::Payload { content_type: "application/octet-stream".to_owned(), data: body.clone() },
+    })
+}
+
+/// Cookies are left out: a browser adds those of other applications on this host.
+fn envelope(value: &v1::Payload, head: &Parts, body: &[u8]) -> v1::Payload {
+    let joined = |name| {
+        let values: Vec<_> =
+            head.headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes())).collect();
+        values.join(", ")
+    };
+    let names = head.headers.keys().filter(|name| **name != header::COOKIE);
+    let headers: BTreeMap<_, _> = names.map(|name| (name.as_str(), joined(name))).collect();
+    let about =
+        json!({"content_type": value.content_type, "headers": headers, "query": head.uri.query().unwrap_or_default()});
+    let line = if value.content_type == JSON {
+        String::from_utf8_lossy(&value.data).replace('\n', " ")
+    } else {
+        String::new()
+    };
+    v1::Payload {
+        content_type: DELIVERY.to_owned(),
+        data: [format!("{line}\n{about}\n").as_bytes(), body].concat().into(),
+    }
+}
