@@ -4,6 +4,7 @@ import { AppPage } from "./apps/app.js";
 import { Overview } from "./apps/overview.js";
 import { Search } from "./apps/search.js";
 import { AppSession } from "./apps/session.js";
+import { Start } from "./apps/start.js";
 import { Problem, allow, ask, hasToken, setToken } from "./calls.js";
 import { Cluster } from "./cluster.js";
 import { html, show } from "./elements.js";
@@ -25,6 +26,7 @@ function chosen() {
   const [kind, name] = path.split("/").map(decodeURIComponent);
   if (kind === "apps") return name ? new AppPage(name) : new Overview();
   if (kind === "app-sessions" && name) return new AppSession(name);
+  if (kind === "start") return new Start(name ?? "");
   if (kind === "cluster") return new Cluster();
   return kind === "sessions" && name ? new Session(name, news) : new Search(new URLSearchParams(query));
 }

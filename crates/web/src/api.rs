@@ -1,5 +1,6 @@
 //! The HTTP API for applications, under `/api/v1`. `api/openapi.json` describes it.
 
+mod callbacks;
 mod error;
 mod events;
 mod extract;
@@ -31,6 +32,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/apps", get(list_apps))
         .route("/apps/{app}", delete(delete_app))
         .route("/apps/{app}/recovery-table", get(show_recovery_table))
+        .route("/apps/{app}/schemas", get(show_schemas))
         .route("/apps/{app}/sessions", post(sessions::start))
         .route("/apps/{app}/schedules/{schedule}/{action}", post(schedules::control))
         .route("/sessions", get(sessions::list))
@@ -43,7 +45,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/sessions/{id}/send", post(signals::send))
         .route("/sessions/{id}/request", post(signals::request))
         .route("/sessions/{id}/query", get(signals::query))
-        .route("/callbacks/{id}/{token}", post(signals::callback))
+        .route("/callbacks/{id}/{token}", get(callbacks::show).post(callbacks::deliver))
         .route("/sessions/{id}/outputs", get(events::outputs))
         .route("/sessions/{id}/stream", get(events::stream))
         .route("/sessions/{id}/logs", get(events::logs))
@@ -77,4 +79,9 @@ async fn show_recovery_table(
 async fn delete_app(Caller(client): Caller, Segments(app): Segments<String>) -> Reply {
     client.delete_app(&app).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn show_schemas(Caller(client): Caller, Segments(app): Segments<String>) -> Reply {
+    let schemas = client.app_schemas(&app).await?;
+    Ok(text(if schemas.is_empty() { "{}".to_owned() } else { schemas }))
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 
 use axum::http::{HeaderMap, header};
 
-const FETCH_SITE_HEADER: &str = "sec-fetch-site";
+pub(super) const FETCH_SITE_HEADER: &str = "sec-fetch-site";
 
 /// Rejects cross-site requests and unsafe host names. The error is the reason.
 ///

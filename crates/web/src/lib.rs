@@ -4,7 +4,8 @@
 //! client.
 //!
 //! Invariants
-//! * every call to the cluster uses [`UserClient`], which rejects requests from other sites' pages;
+//! * every call to the cluster uses [`UserClient`], which rejects requests from other sites' pages, except the reads that `origins`
+//!   permits;
 //! * untrusted text never becomes markup: the content security policy allows only the UI's own scripts, and forbids them to write HTML
 //!   strings into the page.
 
@@ -12,6 +13,7 @@ mod api;
 mod app_session;
 pub mod connection_limit;
 mod guard;
+mod origins;
 mod recorder;
 mod responses;
 mod routes;
@@ -26,12 +28,13 @@ use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, FromRequestParts};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, header};
-use axum::middleware::map_response;
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use rekindle_net::secret::Credential;
 use rekindle_rpc::Client;
 
+pub use self::origins::parse_origin;
 pub use self::recorder::Recorder;
 use self::responses::WebError;
 use crate::connection_limit::{LimitedListener, Peer};
@@ -84,6 +87,12 @@ files! {
     "/apps/session.js" SCRIPT "apps/session.js";
     "/apps/signal.js" SCRIPT "apps/signal.js";
     "/apps/timeline.js" SCRIPT "apps/timeline.js";
+    "/apps/bulk.js" SCRIPT "apps/bulk.js";
+    "/apps/forms.js" SCRIPT "apps/forms.js";
+    "/apps/models.js" SCRIPT "apps/models.js";
+    "/apps/notice.js" SCRIPT "apps/notice.js";
+    "/apps/start.js" SCRIPT "apps/start.js";
+    "/apps/status.js" SCRIPT "apps/status.js";
     "/apps/style.css" CSS "apps/style.css";
 }
 
@@ -109,19 +118,33 @@ pub struct Site {
     recorder: Option<Recorder>,
     /// The address on which the server listens.
     address: SocketAddr,
+    origins: Arc<Vec<String>>,
 }
 
 impl Site {
     /// Creates the state for a server on `listener`.
     pub fn new(listener: &TcpListener, client: Client, access: Access, recorder: Option<Recorder>) -> Result<Self> {
         let client = client.with_timeout(REQUEST_TIMEOUT);
-        Ok(Site { callbacks: client.clone(), client, access, recorder, address: listener.local_addr()? })
+        Ok(Site {
+            callbacks: client.clone(),
+            client,
+            access,
+            recorder,
+            address: listener.local_addr()?,
+            origins: Arc::default(),
+        })
     }
 
     /// Passes on callbacks with this client's credentials. All other requests still need their own.
     #[must_use]
     pub fn with_callbacks(self, client: Client) -> Self {
         Site { callbacks: client.with_timeout(REQUEST_TIMEOUT), ..self }
+    }
+
+    /// Lets the pages of these origins read streams and outputs.
+    #[must_use]
+    pub fn with_origins(self, origins: &[String]) -> Self {
+        Site { origins: Arc::new(origins.to_vec()), ..self }
     }
 
     /// Whether requests need a token.
@@ -147,6 +170,7 @@ pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
         .nest("/api", routes::routes())
         .nest("/api/v1", api::routes())
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(from_fn_with_state(Arc::clone(&site.origins), origins::share))
         .layer(map_response(harden))
         .with_state(Arc::new(site));
     tokio::spawn(async move {
@@ -158,7 +182,7 @@ pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
     Ok(())
 }
 
-/// Adds the browser security headers to every response.
+/// Adds the browser security headers that a response does not set itself.
 async fn harden(mut answer: Response) -> Response {
     let headers = [
         (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
@@ -168,7 +192,9 @@ async fn harden(mut answer: Response) -> Response {
         (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
         (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
     ];
-    answer.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    for (name, value) in headers {
+        answer.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
     answer
 }
 

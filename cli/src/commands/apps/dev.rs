@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
+use rekindle_agent::DEV_ROOT_VARIABLE;
 use rekindle_agent::python::INSTALL_VARIABLE;
 use rekindle_console::apps::app_file::AppFile;
 use rekindle_console::apps::bundle::{self, NotPortable};
@@ -115,6 +116,8 @@ impl Server<'_> {
     async fn deploy(&self, mut app: AppFile) -> Result<v1::DeployReply> {
         // The interpreter that has just imported the app is on this host.
         app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
+        let root = app.project.root.to_string_lossy().into_owned();
+        app.add_environment(&[(DEV_ROOT_VARIABLE.to_owned(), root)])?;
         embedded::allow_debugging(&mut app, self.data_dir)?;
         let request = match app.bundled(BUNDLE_BYTES) {
             Err(error) if error.is::<NotPortable>() => {
@@ -135,7 +138,7 @@ impl Server<'_> {
         let (endpoints, url) = (self.site.endpoints(), format!("http://{}", web.local_addr()?));
         let access = Access::Cluster { guarded: self.global.secret_file.is_some() };
         let site = Site::new(&web, Client::connect(endpoints)?, access, None)?.with_callbacks(self.site.client()?);
-        rekindle_web::serve(web, site)?;
+        rekindle_web::serve(web, site.with_origins(&self.args.origins))?;
         let v1::DeployReply { app, revision, .. } = deployed;
         let ready = json!({"event": "ready", "app": app, "revision": revision, "endpoints": endpoints, "web": url});
         self.output.value(&ready, |_| {

@@ -1,7 +1,70 @@
 //! A session's timeline as JSON. `crates/web/src/api/openapi.json` documents it.
 
 use rekindle_proto::v1;
+use rekindle_statemachine::apps::timeline::MODEL_CALL;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+
+/// The prompt and the reply of a step that calls a model, as far as the timeline has them.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ModelCall {
+    pub model: Option<String>,
+    pub messages: Vec<ModelMessage>,
+    /// The number of older messages that are left out.
+    pub omitted: u64,
+    /// The names of the tools that the model was offered.
+    pub tools: Vec<String>,
+    /// The reply.
+    pub text: Option<String>,
+    pub tool_calls: Vec<ToolCall>,
+    pub input_tokens: Option<u64>,
+    pub output_tokens: Option<u64>,
+    /// The step's ordinary previews, if it has any.
+    #[serde(skip_serializing)]
+    pub arguments: String,
+    #[serde(skip_serializing)]
+    pub result: String,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ModelMessage {
+    pub role: String,
+    pub text: String,
+    pub tool_calls: Vec<ToolCall>,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ToolCall {
+    pub name: String,
+    pub arguments: String,
+}
+
+impl ModelCall {
+    /// Combines the previews of a step's arguments and result, if one of them describes a model call.
+    pub fn of(step: &v1::AppTimelineEntry) -> Option<Self> {
+        let parse = |preview: &str| -> Option<serde_json::Map<String, Json>> {
+            serde_json::from_str(preview.strip_prefix(MODEL_CALL)?.strip_suffix('}')?).ok()
+        };
+        let (request, reply) = (parse(&step.input), parse(&step.result));
+        if step.kind() != v1::AppTimelineKind::Step || (request.is_none() && reply.is_none()) {
+            return None;
+        }
+        let plain = |key: &str, text: &str| serde_json::Map::from_iter([(key.to_owned(), Json::from(text))]);
+        let request = request.unwrap_or_else(|| plain("arguments", &step.input));
+        let reply = reply.unwrap_or_else(|| plain("result", &step.result));
+        let fields = request.into_iter().chain(reply).filter(|(_, value)| !value.is_null());
+        serde_json::from_value(Json::Object(fields.collect())).ok()
+    }
+}
+
+/// The attempts of model calls that a crash has cut short. The provider may have billed their tokens.
+pub fn interrupted_calls(timeline: &v1::AppTimeline) -> usize {
+    let attempts = timeline.entries.iter().filter(|it| ModelCall::of(it).is_some()).flat_map(|it| &it.attempts);
+    attempts.filter(|attempt| attempt.outcome() == v1::AppOutcome::Interrupted).count()
+}
 
 pub fn kind_name(kind: v1::AppTimelineKind) -> String {
     kind.as_str_name().trim_start_matches("APP_TIMELINE_KIND_").to_ascii_lowercase()
@@ -15,7 +78,15 @@ pub fn outcome_name(outcome: v1::AppOutcome) -> Option<String> {
 
 pub fn view(timeline: &v1::AppTimeline) -> Json {
     let entries: Vec<_> = timeline.entries.iter().map(entry).collect();
-    json!({"entries": entries, "omitted": timeline.omitted, "graphs": timeline.graphs.iter().map(graph).collect::<Vec<_>>()})
+    let graphs: Vec<_> = timeline.graphs.iter().map(graph).collect();
+    let mut view = json!({"entries": entries, "omitted": timeline.omitted, "graphs": graphs});
+    if let Some(total) = &timeline.model_usage {
+        view["model_usage"] = json!({
+            "calls": total.calls, "interrupted": interrupted_calls(timeline),
+            "input_tokens": total.input_tokens, "output_tokens": total.output_tokens,
+        });
+    }
+    view
 }
 
 fn present(text: &str) -> Option<&str> {
@@ -53,6 +124,12 @@ fn entry(it: &v1::AppTimelineEntry) -> Json {
     if let (Json::Object(entry), Json::Object(own)) = (&mut entry, own) {
         entry.extend(own);
         entry.extend((it.undone_ms > 0).then(|| ("undone_ms".to_owned(), it.undone_ms.into())));
+        entry.extend((it.kept_ms > 0).then(|| ("kept_ms".to_owned(), it.kept_ms.into())));
+    }
+    if let Some(call) = ModelCall::of(it) {
+        entry["arguments"] = json!(present(&call.arguments));
+        entry["result"] = json!(present(&call.result));
+        entry["model_call"] = json!(call);
     }
     entry
 }

@@ -4,10 +4,24 @@ import { Problem, call } from "../calls.js";
 
 /**
  * @typedef {{id: string, app: string, revision: number, status: string, reason: string, started_ms: number,
- *   finished_ms: number | null, labels: Record<string, string>, agent: string | null, orphaned_step_count: number}} Summary
+ *   finished_ms: number | null, labels: Record<string, string>, agent: string | null, orphaned_step_count: number,
+ *   workflow: string | null, key: string | null, priority: number, waiting_for: string[], wakes_ms: number | null, held_by: string[]}} Summary
  * @typedef {{name: string, external: boolean, outputs: number}} Role
  * @typedef {{role: string, number: number, sender: string, label: string, answers: string[], payload: unknown,
- *   payload_content_type?: string}} Question
+ *   payload_content_type?: string, type: string | null, schema: Schema | null, prompt: string | null, expires_ms: number | null,
+ *   answer_types: Record<string, string>}} Question
+ * @typedef {{type?: string, enum?: unknown[], anyOf?: Schema[], properties?: Record<string, Schema>, required?: string[],
+ *   format?: string, description?: string, default?: unknown, minimum?: number, maximum?: number}} Schema
+ * @typedef {{types?: Record<string, Schema>,
+ *   workflows?: Record<string, {description: string, input: Schema | null, has_default?: boolean}>}} Schemas
+ * @typedef {{name: string, arguments: string}} ToolCall
+ * @typedef {{model: string | null, messages: {role: string, text: string, tool_calls: ToolCall[]}[], omitted: number, tools: string[],
+ *   text: string | null, tool_calls: ToolCall[], input_tokens: number | null, output_tokens: number | null}} ModelCall
+ * @typedef {{calls: number, interrupted: number, input_tokens: number, output_tokens: number}} ModelUsage
+ * @typedef {{name: string, sessions: Record<string, number>, max_concurrent: number | null,
+ *   max_concurrent_per_key: number | null}} Workflow
+ * @typedef {{name: string, concurrent: number | null, rate: number | null, period_ms: number | null, held: number,
+ *   waiting: number}} Limit
  * @typedef {{time_ms: number, cause: string, restarted: string[], unaffected: string[]}} Recovery
  * @typedef {{time_ms: number, origin: string, unaffected: string[],
  *   cuts: {role: string, from_position: number, to_position: number, reason: string}[],
@@ -15,19 +29,21 @@ import { Problem, call } from "../calls.js";
  * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
  *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[],
+ *   published: {role: string, payload: unknown, payload_content_type?: string}[],
  *   orphaned_steps: {role: string, key: string, name: string, arguments: string}[]}} Session
  * @typedef {{number: number, time_ms: number, duration_ms: number | null, outcome: string, error: string | null}} Attempt
  * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
  *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],
  *   to?: string[], restarted?: string[], session?: string, key?: string, compensation?: boolean, due_ms?: number,
- *   undone_ms?: number}} Entry
+ *   undone_ms?: number, kept_ms?: number, model_call?: ModelCall}} Entry
  * @typedef {{role: string, edges: {from: number, to: number, text: string, parallel: string[]}[],
  *   places: {state: number, roles: string[], next: string[]}[]}} Graph
- * @typedef {{entries: Entry[], omitted: number, graphs: Graph[]}} Timeline
+ * @typedef {{entries: Entry[], omitted: number, graphs: Graph[], model_usage?: ModelUsage}} Timeline
  * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[]}} Revision
  * @typedef {{name: string, cron: string, timezone: string, next_ms: number, paused: boolean, blocked_by: ?{id: string, status: string}}} Schedule
  * @typedef {{name: string, active: number, queued: number, max_concurrent: number, queued_since_ms: number,
- *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[]}} App
+ *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[], workflows: Workflow[],
+ *   limits: Limit[]}} App
  * @typedef {{session: string, protocol: string, phase: string, started_at_ms: number, recoveries: number,
  *   reason?: string}} DeploymentSession
  * @typedef {{number: number, payload: unknown, payload_content_type?: string}} Output
@@ -81,6 +97,20 @@ export const find = (id) => get(["find"], { id });
 
 /** @returns {Promise<App[]>} */
 export const listApps = async () => /** @type {{apps: App[]}} */ (await get(["v1", "apps"])).apps;
+
+/**
+ * Empty if the token may not read the app, or the app is deleted.
+ * @param {string} app
+ * @returns {Promise<Schemas>}
+ */
+export async function readSchemas(app) {
+  try {
+    return await get(["v1", "apps", app, "schemas"]);
+  } catch (error) {
+    if (error instanceof Problem && [403, 404].includes(error.status)) return {};
+    throw error;
+  }
+}
 
 /**
  * Reads the stored outputs or log lines of a session, and closes the stream after `limit` of them, or at one that is too large.

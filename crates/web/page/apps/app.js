@@ -3,6 +3,7 @@
 import { html } from "../elements.js";
 import { table } from "../words.js";
 import { get, listApps } from "./api.js";
+import { Notice } from "./notice.js";
 import { card } from "./overview.js";
 import { note } from "./parts.js";
 
@@ -21,6 +22,7 @@ export class AppPage {
   #app;
   /** @type {Row[]} */
   #rows = [];
+  #notice = new Notice();
 
   /** @param {string} name */
   constructor(name) {
@@ -39,11 +41,12 @@ export class AppPage {
     this.seen = new Date();
   }
 
-  draw() {
+  /** @param {import("./api.js").Act} act */
+  draw(act) {
     const heading = html("h1", {}, "App");
     if (!this.#app) return [heading, note(`There is no app “${this.title}”.`)];
     const rows = table(HEADINGS, this.#rows.map(cells), "No role has code.");
-    return [heading, card(this.#app), html("section", { id: "recovery-table" }, html("h2", {}, "Recovery table"), rows)];
+    return [heading, this.#notice.draw(), card(this.#app, this.#notice.performer(act)), html("section", { id: "recovery-table" }, html("h2", {}, "Recovery table"), rows)];
   }
 }
 

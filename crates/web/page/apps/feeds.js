@@ -82,6 +82,11 @@ export class Log {
     this.#isComplete = finished_ms !== null;
   }
 
+  /** @param {string} [level] */
+  last(level) {
+    return this.#lines.filter((line) => level === undefined || line.level.toLowerCase() === level).at(-1);
+  }
+
   /** @param {Act} act */
   draw(act) {
     if (this.#lines.length === 0) return note("No log lines.");

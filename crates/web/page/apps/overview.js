@@ -1,10 +1,12 @@
-// The deployed apps with their queues, revisions and schedules.
+// The deployed apps with their workflows, limits, revisions and schedules.
 
-import { html } from "../elements.js";
+import { call, may } from "../calls.js";
+import { html, sure } from "../elements.js";
 import { lasting, table } from "../words.js";
 import { listApps } from "./api.js";
 import { foldNames } from "./families.js";
-import { age, badge, note, searchUrl } from "./parts.js";
+import { Notice } from "./notice.js";
+import { age, badge, button, note, searchUrl, startUrl } from "./parts.js";
 
 /** @typedef {import("./api.js").App} App */
 
@@ -17,19 +19,26 @@ export class Overview {
   seen;
   /** @type {App[]} */
   #apps = [];
+  #notice = new Notice();
 
   async look() {
     this.#apps = await listApps();
     this.seen = new Date();
   }
 
-  draw() {
-    return [html("h1", {}, "Apps"), this.#apps.length > 0 ? this.#apps.map(card) : note("No apps yet. Deploy one with “rekindle deploy”.")];
+  /** @param {import("./api.js").Act} act */
+  draw(act) {
+    const cards = this.#apps.map((app) => card(app, this.#notice.performer(act)));
+    return [html("h1", {}, "Apps"), this.#notice.draw(), cards.length > 0 ? cards : note("No apps yet. Deploy one with “rekindle deploy”.")];
   }
 }
 
-/** @param {App} app */
-export function card({ name, active, queued, max_concurrent, queued_since_ms, sessions: counts, deleted, revisions, schedules }) {
+/**
+ * @param {App} app
+ * @param {import("./notice.js").Perform} perform
+ */
+export function card({ name, workflows, limits, active, queued, max_concurrent, queued_since_ms, sessions: counts, deleted, revisions, schedules }, perform) {
+  const app = name;
   const link = (/** @type {string} */ text, /** @type {import("./api.js").Query} */ query = {}) =>
     html("a", { href: searchUrl({ app: name, ...query }) }, text);
   const revisionRows = revisions.map(({ number, deployed_ms, sessions, protocol, roles }, at) => [
@@ -45,6 +54,7 @@ export function card({ name, active, queued, max_concurrent, queued_since_ms, se
     timezone,
     blocked_by ? link(`blocked by ${blocked_by.status} session ${blocked_by.id}`, { label: `schedule=${name}`, status: blocked_by.status }) :
     next_ms > 0 ? html("time", { title: new Date(next_ms).toISOString() }, `in ${lasting(Math.max(0, next_ms - Date.now()))}`) : paused ? "paused" : "never",
+    may("operate") && [paused ? "Resume" : "Pause", "Trigger"].map((action) => button(action, () => perform(() => controlSchedule(app, name, action)))),
   ]);
   return html(
     "section",
@@ -65,7 +75,37 @@ export function card({ name, active, queued, max_concurrent, queued_since_ms, se
       link("Paused and failed", { status: "paused,failed,timed_out" }),
       html("a", { href: `#/apps/${encodeURIComponent(name)}` }, "Recovery table"),
     ),
+    workflows.length > 0 && table(["Workflow", "Unfinished sessions", "At once", "Actions"], workflows.map(workflowRow)),
+    limits.length > 0 && table(["Limit of steps", "Allows", "Running", "Waiting"], limits.map(limitRow)),
     table(["Revision", "Deployed", "Unfinished sessions", "Protocol", "Roles"], revisionRows.reverse(), "No revisions."),
-    schedules.length > 0 && table(["Schedule", "Times", "Time zone", "Next start"], scheduleRows),
+    schedules.length > 0 && table(["Schedule", "Times", "Time zone", "Next start", "Actions"], scheduleRows),
   );
+}
+
+/** @param {import("./api.js").Workflow} workflow */
+function workflowRow({ name, sessions, max_concurrent, max_concurrent_per_key }) {
+  const statuses = UNFINISHED.filter((status) => sessions[status] > 0);
+  const links = statuses.map((status) => html("a", { href: searchUrl({ app: name, status }) }, `${sessions[status]} ${status}`));
+  return [
+    html("a", { href: searchUrl({ app: name }) }, name),
+    html("span", { class: "facts" }, links.length > 0 ? links : "none"),
+    [max_concurrent, max_concurrent_per_key && `${max_concurrent_per_key} per key`].filter(Boolean).join(", ") || "any number",
+    may("operate") && html("a", { href: startUrl(name) }, "Start"),
+  ];
+}
+
+/** @param {import("./api.js").Limit} limit */
+function limitRow({ name, concurrent, rate, period_ms, held, waiting }) {
+  return [name, [concurrent && `${concurrent} at once`, period_ms && `${rate} per ${lasting(period_ms)}`].filter(Boolean).join(", "), held, waiting];
+}
+
+/**
+ * @param {string} app
+ * @param {string} schedule
+ * @param {string} action
+ */
+async function controlSchedule(app, schedule, action) {
+  if (action === "Trigger" && !(await sure(`Start a session of ${schedule} now?`, "Trigger the schedule"))) return "";
+  const { sessions } = await (await call(["v1", "apps", app, "schedules", schedule, action.toLowerCase()], { method: "POST" })).json();
+  return action === "Trigger" ? `Started ${sessions[0].id}.` : `${action}d ${schedule}.`;
 }

@@ -81,3 +81,18 @@ export const button = (text, onclick) => html("button", { type: "button", onclic
 
 /** @param {Event} event */
 export const valueOf = (event) => /** @type {HTMLInputElement} */ (event.target).value;
+
+/**
+ * The name that starts a session like this one.
+ * @param {import("./api.js").Summary} session
+ */
+export const workflowName = ({ app, workflow }) => (workflow ? `${app}.${workflow}` : app);
+
+/** @param {string} workflow */
+export const startUrl = (workflow) => `#/start/${encodeURIComponent(workflow)}`;
+
+/**
+ * Shows the parts of a message that are between backticks as code.
+ * @param {string} text
+ */
+export const withCode = (text) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? html("code", {}, part) : part));

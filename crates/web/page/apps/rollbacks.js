@@ -69,7 +69,7 @@ export function orphans({ orphaned_steps }) {
  * Each button shows the plan of a dry run, and asks before it is carried out.
  * @param {import("./api.js").Session} session
  * @param {import("./api.js").Entry} entry
- * @param {import("./signal.js").Perform} perform
+ * @param {import("./notice.js").Perform} perform
  */
 export function rewindButtons({ id, finished_ms }, { role, name, key, compensation, undone_ms }, perform) {
   if (!key || compensation || undone_ms !== undefined || !may("operate")) return undefined;

@@ -1,9 +1,12 @@
 // The list of sessions: filters, the sessions that need attention, and pages of the rest. The filters are part of the URL.
 
+import { may } from "../calls.js";
 import { html } from "../elements.js";
 import { lasting, table } from "../words.js";
 import { find, get, listApps } from "./api.js";
-import { age, appSessionUrl, badge, button, field, labelLinks, note, options, searchUrl, valueOf } from "./parts.js";
+import { Selection } from "./bulk.js";
+import { age, appSessionUrl, badge, button, field, labelLinks, note, options, searchUrl, startUrl, valueOf, workflowName } from "./parts.js";
+import { explanation } from "./status.js";
 
 /**
  * @typedef {import("./api.js").Summary} Summary
@@ -16,13 +19,15 @@ import { age, appSessionUrl, badge, button, field, labelLinks, note, options, se
  */
 
 const PAGE = 50;
+const API_PAGE = 1000;
 /** Paused sessions, and failed ones, above the list. */
 const ATTENTION = 5;
 const DAY_MS = 86_400_000;
 const STATUSES = "running waiting queued delayed paused completed failed timed_out cancelled terminated".split(" ");
+const UNFINISHED = STATUSES.slice(0, STATUSES.indexOf("completed"));
 const NEEDS_ATTENTION = "paused,failed,timed_out";
 const PERIODS = [["", "any time"], ["900", "last 15 minutes"], ["3600", "last hour"], ["86400", "last day"], ["604800", "last week"]];
-const HEADINGS = ["Session", "Status", "App or protocol", "Started", "Took", "Details"];
+const HEADINGS = ["Session", "Status", "Workflow or protocol", "Started", "Took", "Details"];
 
 export class Search {
   title = "Sessions";
@@ -39,6 +44,7 @@ export class Search {
   #version = 0;
   /** @type {Awaited<ReturnType<typeof load>> | undefined} */
   #found;
+  #selection = new Selection();
 
   /** @param {URLSearchParams} query */
   constructor(query) {
@@ -69,13 +75,14 @@ export class Search {
     const hasDeployments = deployments.count > 0;
     const isFiltered = Object.values(this.#filter).some(Boolean);
     return [
-      html("h1", {}, "Sessions"),
-      this.#form(apps.map(({ name }) => name), act),
+      html("div", { class: "title" }, html("h1", {}, "Sessions"), apps.length > 0 && may("operate") && html("a", { class: "buttons", href: startUrl(this.#filter.app) }, "Start a session")),
+      this.#form([...new Set(apps.flatMap((app) => [app, ...app.workflows]).map(({ name }) => name))], act),
+      html("div", {}, (hasApps || apps.length > 0) && this.#selection.draw((limit) => this.#unfinished(limit), act)),
       exact.length > 0 && section("exact", "Exact id", exact),
       attention.length > 0 &&
         section("attention", "Need attention", attention, html("a", { href: searchUrl({ status: NEEDS_ATTENTION }) }, "All paused and failed sessions")),
       hasApps &&
-        section("of-apps", "App sessions, newest first", page.sessions.map(appRow), pager(
+        section("of-apps", "App sessions, newest first", page.sessions.map((it) => appRow(it, this.#selection.checkbox(it, act))), pager(
           `Page ${this.#tokens.length}`,
           this.#tokens.length > 1 && change(() => this.#tokens.pop()),
           next !== null && change(() => this.#tokens.at(-1) !== next && this.#tokens.push(next)),
@@ -91,6 +98,17 @@ export class Search {
     ];
   }
 
+  drawn() {
+    this.#selection.update();
+    return false;
+  }
+
+  /** @param {number} limit */
+  async #unfinished(limit) {
+    const statuses = UNFINISHED.filter((status) => !this.#filter.status || this.#filter.status.split(",").includes(status));
+    return statuses.length === 0 ? [] : (await listSessions(this.#filter, statuses.join(","), limit)).sessions.map(({ id }) => id);
+  }
+
   /**
    * @param {string[]} apps
    * @param {Act} act
@@ -101,6 +119,7 @@ export class Search {
       this.#filter = { ...this.#filter, [name]: valueOf(event) };
       [this.#tokens, this.#offset] = [[""], 0];
       this.#version += 1;
+      this.#selection.clear();
       history.replaceState(null, "", searchUrl(this.#filter));
       return act(() => {});
     };
@@ -115,12 +134,39 @@ export class Search {
       "form",
       { class: "filters", role: "search", onsubmit: (event) => event.preventDefault() },
       field("Id", input("search", "any part of an id")),
-      field("App", select("app", [["", "all"], ...apps.map((name) => [name])])),
+      field("App or workflow", select("app", [["", "all"], ...apps.map((name) => [name])])),
       field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...statuses])),
       field("Labels", input("label", "name=value, …")),
       field("Started", select("since", PERIODS)),
     );
   }
+}
+
+/** @param {Filter} filter */
+function criteria(filter) {
+  const since_ms = Number(filter.since) > 0 ? Math.max(0, Math.round(Date.now() - Number(filter.since) * 1000)) : "";
+  // A comma starts another label only before `name=`. A name without a value is ignored, because it is still being typed.
+  const label = filter.label.split(/,(?=[^,]*=)/).map((pair) => pair.trim()).filter((pair) => pair.includes("="));
+  return { search: filter.search.trim(), app: filter.app, since_ms, label };
+}
+
+/**
+ * @param {Filter} filter
+ * @param {string} status
+ * @param {number} limit
+ */
+async function listSessions(filter, status, limit, page_token = "") {
+  /** @type {AppPage} */
+  const page = { sessions: [], next_page_token: page_token };
+  // A page of the API may be short.
+  while (page.next_page_token !== null && page.sessions.length < limit) {
+    const position = { limit: Math.min(API_PAGE, limit - page.sessions.length), page_token: page.next_page_token };
+    /** @type {AppPage} */
+    const more = await get(["v1", "sessions"], { ...criteria(filter), status, ...position });
+    page.sessions.push(...more.sessions);
+    page.next_page_token = more.next_page_token;
+  }
+  return page;
 }
 
 /**
@@ -129,24 +175,8 @@ export class Search {
  * @param {number} offset
  */
 async function load(filter, token, offset) {
-  const search = filter.search.trim();
-  const since_ms = Number(filter.since) > 0 ? Math.max(0, Math.round(Date.now() - Number(filter.since) * 1000)) : "";
-  // A comma starts another label only before `name=`. A name without a value is ignored, because it is still being typed.
-  const label = filter.label.split(/,(?=[^,]*=)/).map((pair) => pair.trim()).filter((pair) => pair.includes("="));
-  /** @type {(status: string, limit: number, page_token?: string) => Promise<AppPage>} */
-  const ofApps = async (status, limit, page_token = "") => {
-    /** @type {AppPage} */
-    const page = { sessions: [], next_page_token: page_token };
-    // A page of the API may be short.
-    while (page.next_page_token !== null && page.sessions.length < limit) {
-      const position = { limit: limit - page.sessions.length, page_token: page.next_page_token };
-      /** @type {AppPage} */
-      const more = await get(["v1", "sessions"], { search, app: filter.app, status, label, since_ms, ...position });
-      page.sessions.push(...more.sessions);
-      page.next_page_token = more.next_page_token;
-    }
-    return page;
-  };
+  const { search, since_ms, label } = criteria(filter);
+  const ofApps = listSessions.bind(null, filter);
   /** @type {(status: string, limit: number, offset?: number) => Promise<DeploymentPage>} */
   const ofFiles = async (status, limit, offset = 0) => {
     if (filter.app || label.length > 0) return { sessions: [], count: 0 };
@@ -163,7 +193,7 @@ async function load(filter, token, offset) {
     // A failure cannot be resolved, so it leaves this section after a day.
     const recent = Date.now() - DAY_MS;
     const rows = [
-      ...[...paused.sessions, ...failed.sessions].filter((it) => (it.finished_ms ?? Infinity) > recent).map(appRow),
+      ...[...paused.sessions, ...failed.sessions].filter((it) => (it.finished_ms ?? Infinity) > recent).map((it) => appRow(it)),
       ...files.sessions.filter((it) => it.phase === "paused" || it.started_at_ms > recent).map(deploymentRow),
     ];
     return rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);
@@ -178,17 +208,19 @@ async function load(filter, token, offset) {
 
 /**
  * @param {Summary} session
+ * @param {HTMLElement} [checkbox]
  * @returns {Row}
  */
-function appRow({ id, app, revision, status, reason, started_ms, finished_ms, labels, orphaned_step_count }) {
+function appRow(session, checkbox) {
+  const { id, revision, status, started_ms, finished_ms, labels, orphaned_step_count, held_by } = session;
   const orphans = orphaned_step_count > 0 && html("div", { class: "failure" }, `orphaned steps: ${orphaned_step_count}`);
   const cells = [
-    html("a", { href: appSessionUrl(id) }, id),
+    [checkbox, html("a", { href: appSessionUrl(id) }, id)],
     badge(status),
-    [app, html("small", {}, ` rev. ${revision}`)],
+    [workflowName(session), html("small", {}, ` rev. ${revision}`)],
     age(started_ms),
     finished_ms === null ? "" : lasting(finished_ms - started_ms),
-    [orphans, html("span", { class: "brief" }, reason), labelLinks(labels)],
+    [orphans, html("span", { class: held_by.length === 0 && "brief" }, explanation(session)), labelLinks(labels)],
   ];
   return { status, started: started_ms, cells };
 }

@@ -1,21 +1,24 @@
 // One app session: its recovery chart, values, timeline, outputs and log, and the actions on it.
 
-import { Problem, call, may } from "../calls.js";
+import { call, may } from "../calls.js";
 import { html, sure } from "../elements.js";
 import { lasting } from "../words.js";
-import { get } from "./api.js";
+import { get, readSchemas } from "./api.js";
 import { chart } from "./chart.js";
 import { Log, Outputs } from "./feeds.js";
 import { protocolGraphs } from "./graph.js";
-import { age, badge, button, clock, labelLinks, note, payload, searchUrl } from "./parts.js";
+import { modelCalls } from "./models.js";
+import { Notice } from "./notice.js";
+import { age, badge, button, clock, labelLinks, note, payload, searchUrl, workflowName } from "./parts.js";
 import { fates, orphans } from "./rollbacks.js";
 import { signals } from "./signal.js";
+import { diagnosis, explanation } from "./status.js";
 import { TimelineTable } from "./timeline.js";
 
 /**
  * @typedef {import("./api.js").Session} Session
  * @typedef {import("./api.js").Act} Act
- * @typedef {import("./signal.js").Perform} Perform
+ * @typedef {import("./notice.js").Perform} Perform
  */
 
 /** The recoveries that the cluster keeps of a session. */
@@ -37,9 +40,9 @@ export class AppSession {
   #table = new TimelineTable();
   #outputs = new Outputs();
   #log = new Log();
-  /** The outcome of the last action. */
-  #notice = { text: "", isError: false };
-  #isBusy = false;
+  #notice = new Notice();
+  /** @type {import("./api.js").Schemas | undefined} */
+  #schemas;
   #width = 0;
   #followsEnd = true;
 
@@ -58,6 +61,7 @@ export class AppSession {
     if (session.started_ms !== this.#values?.started_ms || session.finished_ms !== this.#values.finished_ms) {
       this.#values = await get(["app-session"], { id: this.title, values: "true" });
     }
+    if (session.roles.some(({ external }) => external)) this.#schemas ??= await readSchemas(session.app);
     /** @type {Promise<import("./api.js").Timeline>} */
     const loading = get(["v1", "sessions", this.title, "timeline"]);
     const [timeline] = await Promise.all([loading, this.#outputs.load(session), this.#log.load(session)]);
@@ -70,33 +74,39 @@ export class AppSession {
   draw(act) {
     const [session, values] = [this.#session, this.#values];
     if (!session || !values) return [];
-    /** @type {Perform} */
-    const perform = (request) => act(() => this.#perform(request));
+    const perform = this.#notice.performer(act);
     const section = (/** @type {string} */ heading, /** @type {import("../elements.js").Child} */ content) =>
       html("section", { id: heading.toLowerCase() }, html("h2", {}, heading), content);
     const input = payload(values.input, values.input_content_type, values.omitted_input_bytes);
     const result = values.status === "completed" ? payload(values.result, values.result_content_type, values.omitted_result_bytes) : note("No result.");
+    const published = session.published.map((it) => [session.roles.length > 1 && note(it.role), payload(it.payload, it.payload_content_type)]);
+    const why = ["paused", "failed"].includes(session.status) ? diagnosis(session, this.#log.last("error")) : html("p", { class: "reason" }, explanation(session));
+    const history = html(
+      "div",
+      { class: "columns" },
+      html(
+        "figure",
+        {},
+        html("div", { id: "sequence", class: "sequence", tabindex: 0, role: "region", "aria-label": "Recovery chart" }, chart(session, this.#timeline.entries, this.#width)),
+        html("figcaption", {}, "Time runs downwards. A restarted role replays its journal, so recorded steps do not run again. A rollback undoes what is below its line."),
+      ),
+      html("section", { class: "recoveries" }, html("h2", {}, "Recoveries"), recoveries(session)),
+    );
+    // The chart of a single role adds little to the timeline.
+    const isWorkflow = session.roles.length === 1;
     // Every child keeps its position, so that a refresh leaves forms and scroll positions alone.
     return [
       html("div", { class: "title" }, html("h1", {}, session.id), badge(session.status), about(session), actions(session, perform)),
-      html("p", { class: this.#notice.isError ? "notice error" : "notice", role: "status" }, this.#notice.text || undefined),
-      html("div", {}, html("p", { class: "reason" }, session.reason || undefined), labelLinks(session.labels)),
+      this.#notice.draw(),
+      html("div", {}, why, labelLinks(session.labels)),
       html("div", {}, orphans(session)),
-      html(
-        "div",
-        { class: "columns" },
-        html(
-          "figure",
-          {},
-          html("div", { id: "sequence", class: "sequence", tabindex: 0, role: "region", "aria-label": "Recovery chart" }, chart(session, this.#timeline.entries, this.#width)),
-          html("figcaption", {}, "Time runs downwards. A restarted role replays its journal, so recorded steps do not run again. A rollback undoes what is below its line."),
-        ),
-        html("section", { class: "recoveries" }, html("h2", {}, "Recoveries"), recoveries(session)),
-      ),
-      html("div", {}, signals(session, perform)),
-      html("div", { class: "halves" }, section("Input", input), section("Result", result)),
+      html("div", {}, signals(session, perform, this.#schemas?.types ?? {}, this.#log.last()?.text ?? "")),
+      html("div", {}, !isWorkflow && history),
+      html("div", { class: "halves" }, section("Input", input), published.length > 0 && section("Published", published), section("Result", result)),
+      html("div", {}, modelCalls(this.#timeline)),
       section("Timeline", this.#table.draw(this.#timeline, session, act, perform)),
-      html("div", {}, this.#timeline.graphs.length > 0 && section("Protocol", protocolGraphs(this.#timeline.graphs))),
+      html("div", {}, isWorkflow && session.recoveries.length > 0 && history),
+      html("div", {}, !isWorkflow && this.#timeline.graphs.length > 0 && section("Protocol", protocolGraphs(this.#timeline.graphs))),
       section("Outputs", this.#outputs.draw(session, act)),
       section("Log", this.#log.draw(act)),
     ];
@@ -112,35 +122,23 @@ export class AppSession {
     if (this.#followsEnd) frame.scrollTop = frame.scrollHeight;
     return hasChanged;
   }
-
-  /** @param {() => Promise<string>} request */
-  async #perform(request) {
-    // A double click sends one request.
-    if (this.#isBusy) return;
-    this.#isBusy = true;
-    try {
-      this.#notice = { text: await request(), isError: false };
-    } catch (error) {
-      if (!(error instanceof Problem)) throw error;
-      const isUnknown = error.status === 0 || error.status === 504;
-      this.#notice = { text: `${isUnknown ? "The outcome is unknown" : "Rejected"}: ${error.message}`, isError: true };
-    } finally {
-      this.#isBusy = false;
-    }
-  }
 }
 
 /** @param {Session} session */
-const about = ({ app, revision, started_ms, finished_ms, agent }) =>
-  html(
+function about(session) {
+  const { revision, started_ms, finished_ms, agent, key, priority } = session;
+  return html(
     "p",
     { class: "about" },
-    html("a", { href: searchUrl({ app }) }, app),
+    html("a", { href: searchUrl({ app: workflowName(session) }) }, workflowName(session)),
     `, revision ${revision}, started `,
     age(started_ms),
     finished_ms !== null && `, took ${lasting(finished_ms - started_ms)}`,
     agent !== null && `, on ${agent}`,
+    key !== null && `, key ${key}`,
+    priority !== 0 && `, priority ${priority}`,
   );
+}
 
 /**
  * @param {Session} session
@@ -174,8 +172,14 @@ function actions({ id, status, finished_ms }, perform) {
 /** @param {Session} session */
 function recoveries({ recoveries, rollbacks, started_ms }) {
   if (recoveries.length === 0) return note("No role has been restarted.");
+  const isPlain = (/** @type {number} */ at) => rollbacks.every((rollback) => rollback.time_ms !== recoveries[at].time_ms);
+  let first = 0;
   const cards = recoveries.map((recovery, at) => {
     const { time_ms, cause } = recovery;
+    // Equal recoveries in a row share the card of the last one.
+    if (recoveries[at + 1]?.cause === cause && isPlain(at) && isPlain(at + 1)) return undefined;
+    const name = first < at ? `Recoveries ${first + 1} to ${at + 1}` : `Recovery ${at + 1}`;
+    first = at + 1;
     const reveal = () => document.getElementById(`recovery-${at + 1}`)?.scrollIntoView({ block: "center" });
     return html(
       "article",
@@ -183,7 +187,7 @@ function recoveries({ recoveries, rollbacks, started_ms }) {
       html(
         "h3",
         {},
-        html("button", { type: "button", class: "plain", onclick: reveal, title: "Show it in the chart" }, `Recovery ${at + 1}`),
+        html("button", { type: "button", class: "plain", onclick: reveal, title: "Show it in the chart" }, name),
         html("small", {}, " at ", clock(time_ms), `, after ${lasting(Math.max(0, time_ms - started_ms))}`),
       ),
       html("pre", {}, cause),

@@ -1,22 +1,31 @@
-// The open questions of an app session, and the form that sends a message as an external role.
+// The open questions of an app session, and the forms that answer them.
 
-import { Problem, call, may } from "../calls.js";
+import { call, may } from "../calls.js";
 import { html } from "../elements.js";
+import { lasting } from "../words.js";
+import { choices, inputFor, jsonObject, scalarSchema } from "./forms.js";
 import { field, note, options, payload } from "./parts.js";
 
 /**
  * @typedef {import("./api.js").Session} Session
  * @typedef {import("./api.js").Question} Question
- * @typedef {(request: () => Promise<string>) => Promise<void>} Perform Runs a request, and shows its outcome.
+ * @typedef {import("./api.js").Schema} Schema
+ * @typedef {import("./notice.js").Perform} Perform
  */
 
 const QUESTIONS = 10;
+/** More choices than this make a list. */
+const BUTTONS = 6;
+/** The names of types that accept an empty answer. */
+const OPTIONAL = /^(|Any|object|Value|\(\))$|None|Option/;
 
 /**
  * @param {Session} session
  * @param {Perform} perform
+ * @param {Record<string, Schema>} types Those of the app's protocols.
+ * @param {string} lastLine Of the session's log.
  */
-export function signals({ id, roles, questions, finished_ms }, perform) {
+export function signals({ id, roles, questions, finished_ms }, perform, types, lastLine) {
   const external = roles.filter((role) => role.external).map(({ name }) => [name]);
   if (finished_ms !== null || (external.length === 0 && questions.length === 0)) return undefined;
   // The id makes a new question a new form, so that text typed for the previous one cannot answer it.
@@ -25,8 +34,11 @@ export function signals({ id, roles, questions, finished_ms }, perform) {
       "article",
       { id: `question-${question.role}-${question.number}` },
       html("h3", {}, question.sender === question.role ? `${question.role} waits for ${question.label}` : `${question.sender} asks ${question.role}: ${question.label}`),
-      payload(question.payload, question.payload_content_type),
-      may("operate") && form(id, perform, question, field("Answer", html("select", { name: "label" }, options(question.answers.map((it) => [it]), "")))),
+      question.prompt && html("p", {}, question.prompt),
+      question.payload !== null && payload(question.payload, question.payload_content_type),
+      question.expires_ms !== null && note(`Expires in ${lasting(Math.max(0, question.expires_ms - Date.now()))}.`),
+      may("operate") && answers(id, perform, question, types),
+      lastLine.includes(`\`${question.label}\` has the wrong type`) && html("p", { class: "failure" }, lastLine),
     ),
   );
   const unasked = [
@@ -52,34 +64,56 @@ export function signals({ id, roles, questions, finished_ms }, perform) {
 /**
  * @param {string} id
  * @param {Perform} perform
+ * @param {Question} question
+ * @param {Record<string, Schema>} types
+ */
+function answers(id, perform, question, types) {
+  if (question.sender === question.role) {
+    const type = question.type ?? "";
+    // The Rust SDK shortens `Vec<String>` to `String`.
+    const named = type === "String" ? undefined : scalarSchema(type);
+    const described = question.schema && Object.keys(question.schema).length > 0 ? question.schema : named;
+    return form(id, perform, question, undefined, described ?? (OPTIONAL.test(type) ? undefined : {}));
+  }
+  const schemas = question.answers.map((label) => {
+    const name = question.answer_types[label]?.split(":").at(-1)?.trim() ?? "";
+    return types[name] ?? scalarSchema(name);
+  });
+  if (schemas.every((schema) => !schema)) {
+    return form(id, perform, question, field("Answer", html("select", { name: "label" }, options(question.answers.map((it) => [it]), ""))));
+  }
+  return question.answers.map((label, at) => form(id, perform, { ...question, label }, html("b", {}, label), schemas[at]));
+}
+
+/**
+ * @param {string} id
+ * @param {Perform} perform
  * @param {Question | undefined} question
  * @param {import("../elements.js").Child} fields
+ * @param {Schema} [schema] Without one, the payload is optional.
  */
-function form(id, perform, question, fields) {
+function form(id, perform, question, fields, schema) {
+  const input = inputFor(schema ?? {}, schema ? "Answer" : "Payload", schema !== undefined);
+  const listed = choices(schema ?? {}) ?? [];
+  const buttons = listed.length <= BUTTONS ? listed.map(([value, text]) => html("button", { value, class: value === "true" && "strong" }, text)) : [];
   const submit = (/** @type {Event} */ event) => {
     event.preventDefault();
     const element = /** @type {HTMLFormElement} */ (event.target);
     const data = new FormData(element);
-    const [role, label] = [question?.role ?? data.get("role"), data.get("label")];
+    const [role, label] = [question?.role ?? data.get("role"), data.get("label") ?? question?.label];
+    const chosen = /** @type {SubmitEvent} */ (event).submitter?.getAttribute("value");
     return perform(async () => {
-      const text = String(data.get("payload")).trim() || "null";
-      try {
-        JSON.parse(text);
-      } catch (error) {
-        throw new Problem(400, `the payload is not JSON; text needs double quotes (${/** @type {Error} */ (error).message})`);
-      }
-      // The payload is sent as it was typed, because parsing would round large numbers.
-      const body = `${JSON.stringify({ role, label, question: question?.number }).slice(0, -1)},"payload":${text}}`;
+      const body = jsonObject({
+        role: JSON.stringify(role),
+        label: JSON.stringify(label),
+        question: JSON.stringify(question?.number),
+        payload: chosen ?? input.read(data) ?? "null",
+      });
       await call(["v1", "sessions", id, "signal"], { method: "POST", body });
       element.reset();
-      return `Sent ${label} as ${role}.`;
+      return question?.sender === role ? `Sent ${label}.` : `Sent ${label} as ${role}.`;
     });
   };
-  return html(
-    "form",
-    { class: "signal", onsubmit: submit },
-    fields,
-    field("Payload (JSON, optional)", html("textarea", { name: "payload", rows: 1, spellcheck: "false" })),
-    html("button", { class: "strong" }, "Send"),
-  );
+  const controls = buttons.length > 0 ? buttons : [input.controls, html("button", { class: "strong" }, "Send")];
+  return html("form", { class: "signal", onsubmit: submit }, fields, controls);
 }

@@ -3,6 +3,7 @@
 import { html, svg } from "../elements.js";
 import { count, lasting, table } from "../words.js";
 import { foldNames } from "./families.js";
+import { tokens } from "./models.js";
 import { appSessionUrl, badge, button, note } from "./parts.js";
 import { rewindButtons } from "./rollbacks.js";
 
@@ -22,7 +23,7 @@ export class TimelineTable {
    * @param {import("./api.js").Timeline} timeline
    * @param {Session} session
    * @param {import("./api.js").Act} act
-   * @param {import("./signal.js").Perform} perform
+   * @param {import("./notice.js").Perform} perform
    */
   draw({ entries, omitted }, session, act, perform) {
     const shown = this.#showsAll ? entries : entries.slice(-SHOWN);
@@ -33,7 +34,7 @@ export class TimelineTable {
       html("time", { title: new Date(entry.time_ms).toISOString() }, `+${lasting(Math.max(0, entry.time_ms - session.started_ms))}`),
       entry.role ?? foldNames(entry.restarted ?? []).join(", "),
       [html("small", { class: "kind", "data-kind": entry.kind }, entry.kind), title(entry)],
-      [entry.outcome && badge(entry.outcome), entry.undone_ms !== undefined && badge("rolled_back")],
+      [entry.outcome && badge(entry.outcome), entry.undone_ms !== undefined && badge("rolled_back"), entry.kept_ms !== undefined && badge("kept")],
       duration(entry, from, span),
       details(entry),
       rewindButtons(session, entry, perform),
@@ -86,6 +87,7 @@ function details(entry) {
     entry.outcome === "waiting" && entry.due_ms ? pair("due", `in ${lasting(Math.max(0, entry.due_ms - Date.now()))}`) : undefined,
     entry.attempts?.slice(0, -1).map((attempt) => pair(`attempt ${attempt.number}`, attemptText(attempt), true)),
     pair("result", entry.result),
+    entry.model_call && [pair("reply", entry.model_call.text), pair("usage", tokens(entry.model_call))],
     pair(entry.kind === "recovery" ? "cause" : "error", entry.error, true),
   );
 }

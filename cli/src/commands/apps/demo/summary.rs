@@ -44,7 +44,9 @@ fn recovery_keys(session: &v1::AppSession, timeline: &[v1::AppTimelineEntry], re
         cuts.iter().map(|cut| json!({"role": cut.role, "to": cut.to_position, "because": cut.reason})).collect();
     // The agent detects a failure and decides the recovery line in one step. Work resumes with the first event past that line.
     let is_past_line = |it: &&v1::AppTimelineEntry| {
-        it.undone_ms == 0 && cuts.iter().any(|cut| cut.role == it.role && it.position >= cut.to_position)
+        it.undone_ms == 0
+            && it.kept_ms == 0
+            && cuts.iter().any(|cut| cut.role == it.role && it.position >= cut.to_position)
     };
     let resumed = timeline.iter().filter(is_past_line).map(|it| it.time_ms).min().unwrap_or(session.finished_ms);
     let [decided, resumed] = [recovery.time_ms, resumed].map(|time| time.saturating_sub(session.started_ms));

@@ -1,7 +1,7 @@
 //! `rekindle session show --steps`.
 
 use anyhow::Result;
-use rekindle_console::apps::timeline::{kind_name, outcome_name, view};
+use rekindle_console::apps::timeline::{ModelCall, ToolCall, interrupted_calls, kind_name, outcome_name, view};
 use rekindle_console::apps::views;
 use rekindle_console::families::fold_names;
 use rekindle_console::terminal::output::{Output, shown, tabulate};
@@ -67,6 +67,12 @@ fn table(timeline: &v1::AppTimeline, started_ms: u64) -> String {
         lines.push(row.to_owned());
         lines.extend(details.iter().map(|(name, value)| format!("    {name}: {}", printable(value))));
     }
+    if let Some(v1::AppModelUsage { calls, input_tokens, output_tokens }) = &timeline.model_usage {
+        let interrupted = interrupted_calls(timeline);
+        lines.push(format!(
+            "model calls: {calls} finished, {interrupted} interrupted; tokens: {input_tokens} in, {output_tokens} out"
+        ));
+    }
     if timeline.omitted > 0 {
         lines.push(format!("({} earlier entries are not kept)", timeline.omitted));
     }
@@ -84,9 +90,27 @@ fn details(it: &v1::AppTimelineEntry) -> Vec<(String, String)> {
         (format!("attempt {}", attempt.number), text)
     });
     let named = |(name, value): (&str, &String)| (name.to_owned(), value.clone());
-    let before = [("session", &it.session), (input, &it.input), ("due", &due)].map(named);
-    let after = [("result", &it.result), ("error", &it.error)].map(named);
-    before.into_iter().chain(earlier).chain(after).filter(|(_, value)| !value.is_empty()).collect()
+    let call = ModelCall::of(it);
+    let (arguments, result) = call.as_ref().map_or((&it.input, &it.result), |call| (&call.arguments, &call.result));
+    let before = [("session", &it.session), (input, arguments), ("due", &due)].map(named);
+    let after = [("result", result), ("error", &it.error)].map(named);
+    let exchange = call.as_ref().map(model_lines).unwrap_or_default();
+    before.into_iter().chain(earlier).chain(exchange).chain(after).filter(|(_, value)| !value.is_empty()).collect()
+}
+
+fn model_lines(call: &ModelCall) -> Vec<(String, String)> {
+    let tool = |it: &ToolCall| ("tool call".to_owned(), format!("{}({})", it.name, it.arguments));
+    let mut lines = vec![("model".to_owned(), call.model.clone().unwrap_or_default())];
+    lines.extend((call.omitted > 0).then(|| ("messages left out".to_owned(), call.omitted.to_string())));
+    for message in &call.messages {
+        lines.push((printable(&message.role).to_string(), message.text.clone()));
+        lines.extend(message.tool_calls.iter().map(tool));
+    }
+    lines.push(("reply".to_owned(), call.text.clone().unwrap_or_default()));
+    lines.extend(call.tool_calls.iter().map(tool));
+    let tokens = call.input_tokens.zip(call.output_tokens);
+    lines.extend(tokens.map(|(input, output)| ("tokens".to_owned(), format!("{input} in, {output} out"))));
+    lines
 }
 
 fn places(timeline: &v1::AppTimeline) -> String {

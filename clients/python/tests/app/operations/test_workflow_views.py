@@ -1,0 +1,194 @@
+"""Workflows in the HTTP API, the metrics and the web UI. `REKINDLE_SCREENSHOTS` names a directory for screenshots."""
+
+import json
+import os
+import secrets
+import shutil
+from pathlib import Path
+
+import httpx
+import pytest
+from helpers import APPS
+
+from tools.bench.search.browser import chromium
+from tools.cluster import TIMEOUT, Dev, until
+
+FILE = APPS / "counter" / "counter.py"
+ORIGIN = "http://localhost:3000"
+MARKUP = "<img src=x onerror=alert(1)> tea"
+ORDER = {"item": MARKUP, "cents": 9_007_199_254_740_993, "gift": False}
+PAUSED = 50
+
+
+@pytest.fixture(scope="module")
+def dev(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("views")
+    (secret := directory / "secret").touch(mode=0o600)
+    secret.write_text(secrets.token_hex(32))
+    with Dev(FILE, "--allow-origin", f"{ORIGIN}/", REKINDLE_SECRET_FILE=str(secret)) as running:
+        for name, *scope in (["read", "read"], ["operate", "operate"], ["own", "operate", "--sessions", "own-"]):
+            running.cli("cluster", "token", "create", name, directory / name, "--permission", *scope)
+        running.token = lambda name: (directory / name).read_text().strip()
+        with running.client(secret_file=secret) as running.admin:
+            yield running
+
+
+def call(dev, token, path, method="GET", **headers):
+    headers |= {"Authorization": f"Bearer {dev.token(token)}"} if token else {}
+    return httpx.request(method, f"{dev.web}/api/v1{path}", headers=headers, trust_env=False, timeout=TIMEOUT)
+
+
+def test_a_queued_session_names_only_holders_that_the_token_covers(dev):
+    holder, queued = (dev.admin.start("counter.order", ORDER, id=id, key="k") for id in ("other", "own-1"))
+    until(lambda: call(dev, "read", "/sessions/other").json()["waiting_for"] == ["signal `approve`"])
+    for token, holders in (("read", ["other"]), ("own", [])):
+        assert call(dev, token, "/sessions/own-1").json()["held_by"] == holders
+        assert [it["held_by"] for it in call(dev, token, "/sessions?search=own").json()["sessions"]] == [holders]
+    for token in ("read", "own"):
+        for path in ("/apps/counter/schedules/leap/trigger", "/apps/counter.report/sessions", "/sessions/other/pause"):
+            assert call(dev, token, path, "POST").status_code == 403
+    assert call(dev, "own", "/apps/counter/schemas").status_code == 403
+    queued.terminate()
+    holder.terminate()
+
+
+def test_a_named_origin_reads_streams_and_nothing_else(dev):
+    def outcome(path, method="GET", token="read", origin=ORIGIN):
+        response = call(dev, token, f"/sessions/shared{path}", method, Origin=origin)
+        return response.status_code, response.headers.get("Access-Control-Allow-Origin")
+
+    dev.admin.start("counter.report", id="shared").result(TIMEOUT)
+    assert outcome("/stream", "OPTIONS", None) == (204, ORIGIN)
+    assert outcome("/stream") == outcome("/outputs") == (200, ORIGIN)
+    assert outcome("/stream", token=None) == (401, ORIGIN)
+    assert outcome("/stream", origin=f"{ORIGIN}1") == outcome("/logs") == outcome("") == (403, None)
+    assert outcome("/cancel", "POST", "operate") == (403, None)
+
+
+def test_a_claimed_step_is_not_shown_as_undone_and_metrics_name_the_workflow(cluster, client, tmp_path):
+    cluster.deploy(FILE)
+    handle = client.start("counter.redo", str(tmp_path / "crashed"))
+    handle.result(TIMEOUT)
+    step, recovery = cluster.json("session", "show", handle.id, "--steps")["timeline"]["entries"]
+    assert "undone_ms" not in step and step["kept_ms"] == recovery["time_ms"]
+    series = 'rekindle_workflow_sessions_finished_total{app="counter",workflow="redo",status="completed"}'
+    until(lambda: cluster.metrics(1)[series] == 1)
+
+
+class Page:
+    def __init__(self, browser):
+        self.browser = browser
+
+    def wait(self, condition):
+        until(lambda: self.browser.evaluate(f"Boolean({condition})"), condition)
+
+    def reads(self, text, selector="main"):
+        self.wait(f"document.querySelector({json.dumps(selector)})?.textContent.includes({json.dumps(text)})")
+
+    def click(self, *texts):
+        for text in texts:
+            found = "[...document.querySelectorAll('a, button')].filter((it) => it.checkVisibility())"
+            self.wait(f"{found}.some((it) => it.innerText === {json.dumps(text)} && !it.click())")
+
+    def fill(self, label, value):
+        found = f"[...document.querySelectorAll('label')].find((it) => it.innerText.startsWith({json.dumps(label)}))"
+        change = f"(it.control.value = {json.dumps(str(value))}, it.control.dispatchEvent(new Event('change')))"
+        self.wait(f"[{found}].some((it) => it && {change})")
+
+    def check(self, name):
+        assert self.browser.evaluate("document.querySelectorAll('main img').length") == 0
+        for width in (800, 1400):
+            self.browser.resize(width, 900)
+            self.wait(f"innerWidth === {width} && document.documentElement.scrollWidth <= {width}")
+            if directory := os.environ.get("REKINDLE_SCREENSHOTS"):
+                Path(directory, f"{name}-{width}.png").write_bytes(self.browser.screenshot())
+
+    def start(self, workflow, fields):
+        self.click("Sessions", "Start a session")
+        self.wait("document.querySelector('#workflow')")
+        self.browser.evaluate("document.querySelector('#workflow').isOld = true")
+        self.fill("Workflow", workflow)
+        self.wait("[document.querySelector('#workflow')].some((it) => it && !it.isOld)")
+        for label, value in fields.items():
+            self.fill(label, value)
+        self.check(workflow)
+        self.click("Start")
+        self.reads(fields["Session id"], "h1")
+
+
+@pytest.fixture(scope="module")
+def page(dev, unavailable):
+    if not shutil.which("chromium"):
+        unavailable("chromium is not installed")
+    with chromium() as browser:
+        browser.open(dev.web)
+        page = Page(browser)
+        page.fill("Token", dev.token("operate"))
+        page.click("Submit")
+        yield page
+
+
+@pytest.mark.slow
+def test_orders_are_started_explained_and_answered(dev, page):
+    for id in ("order-1", "order-2"):
+        page.start("counter.order", {"item": MARKUP, "cents": ORDER["cents"], "Session id": id, "Key": "ada"})
+    page.click("Sessions")
+    for text in ("held by order-1", "waits for signal approve", "counter.order"):
+        page.reads(text, "#of-apps")
+    page.check("list")
+    page.click("order-1")
+    page.reads("review", "#published")
+    page.check("approval")
+    page.click("Yes")
+    assert dev.admin.session("order-1").result(TIMEOUT) == ORDER
+    page.click("Sessions", "order-2")
+    page.reads("order-2", "h1")
+    page.click("No", "Send")
+    page.reads("the item is missing")
+    for label, value in {"item": "milk", "cents": 5, "gift": "true"}.items():
+        page.fill(label, value)
+    page.click("Send")
+    assert dev.admin.session("order-2").result(TIMEOUT) == {"item": "milk", "cents": 5, "gift": True}
+
+
+@pytest.mark.slow
+def test_paused_sessions_show_their_traceback_and_resume_together(dev, page, tmp_path):
+    handles = [dev.admin.start("counter.load", str(tmp_path / "up"), id=f"load-{it}") for it in range(PAUSED)]
+    until(lambda: all(handle.status() == "paused" for handle in handles))
+    page.click("Sessions", handles[-1].id)
+    page.reads('raise ConnectionError("the warehouse is down")', "#diagnosis")
+    page.reads("Recoveries 1 to 2")
+    page.check("paused")
+    (tmp_path / "up").touch()
+    page.click("Sessions")
+    page.fill("Status", "paused")
+    page.click("Select all matching")
+    page.reads(f"{PAUSED} selected")
+    page.check("bulk")
+    page.click("Resume", f"Resume {PAUSED} sessions")
+    page.reads(f"Resume requested for {PAUSED} sessions.")
+    assert [handle.result(TIMEOUT) for handle in handles] == [None] * PAUSED
+
+
+@pytest.mark.slow
+def test_limits_are_shown_and_a_schedule_is_controlled(dev, page):
+    page.click("Apps")
+    page.reads("5 at once, 10 per 1.0 s")
+    page.click("Pause")
+    page.reads("Paused leap.")
+    page.click("Trigger", "Trigger the schedule")
+    page.reads("Started", ".notice")
+    page.check("apps")
+    assert call(dev, "read", "/apps").json()["apps"][0]["schedules"][0]["paused"]
+    assert len(list(dev.admin.list(labels={"schedule": "leap"}))) == 1
+
+
+@pytest.mark.slow
+def test_the_prompt_and_the_tokens_of_an_agent_are_readable(dev, page):
+    page.start("counter.assist", {"Input": MARKUP, "Session id": "chat"})
+    tokens = dev.admin.session("chat").result(TIMEOUT)
+    for text in (f"2 calls: {tokens} tokens in", MARKUP, "Be brief.", "weather(", "sunny"):
+        page.reads(text, "#models")
+    page.check("agent")
+    printed = dev.cli("session", "show", "chat", "--steps").stdout
+    assert f"user: {MARKUP}" in printed and f"tokens: {tokens} in" in printed

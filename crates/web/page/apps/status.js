@@ -1,0 +1,43 @@
+// Explains why a session is not making progress.
+
+import { html } from "../elements.js";
+import { lasting } from "../words.js";
+import { appSessionUrl, withCode } from "./parts.js";
+
+const AFTER_FAILURE = "If the cause was temporary, Resume tries again. If it is a bug, deploy the fix, then Upgrade and Resume. Cancel gives up and compensates.";
+
+/**
+ * What it waits for and which sessions hold that, and its reason unless that says the same.
+ * @param {import("./api.js").Summary} session
+ */
+export function explanation({ status, reason, waiting_for, wakes_ms, held_by }) {
+  if (waiting_for.length === 0) return reason ? [reason] : [];
+  return [
+    withCode(`waits for ${waiting_for.join(" and ")}`),
+    held_by.map((id, at) => [at === 0 ? ", held by " : ", ", html("a", { href: appSessionUrl(id) }, id)]),
+    wakes_ms !== null && `; wakes in ${lasting(Math.max(0, wakes_ms - Date.now()))}`,
+    reason !== "" && status !== "queued" && !reason.startsWith("a step waits") && withCode(`; ${reason}`),
+  ];
+}
+
+/**
+ * The cause of a pause or a failure, with its traceback and the next action.
+ * @param {import("./api.js").Session} session
+ * @param {import("./api.js").LogLine | undefined} error The last error in its log.
+ */
+export function diagnosis({ status, reason, recoveries }, error) {
+  const [cause, hint] = reason.split(/\nhint: (.*)/s);
+  const lastFailure = recoveries.at(-1)?.cause.slice(0, 60);
+  // The log may hold an error from which the session has long recovered.
+  const isFailure = status === "failed" || (lastFailure !== undefined && reason.includes(lastFailure));
+  const heading = status === "failed" ? "Failed" : cause.includes("was rolled back across") ? "Paused at a discrepancy" : "Paused";
+  const next = status === "failed" ? "Fork it from a step in the timeline to try again." : isFailure ? AFTER_FAILURE : "Resume continues the session.";
+  return html(
+    "article",
+    { id: "diagnosis" },
+    html("h2", {}, heading),
+    html("p", { class: "reason" }, withCode(cause)),
+    isFailure && error && html("pre", { class: "value", tabindex: 0, "aria-label": "Traceback" }, error.text),
+    html("p", {}, html("b", {}, "Next: "), withCode(hint ?? next)),
+  );
+}
