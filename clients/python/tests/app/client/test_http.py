@@ -155,6 +155,11 @@ def test_bad_requests_get_a_code(api, request_line, body, expected):
     assert error(api.request(*request_line.split(), content=body)) == expected
 
 
+def test_an_oversized_input_in_a_permitted_body_names_its_limit(api):
+    response = api.post("/apps/shop/sessions", content=iter([b'{"input": "', *[b"x" * (1 << 20)] * 273, b'"}']))
+    assert error(response) == (413, "LIMIT") and "256 MiB" in response.json()["error"]
+
+
 def test_an_oversized_input_names_its_limit(api):
     response = api.post("/apps/shop/sessions", content=(bytes(1 << 20) for _ in range(345)))
     assert error(response) == (413, "LIMIT") and "256 MiB" in response.json()["error"]

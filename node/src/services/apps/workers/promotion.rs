@@ -69,10 +69,15 @@ pub(super) async fn propose(cluster: &ClusterService, command: AppCommand) -> Re
     }
 }
 
-/// The revisions whose leading service is present, oldest first.
+/// The revisions whose leading service is present, oldest version first. A changed manifest does not make an old version new.
 fn led<'a>(apps: &'a Apps, app: &'a str, services: &[Arc<Service>]) -> Vec<(RevisionId, &'a RevisionSpec)> {
     let candidates = apps.promotable(app).map(|(id, revision)| (id, &*revision.spec));
-    candidates.filter(|(_, spec)| services.iter().any(|service| service.leads(spec))).collect()
+    let mut led: Vec<_> = candidates.filter(|(_, spec)| services.iter().any(|service| service.leads(spec))).collect();
+    let version = |spec: &'a RevisionSpec| spec.attached.as_ref().map(|attached| &attached.version);
+    led.sort_by_cached_key(|&(_, spec)| {
+        apps.revisions_of(app).position(|(_, first)| version(&first.spec) == version(spec))
+    });
+    led
 }
 
 /// The revision that should replace the latest.
