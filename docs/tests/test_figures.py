@@ -1,0 +1,25 @@
+"""The README repeats headline figures, whose source is the benchmarks page."""
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+# For each item of the README, how the lines with its figures begin.
+SOURCES = [
+    ("| W1, 32 orders",),
+    ("| W2, request",),
+    ("| W4, from SIGKILL", "After the leader is killed"),
+    ("| W1, one at a time",),
+    ("| W2, each message",),
+]
+
+
+def figures(text):
+    return set(re.findall(r"\b\d+(?:[.,]\d+)*", text))
+
+
+def test_the_figures_of_the_readme_are_those_of_the_benchmarks():
+    section = (ROOT / "README.md").read_text().split("## Performance")[1].split("\n## ")[0]
+    lines = (ROOT / "docs/reference/benchmarks.md").read_text().splitlines()
+    for item, starts in zip(section.split("\n* ")[1:], SOURCES, strict=True):
+        assert figures(item) <= figures(" ".join(line for line in lines if line.startswith(starts))), item
