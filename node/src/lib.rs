@@ -41,7 +41,7 @@ pub use rekindle_statemachine::ids::NodeId;
 pub use runtime::exit::{ExitKind, end};
 pub use runtime::simulation::seed_thread;
 pub use runtime::{clock, mutants};
-pub use services::authorization::AUDIT_LOG;
+pub use services::audit::AUDIT_LOG;
 pub use services::cluster::observer::{Observer, Recovered};
 pub use start::{RunningNode, start, start_with};
 pub use storage::free_space::FreeSpace;

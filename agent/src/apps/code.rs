@@ -141,6 +141,8 @@ impl CodeDir {
         let own = role.map(|role| &role.command).filter(|own| !own.is_empty());
         let (mut command, mut environment) = (own.unwrap_or(&self.spec.command).clone(), self.spec.environment.clone());
         environment.extend(role.map(|role| ("REKINDLE_WORKER_ROLE".to_owned(), role.name.clone())));
+        environment.insert("REKINDLE_SECRET_NAMES".to_owned(), Mask::variables(&self.spec));
+        environment.insert("REKINDLE_CODE_ROOT".to_owned(), root.to_string_lossy().into_owned());
         if let Some(image) = role.and_then(|role| role.image.as_deref()) {
             let package = prepared.package.take().map_or_else(|| python::package(self.store.cache()?), Ok)?;
             let package = prepared.package.insert(package).path();

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a masked body keeps its length, on which credit and the SDKs' encodings depend, and JSON stays JSON.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
@@ -13,6 +14,7 @@ use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::RoleSettings;
+use rekindle_statemachine::spec::Secret;
 use rekindle_wire::frames::{Frame, FromWorker};
 use serde_json::Value;
 
@@ -57,6 +59,18 @@ impl Mask {
             }
         }
         Ok((own, Mask::new(all)))
+    }
+
+    /// The variables in which a worker may find secrets, separated by commas. The SDK masks them in what bypasses the agent.
+    pub(super) fn variables(spec: &RevisionSpec) -> String {
+        let mut names = BTreeSet::new();
+        for (name, secret) in spec.roles.iter().flat_map(|role| &role.secrets) {
+            names.insert(name.as_str());
+            if let Secret::Variable(source) = secret {
+                names.insert(source.as_str());
+            }
+        }
+        Vec::from_iter(names).join(",")
     }
 
     /// Builds a mask from pairs of a variable name and its secret value.

@@ -13,7 +13,7 @@ use rekindle_processes::log::rate_limit::LogRateLimiter;
 use rekindle_processes::log::{LogLines, WorkerLog};
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
-use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL, STDERR_HEADING};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
@@ -265,7 +265,7 @@ fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
 /// Adds the last lines of standard error to the cause of a worker's death.
 pub(crate) fn with_tail(cause: String, tail: VecDeque<String>) -> String {
     let tail = Vec::from(tail).join("\n");
-    if tail.is_empty() { cause } else { format!("{cause}; its standard error ends with:\n{tail}") }
+    if tail.is_empty() { cause } else { format!("{cause}{STDERR_HEADING}{tail}") }
 }
 
 pub(crate) fn describe_end(end: Option<End>) -> String {

@@ -24,6 +24,10 @@ impl Usage {
         is_new_session && self.sessions == 1
     }
 
+    pub(super) fn is_shared(&self) -> bool {
+        self.sessions > 1
+    }
+
     pub(super) fn has_reached_session_limit(&self, settings: &RoleSettings) -> bool {
         settings.restart_every_sessions.is_some_and(|limit| self.sessions >= limit)
     }

@@ -16,6 +16,8 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from ... import tracing
 from ...errors import summary
+from ...masking import masked
+from ...tracebacks import user_traceback
 from ..transport import Header
 from .resources import Resources
 
@@ -72,6 +74,7 @@ class RoleSpan(NonRecordingSpan):
 
     def start_attempt(self, name: str, attempt: int, caller: contextvars.Context) -> Span:
         """Starts the span of a step's attempt. `caller` is the context in which the role called the step."""
+        name = masked(name)
         attributes = {**self._attributes, "rekindle.step": name}
         attributes["rekindle.step.attempt"] = attempt
         return self._tracer.start_span(f"step {name}", caller.copy().run(self._parent), attributes=attributes)
@@ -121,7 +124,14 @@ class RoleSpan(NonRecordingSpan):
 
 def _end(span: Span, error: BaseException | None) -> None:
     if error is not None:
-        span.record_exception(error)
+        kind, description = type(error), masked(summary(error))
+        # `record_exception` would read the unmasked text.
+        details = {
+            "exception.type": f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins."),
+            "exception.message": description.partition(": ")[2],
+            "exception.stacktrace": masked(user_traceback(error)),
+        }
+        span.add_event("exception", details)
         span.set_attribute("error.type", type(error).__qualname__)
-        span.set_status(StatusCode.ERROR, summary(error))
+        span.set_status(StatusCode.ERROR, description)
     span.end()
