@@ -27,3 +27,5 @@ pub use rekindle_launch::python;
 pub use rekindle_processes::local_event::{EventHook, LocalEvent};
 pub use rekindle_processes::log::{self, LogSink, WorkerLog};
 pub use rekindle_wire::limits::Limits;
+
+pub use crate::apps::echo::DEV_ROOT_VARIABLE;

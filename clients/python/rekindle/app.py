@@ -420,6 +420,8 @@ class App:
         content_type, body = codecs.join(codecs.encode(input))
         if content_type not in ("", codecs.JSON):
             raise AppError(f"schedule {cron!r}: the input must be JSON, without bytes, arrays or non-finite numbers")
+        if allows_redefinition():
+            self._schedules = [schedule for schedule in self._schedules if schedule["name"] != name]
         name = name or f"schedule-{len(self._schedules) + 1}"
         value = json.loads(body) if body else None
         self._schedules.append(_present(name=name, cron=cron, timezone=str(timezone), input=value, overlap=overlap))

@@ -9,6 +9,16 @@ from .errors import summary
 
 PACKAGE_DIRECTORY = os.path.dirname(__file__) + os.sep
 _HIDDEN_PREFIXES = (PACKAGE_DIRECTORY, "<frozen importlib.")
+DEV_ROOT = os.environ.get("REKINDLE_DEV_ROOT")
+"""Under `rekindle dev`, the project of which this process runs a copy."""
+_CODE_ROOT = os.environ.get("REKINDLE_CODE_ROOT")
+
+
+def user_paths(text: str) -> str:
+    """Under `rekindle dev`, replaces the paths of the copied files with those that the user edits."""
+    if not (DEV_ROOT and _CODE_ROOT):
+        return text
+    return text.replace(os.path.realpath(_CODE_ROOT) + os.sep, DEV_ROOT + os.sep)
 
 
 def user_traceback(error: BaseException) -> str:
@@ -27,4 +37,4 @@ def _format(root: TracebackException) -> str:
         exception.stack[:] = [frame for frame in exception.stack if not frame.filename.startswith(_HIDDEN_PREFIXES)]
         members = getattr(exception, "exceptions", None) or ()
         pending += [other for other in (exception.__cause__, exception.__context__, *members) if other is not None]
-    return "".join(root.format())
+    return user_paths("".join(root.format()))

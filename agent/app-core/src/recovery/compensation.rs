@@ -158,6 +158,7 @@ pub(crate) fn accept(
                 request,
                 unknown: matches!(duty, Duty::Settle(_)),
                 timed_out: false,
+                reruns: 0,
                 execution,
                 key: None,
             };

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import builtins
+import sys
+
 from ..errors import StepError, TerminalError, printable, summary
 from ..tracebacks import user_traceback
 from . import exact
@@ -55,3 +58,14 @@ def decode(content_type: str, body: Body) -> tuple[Exception, bool]:
     # Frozen dataclasses reject ordinary assignment.
     BaseException.__setattr__(root, "__cause__", StepTraceback("\n" + record["traceback"].rstrip()))
     return error, record["retry"]
+
+
+def is_recorded(error: BaseException) -> bool:
+    """Whether the exception comes from `decode`, was raised from one that does, or groups only such exceptions."""
+    if sys.version_info >= (3, 11) and isinstance(error, builtins.BaseExceptionGroup):
+        return all(map(is_recorded, error.exceptions))
+    seen = set()
+    while error.__cause__ is not None and id(error) not in seen:
+        seen.add(id(error))
+        error = error.__cause__
+    return isinstance(error, StepTraceback)

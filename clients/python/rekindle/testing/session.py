@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import logging
 import re
 from collections.abc import Sequence
 from functools import partial
@@ -21,6 +22,7 @@ from ..codecs.envelope import Part
 from ..errors import SessionError, UsageError
 from ..worker.host import Host
 from ..worker.instance import Instance
+from ..worker.replay.observation import FAILURE_LOGGER
 from ..worker.loading import Loader
 from ..worker.transport import Header, introspection, loops
 from ..worker.transport.lease import Lease
@@ -37,6 +39,9 @@ _SETTLE_ITERATIONS = 1000
 _POLLS_PER_TURN = 200
 _POLLS_BEFORE_SKIP = 500
 _POLLS_BEFORE_DEADLOCK = 10_000
+
+# A test provokes failures, and reports those that matter. Without a handler, Python would print each one.
+logging.getLogger(FAILURE_LOGGER).addHandler(logging.NullHandler())
 
 
 class Session:

@@ -17,8 +17,8 @@ struct Step {
     /// Whether an interruption has to be reported as `unknown`.
     begin: bool,
     is_compensation: bool,
-    /// The `execution` and the `key` of its `run` frame.
-    identity: (String, Option<String>),
+    /// The `execution`, the `key` and the `reruns` of its `run` frame.
+    identity: (String, Option<String>, u32),
     state: State,
 }
 
@@ -44,7 +44,7 @@ impl Steps {
         self.0.insert(request, Step { begin, is_compensation, identity: <_>::default(), state: State::Requested });
     }
 
-    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: (String, Option<String>)) {
+    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: (String, Option<String>, u32)) {
         self.0.entry(request).and_modify(|step| (step.state, step.identity) = (State::Granted { unknown }, identity));
     }
 
@@ -65,8 +65,11 @@ impl Steps {
         for (request, step) in &mut self.0 {
             if let (&State::Granted { unknown }, Some(&own)) = (&step.state, replica.requests.get(request)) {
                 step.state = State::Running { seat, own, unknown, has_streamed: false };
-                let (execution, key) = step.identity.clone();
-                replica.write(ToWorker::Run { request: own, unknown, timed_out: false, execution, key }, Bytes::new());
+                let (execution, key, reruns) = step.identity.clone();
+                replica.write(
+                    ToWorker::Run { request: own, unknown, timed_out: false, reruns, execution, key },
+                    Bytes::new(),
+                );
             }
         }
     }

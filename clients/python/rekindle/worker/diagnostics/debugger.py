@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 import sys
 from functools import cache
-from typing import TextIO
+from typing import Any, TextIO
+
+from ...tracebacks import user_paths
+from ..steps.breakpoints import stops
 
 
 def install() -> None:
@@ -28,8 +31,17 @@ def _breakpoint(*_arguments: object, **_keywords: object) -> None:
             "breakpoint() is ignored because this worker has no terminal; use `rekindle dev` to debug", file=sys.stderr
         )
         return
-    import pdb
+    with stops.stop():
+        import pdb
 
-    debugger = pdb.Pdb(stdin=reader, stdout=writer, nosigint=True)
+        class Debugger(pdb.Pdb):
+            def interaction(self, *arguments: Any, **keywords: Any) -> None:
+                with stops.stop():
+                    super().interaction(*arguments, **keywords)
+
+            def format_stack_entry(self, *arguments: Any, **keywords: Any) -> str:
+                return user_paths(super().format_stack_entry(*arguments, **keywords))
+
+        debugger = Debugger(stdin=reader, stdout=writer, nosigint=True)
     debugger.use_rawinput = False
     debugger.set_trace(sys._getframe(1))

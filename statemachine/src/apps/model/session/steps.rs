@@ -5,19 +5,19 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::{Attempt, Event, Journal, StepOutcome, Verdict, limits};
+use crate::apps::model::{Attempt, Event, StepOutcome, Verdict, limits};
 use crate::ids::EntryTime;
 
 /// The maximum number of errors in a step's summary.
 pub(crate) const MAX_ERRORS: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reruns(Vec<Rerun>);
+pub struct Reruns(Vec<Rerun>);
 
 impl Reruns {
     /// Counts the outcomes with these `order`s, which are about to be deleted.
-    pub(crate) fn note(&mut self, role: RoleId, journal: &Journal, steps: &[u64]) {
-        for event in journal.events.iter().filter(|event| event.is_outcome_of(steps)) {
+    pub fn note(&mut self, role: RoleId, events: &[Event], steps: &[u64]) {
+        for event in events.iter().filter(|event| event.is_outcome_of(steps)) {
             let Event::Step(outcome) = event else { continue };
             let earlier = self.0.iter().position(|it| it.role == role && it.attempt == outcome.attempt);
             let count = earlier.map_or(0, |at| self.0.remove(at).count).saturating_add(1);
@@ -28,6 +28,24 @@ impl Reruns {
         }
     }
 
+    /// The attempt's number if the deleted runs of its step count too.
+    pub fn true_number(&self, role: RoleId, attempt: &Attempt) -> u32 {
+        let is_earlier = |it: &&Rerun| {
+            it.role == role && it.attempt.number <= attempt.number && step_key(&it.attempt) == step_key(attempt)
+        };
+        self.0.iter().filter(is_earlier).fold(attempt.number, |sum, it| sum.saturating_add(it.count))
+    }
+
+    #[must_use]
+    pub fn of_role(&self, role: RoleId) -> Self {
+        Reruns(self.0.iter().filter(|it| it.role == role).cloned().collect())
+    }
+
+    /// Whether the attempt that was deleted last has no new outcome among these events.
+    pub fn is_pending(&self, events: &[Event]) -> bool {
+        self.0.last().is_some_and(|last| events.iter().filter_map(Event::outcome).all(|it| it.attempt != last.attempt))
+    }
+
     /// Adds an attempt to the summary of its step, after the deleted runs of that attempt.
     pub(crate) fn fold(
         &self,
@@ -36,10 +54,7 @@ impl Reruns {
         attempt: &Attempt,
         outcome: Option<&StepOutcome>,
     ) {
-        let is_earlier = |it: &&Rerun| {
-            it.role == role && it.attempt.number <= attempt.number && step_key(&it.attempt) == step_key(attempt)
-        };
-        let number = self.0.iter().filter(is_earlier).fold(attempt.number, |sum, it| sum.saturating_add(it.count));
+        let number = self.true_number(role, attempt);
         let own = self.0.iter().filter(|it| it.role == role && it.attempt == *attempt);
         let errors = own.flat_map(|it| (0..it.count).take(MAX_ERRORS).map(|_| it.error.clone()));
         fold(steps, role, (&attempt.name, number), errors, outcome);

@@ -112,7 +112,7 @@ pub(crate) fn release_outputs(
 pub(crate) fn retract(session: &mut AppSession, role: RoleId, steps: &[u64]) {
     let Some(RoleState { journal, .. }) = session.roles.get_mut(role.index()) else { return };
     if session.placement.level.has(Feature::Extensions) {
-        session.activity.reruns.note(role, journal, steps);
+        session.activity.reruns.note(role, &journal.events, steps);
     }
     journal.retract(steps);
 }
