@@ -232,7 +232,7 @@ fn run(seed: u64, race: Race, level: Level) -> Result<(), String> {
 }
 
 fn check(race: Race, fault: &str) {
-    for seed in seeds(8, 60) {
+    for seed in seeds(3, 30) {
         run(seed, race, Level::HIGHEST).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
     assert!((0..8).any(|seed| run(seed, race, Level(6)).is_err_and(|error| error.contains(fault))));

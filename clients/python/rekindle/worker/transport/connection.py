@@ -239,7 +239,7 @@ class Connection:
                 body[: self._large_filled] = memoryview(data)[body_start:]
                 start = available
                 break
-            if instance:
+            if instance or header["type"] == "stopping":
                 self._receive(instance, header, data[body_start:end])
             else:
                 self._receive_own(header)

@@ -21,6 +21,8 @@ use crate::services::cluster::ClusterService;
 
 /// How long a delivery waits for the role's verdict. An attempt of the HTTP API's call times out later.
 const VERDICT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The same while the role is not waiting. It may be about to, or its step may be waiting for this very response.
+const EARLY_TIMEOUT: Duration = Duration::from_millis(300);
 const DUPLICATE: v1::AppSignalReply = v1::AppSignalReply { buffered: false, duplicate: true };
 
 /// Converts and validates a payload that must fit in the log, because it is never moved to the blob store.
@@ -70,6 +72,7 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
     request: v1::AppCallbackRequest,
     commit: impl FnOnce(RequestId, AppCommand) -> F,
 ) -> Result<v1::AppSignalReply, RequestError> {
+    let began = Instant::now();
     let (id, name) = (SessionId(request.id), callback_name(&request.token));
     let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
     // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
@@ -87,11 +90,15 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
     if !info.web {
         return Ok(v1::AppSignalReply::default());
     }
-    let deadline = Instant::now() + VERDICT_TIMEOUT;
+    let mut is_awaited = info.awaited;
     loop {
-        if let Some(reply) = verdict(&follower.look().await?, &name, &key)? {
+        let found = follower.look().await?;
+        if let Some(reply) = verdict(&found, &name, &key)? {
             return Ok(reply);
         }
+        is_awaited |= found.unfinished().is_some_and(|session| session.signals.is_awaited(&name));
+        drop(found);
+        let deadline = began + if is_awaited { VERDICT_TIMEOUT } else { EARLY_TIMEOUT };
         match timeout_at(deadline, follower.changed()).await {
             Ok(changed) => changed?,
             Err(_) => return Ok(v1::AppSignalReply { buffered: true, duplicate: false }),
