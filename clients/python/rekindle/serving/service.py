@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import sys
 from collections.abc import Iterator
+from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from ..app import App
@@ -63,6 +65,8 @@ class Serving:
     def _starting(self, loop: asyncio.AbstractEventLoop | None) -> Iterator[Worker]:
         if self._worker is not None and self._worker.process == os.getpid():
             raise UsageError("this `app.serve(...)` is already running")
+        if find_spec("grpc") is None:
+            raise UsageError(f"an attached worker needs grpcio and protobuf\nhint: install `rekindle` for {sys.executable}")
         revision = manifest.describe(self._app, self._options.roles)
         # The cluster starts while gRPC is imported.
         embedded = EmbeddedCluster.unless_configured(self._options.client)

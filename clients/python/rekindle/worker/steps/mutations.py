@@ -469,7 +469,10 @@ def _kind_of(value: object) -> _Kind | None:
 def is_own(module: ModuleType | None) -> bool:
     """Whether the module is part of the app, and not of a library."""
     file = getattr(module, "__dict__", {}).get("__file__")
-    return file is not None and not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
+    if file is None:
+        # The cells of a notebook.
+        return module is sys.modules.get("__main__")
+    return not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
 
 
 @lru_cache(maxsize=1024)
