@@ -82,6 +82,16 @@ test("protocols, external roles, children and maps run too", async () => {
   await assert.rejects(testing.run(asking, "tell"), testing.ProtocolViolation);
 });
 
+test("a role may return with an open wait, roll back, or be killed", async () => {
+  const racing = app.workflow("racing", (ctx) => Promise.race([ctx.signal("never"), charge(1)]));
+  const steps = { charge: () => "paid" };
+  assert.equal(await testing.run(racing, 0, { steps, crash: "everywhere" }), "paid");
+  const guessing = app.workflow("guessing", (ctx) => ctx.signal("ok", { about: Math.random() }), { deterministic: false });
+  assert.equal(await testing.run(guessing, 0, { signals: { ok: 1 }, crash: "everywhere" }), 1);
+  const killed = app.workflow("killed", (ctx) => ctx.sleep(1).then(() => ctx.recovery?.reason));
+  assert.equal(await testing.run(killed, 0, { kill: ["killed", 1] }), "crash");
+});
+
 test("hooks see each failure once, and cannot change the outcome", async () => {
   const seen: string[] = [];
   const observed = new App("observed", { maxRestarts: 3 })
