@@ -16,6 +16,7 @@ from .. import codecs
 from ..codecs import exact, failures
 from ..errors import summary
 from ..retry import Retry
+from ..tracebacks import user_traceback
 
 _MAX_RETRY_AFTER_SECONDS = 3600.0
 _TRANSIENT_STATUSES = (408, 409, 429)
@@ -56,6 +57,21 @@ class AttemptFailed(Exception):
         """Rebuilds the exception."""
         error, _ = failures.decode(*self.record)
         return error.rebuild() if isinstance(error, _Reduced) else error
+
+    def reportable(self, error: Exception) -> Exception:
+        """`error` itself, or its masked copy if its traceback quotes a credential."""
+        secrets = list(_secrets(error))
+
+        def is_clean(candidate: Exception) -> bool:
+            text = user_traceback(candidate).encode(errors="backslashreplace")
+            return _mask(text, secrets) == text
+
+        if is_clean(error):
+            return error
+        with contextlib.suppress(Exception):
+            if is_clean(copy := self.original()):
+                return Exception.with_traceback(copy, error.__traceback__)
+        return self
 
 
 class _Reduced(Exception):

@@ -246,6 +246,7 @@ class _Call(previews.Described):
                 raise
             failure = AttemptFailed.of(error, self._retry is not None and self._retry.allows(error, attempt.number))
             failure.changes, failure.notes = self._state.take(), self._recorder.take()
+            self._failure = failure, failure.reportable(error)
         else:
             self._end_preview = _shown(self._preview.end, result)
             changes, notes = self._state.take(), self._recorder.take()

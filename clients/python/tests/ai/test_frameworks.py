@@ -5,6 +5,7 @@ import importlib
 import json
 import subprocess
 import sys
+from traceback import extract_tb
 
 import pytest
 from mock_model import API_KEY, Reply, assistant
@@ -12,7 +13,7 @@ from support import workflow
 
 import rekindle
 import rekindle.testing
-from rekindle.ai import versions
+from rekindle.ai import steps, versions
 from rekindle.ai.steps import INTERRUPTED
 from rekindle.testing.plan import Crash
 from tools.cluster import ROOT, SDK
@@ -72,6 +73,31 @@ def test_a_rejected_key_is_not_retried_and_is_recorded_nowhere(assist, model, se
     assert "Incorrect API key provided: ****" in str(paused.value)
     assert not any(frame.header.get("attempt", 1) > 1 for frame in sessions.frames)
     assert sessions.frames and API_KEY not in repr(sessions.frames)
+
+
+@pytest.mark.parametrize("text", ["no seats", f"rejected {API_KEY}"])
+def test_logs_and_hooks_get_the_class_that_a_call_raised(text, model, caplog):
+    app, seen = rekindle.App("observed"), []
+
+    @app.around_step
+    def watch(current):
+        try:
+            yield
+        except Exception as error:
+            seen.append(error)
+
+    async def book():
+        raise LookupError(text)
+
+    @app.workflow
+    async def main(ctx):
+        with pytest.raises(LookupError):
+            await steps.run("tool.book", book, {})
+
+    rekindle.testing.run(main)
+    [(kind, error, traceback)] = [it.exc_info for it in caplog.records if it.name == "rekindle.failures"]
+    assert (kind, seen, extract_tb(traceback)[-1].name) == (LookupError, [error], "book")
+    assert str(error) == text.replace(API_KEY, "*" * len(API_KEY)) and API_KEY not in caplog.text
 
 
 def test_parallel_runs_of_one_agent_keep_their_own_answers_on_replay(assist, model, sessions):

@@ -363,6 +363,8 @@ class Attempt:
 
     def _complete(self, outcome: str, encoded: Encoded, error: BaseException | None) -> None:
         call, run = self.call, self.call.run
+        if error is not None:
+            error = previews.failure(call.function, error)
         if run.span is not None and self._span is not None:
             run.span.end_attempt(self._span, outcome, error)
         self._close("succeeded" if error is None else "closed")

@@ -29,6 +29,16 @@ class Described:
     # Public attributes would count in the comparison of calls after a rollback.
     _start_preview = ""
     _end_preview = ""
+    _failure: tuple[BaseException, BaseException] | None = None
+    """The exception that the attempt raised for the journal, and the one that it stands for."""
+
+
+def failure(function: Callable[..., Any], error: BaseException | None) -> BaseException | None:
+    """The exception of an attempt as logs, hooks, spans and the timeline show it."""
+    if isinstance(owner := getattr(function, "__self__", None), Described) and owner._failure:
+        (raised, shown), owner._failure = owner._failure, None
+        return shown if raised is error else error
+    return error
 
 
 def outcome(function: Callable[..., Any], result: Any, is_json: bool) -> str:
