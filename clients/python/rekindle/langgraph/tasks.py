@@ -42,6 +42,10 @@ class Settings:
     tools: Mapping[str, Options]
 
 
+class _Refusal(BaseException):
+    """Keeps a tool from starting. LangChain's callbacks and a `ToolNode` would swallow an `Exception`."""
+
+
 class _LatestAttempt:
     """Stands for the current attempt in code that spans several steps."""
 
@@ -282,6 +286,8 @@ class Task(steps.Recorder):
                 return "paused", None
             first = interrupt.args[0][0]
             return "interrupted", (values.encode(first.value), self._checkpoints.places.get(first.id))
+        except _Refusal as refusal:
+            raise UsageError(str(refusal)) from None
         except ParentCommand as command:
             return "parent", values.encode(command.args[0])
         except Exception as error:
@@ -321,12 +327,19 @@ class Task(steps.Recorder):
         return any(error is it for it in self._listener.errors) and is_transient(error)
 
     def _check_tool(self, tool: str, metadata: dict[str, Any]) -> None:
-        is_nested = metadata.get("langgraph_checkpoint_ns") != self._config["metadata"].get("langgraph_checkpoint_ns")
-        if is_nested and self._is_idempotent and not self._may_repeat(tool):
-            steps.warn(
-                f"a crash would repeat the tool `{tool}` of a graph that `{self._name}` invokes: declare whether the "
-                "node or the tool is `idempotent` in `durable`"
+        own, namespace = self._config["metadata"], metadata.get("langgraph_checkpoint_ns", "")
+        if namespace == own.get("langgraph_checkpoint_ns") or not self._is_idempotent or self._may_repeat(tool):
+            return
+        problem = f"a crash would repeat the tool `{tool}` of a graph that `{self._name}` invokes"
+        remedy = "declare whether the node or the tool is `idempotent` in `durable`"
+        is_recorded = self._gate.is_enabled and namespace.rpartition("|")[0] in self._checkpoints.pending_tools
+        # An interrupted idempotent step leaves no trace, so the run after a crash could not refuse.
+        if not is_recorded and self._has_checkpoints and self._name == own.get("langgraph_node"):
+            raise _Refusal(
+                f"{problem}, because that graph has `checkpointer=False` or its own `thread_id`, or blocks an `async` "
+                f"node with `invoke`: change that, or {remedy}"
             )
+        steps.warn(f"{problem}: {remedy}")
 
 
 def _own_namespace(name: str, config: RunnableConfig) -> str:

@@ -91,6 +91,8 @@ class _Memory:
         async def access(is_in_doubt: bool = False) -> Any:
             nonlocal has_run
             has_run = True
+            if self._compacts:
+                steps.warn(self._compaction_problem())
             await self._restore()
             await self._check(run, read())
             is_stored = is_in_doubt and await read(len(items))() == items
@@ -106,11 +108,11 @@ class _Memory:
             if name != "add_items":
                 raise
             result = await steps.run(key, functools.partial(access, True), steps.REPEATABLE, argument)
+        if self._compacts and not has_run:
+            raise UsageError(self._compaction_problem())
         if write_id is not None and write_id not in self._written:
             self._written.add(write_id)
             self._missing.append(call)
-            if self._compacts:
-                await self._restore()
         elif not has_run and not self._is_in_memory and name != "get_items":
             unchecked = _unchecked.setdefault(run, set())
             (unchecked.add if items else unchecked.discard)(self._identity)
@@ -125,12 +127,13 @@ class _Memory:
             weakref.finalize(self, _release, run.checkpoint)
         return run.progress.derive_uuid(run.progress.key("session-write"))
 
+    def _compaction_problem(self) -> str:
+        return (
+            f"a replay cannot repeat the compactions of a `{self._name}`, or count their usage: give the run an "
+            "underlying session in a database instead, and call `run_compaction` in a step"
+        )
+
     async def _restore(self) -> None:
-        if self._compacts:
-            problem = f"a replay cannot repeat the compactions of a `{self._name}`, or count their usage"
-            if self._missing:
-                raise UsageError(f"{problem}: give it an underlying session in a database")
-            steps.warn(problem)
         while self._missing:
             await self._missing.popleft()()
 

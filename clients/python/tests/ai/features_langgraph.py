@@ -10,6 +10,7 @@ from typing import Annotated, Any, TypedDict
 from differential import Features
 from langchain_core.callbacks import get_usage_metadata_callback
 from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage
+from langchain_core.tools import tool
 from langchain_openai import ChatOpenAI
 from langgraph.cache.memory import InMemoryCache
 from langgraph.channels import UntrackedValue
@@ -205,6 +206,63 @@ async def invoked_agent(world):
 async def invoked_agent_in_doubt(world):
     """The same, with a crash in the tool."""
     return await chat(world, build(world, delegating(agent(world, payment(world, crashes=True)).compile())))
+
+
+UNRECORDED = {"stop": "a crash would repeat the tool `pay`", "when": "before the tool runs"}
+
+
+@features.add(**UNRECORDED)
+async def stateless_agent(world):
+    """An invoked agent with `checkpointer=False`."""
+    inner = agent(world, payment(world), before=world.crash).compile(checkpointer=False)
+    return await chat(world, build(world, delegating(inner)))
+
+
+@features.add(stop="its effect may have happened", when="after a crash")
+async def stateless_agent_at_most_once(world):
+    """The same, in a node with `"idempotent": False`."""
+    inner = agent(world, payment(world), before=world.crash).compile(checkpointer=False)
+    return await chat(world, build(world, delegating(inner), {"nodes": {"n0": {"idempotent": False}}}))
+
+
+@features.add()
+async def stateless_agent_with_idempotent_tool(world):
+    """The same, with an idempotent tool."""
+    inner = agent(world, payment(world)).compile(checkpointer=False)
+    return await chat(world, build(world, delegating(inner), {"tools": {"pay": {"idempotent": True}}}))
+
+
+@features.add(**UNRECORDED)
+async def agent_with_own_thread(world):
+    """An invoked agent with its own `thread_id`."""
+    inner = agent(world, payment(world), before=world.crash).compile(checkpointer=InMemorySaver())
+
+    async def node(state):
+        return await inner.ainvoke(state, {"configurable": {"thread_id": "own"}})
+
+    return await chat(world, build(world, chain(node, state=MessagesState)))
+
+
+@features.add(**UNRECORDED)
+async def blocking_tools(world):
+    """`invoke` of a graph with tools in an asynchronous node, even if it handles their errors."""
+    tools = ToolNode([tool("pay", description="Pays.")(lambda: world.effect("pay"))], handle_tool_errors=True)
+    inner = chain(tools, state=MessagesState).compile()
+
+    async def node(state):
+        result = inner.invoke({"messages": [AIMessage("", tool_calls=[{"name": "pay", "args": {}, "id": "1"}])]})
+        await world.crash()
+        return result
+
+    return await chat(world, build(world, chain(node, state=MessagesState)))
+
+
+@features.add()
+async def direct_tool_calls(world):
+    """Invoked graphs whose nodes call a tool themselves."""
+    search = tool("search", description="Searches.")(lambda: world.effect("search"))
+    inner = chain(lambda state: {"log": [search.invoke({})]}).compile()
+    return await invoke(world, build(world, chain(lambda state: inner.invoke(inner.invoke(EMPTY)))))
 
 
 @features.add("yes")

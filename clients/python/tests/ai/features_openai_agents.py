@@ -11,6 +11,7 @@ from differential import Features
 from mock_model import Reply
 from pydantic import BaseModel
 
+import rekindle
 from rekindle.openai_agents import Runner
 
 features = Features()
@@ -103,6 +104,29 @@ async def compaction(world):
     """`OpenAIResponsesCompactionSession` in memory."""
     options = {"client": world.client, "should_trigger_compaction": lambda _: True}
     return await chat(world, OpenAIResponsesCompactionSession("chat", SQLiteSession("chat"), **options))
+
+
+@features.add(stop="cannot repeat the compactions", when="in a replay, after a warning in the first run")
+async def stored_compaction(world):
+    """The same in a file."""
+    options = {"client": world.client, "should_trigger_compaction": lambda _: True}
+    stored = SQLiteSession("chat", world.directory / "chat.db")
+    return await chat(world, OpenAIResponsesCompactionSession("chat", stored, **options))
+
+
+@features.add()
+async def compaction_in_a_step(world):
+    """`run_compaction` in a step, between runs on the underlying session."""
+    stored = SQLiteSession("chat", world.directory / "chat.db")
+
+    @rekindle.step(idempotent=True)
+    async def compact():
+        own = SQLiteSession("chat", world.directory / "chat.db")
+        await OpenAIResponsesCompactionSession("chat", own, client=world.client).run_compaction({"force": True})
+
+    first = await run(world, build(world), session=stored)
+    await compact()
+    return first, await run(world, build(world), session=stored)
 
 
 async def streamed(world, api):
