@@ -15,13 +15,13 @@ _KEYS = frozenset({"columns", "dtypes", "data"})
 
 def encode_frame(frame: Any) -> dict[str, Any]:
     """Describes a frame. A missing value is null."""
-    if not all(isinstance(name, str | int | float | None) for name in frame.columns.tolist()):
-        raise PayloadError("the columns of a data frame in an input, result or message need strings or numbers as names")
-    document = _table(frame.columns.tolist(), [column for _, column in frame.items()], len(frame))
-    index = frame.index
-    if not index.identical(pandas.RangeIndex(len(frame))):
-        levels = [index.get_level_values(level) for level in range(index.nlevels)]
-        document["index"] = _table(list(index.names), levels, len(frame))
+    names = frame.columns
+    document = _table([_value(name) for name in names.tolist()], [column for _, column in frame.items()], len(frame))
+    if not frame.index.identical(pandas.RangeIndex(len(frame))):
+        document["index"] = _encode_index(frame.index)
+    is_simple = all(isinstance(name, str | int | float | None) for name in names.tolist())
+    if not is_simple or names.names != [None] or isinstance(names, pandas.CategoricalIndex):
+        document["column_index"] = _encode_index(names)
     return document
 
 
@@ -31,11 +31,9 @@ def decode_frame(document: Any) -> Any:
         raise TypeError("it is neither a list of rows nor an object of columns")
     if not _is_table(document):
         return pandas.DataFrame(document)
-    index = pandas.RangeIndex(len(document["data"]))
-    if levels := document.get("index"):
-        index = pandas.MultiIndex.from_arrays(_columns(levels), names=levels["columns"])
-        index = index if index.nlevels > 1 else index.get_level_values(0)
-    return assemble(_columns(document), index, document["columns"])
+    index = _decode_index(rows) if (rows := document.get("index")) else pandas.RangeIndex(len(document["data"]))
+    names = _decode_index(labels) if (labels := document.get("column_index")) else document["columns"]
+    return assemble(_columns(document), index, names)
 
 
 def encode_series(series: Any) -> dict[str, Any]:
@@ -72,6 +70,22 @@ def dtype_name(dtype: Any) -> str:
     raise PayloadError(f"cannot encode a pandas column of dtype {dtype}: convert it with `.astype()`")
 
 
+def _encode_index(index: Any) -> dict[str, Any]:
+    table = _table(list(index.names), [index.get_level_values(level) for level in range(index.nlevels)], len(index))
+    frequency = None if isinstance(index, pandas.PeriodIndex) else getattr(index, "freq", None)
+    # A custom calendar has no name that leads back to it.
+    with contextlib.suppress(ValueError):
+        if frequency is not None and pandas.tseries.frequencies.to_offset(frequency.freqstr) == frequency:
+            table["freq"] = frequency.freqstr
+    return table
+
+
+def _decode_index(table: dict[str, Any]) -> Any:
+    index = pandas.MultiIndex.from_arrays(_columns(table), names=table["columns"])
+    index = index if index.nlevels > 1 else index.get_level_values(0)
+    return type(index)(index, freq=table["freq"]) if "freq" in table else index
+
+
 def _is_table(document: Any) -> bool:
     return isinstance(document, dict) and _KEYS.issubset(document)
 
@@ -83,14 +97,27 @@ def _table(names: list[Any], columns: list[Any], length: int) -> dict[str, Any]:
 
 
 def _values(column: Any) -> list[Any]:
-    textual = (pandas.Timedelta, pandas.Period)
-    return [str(value) if isinstance(value, textual) else value for value in cells(column)]
+    return [_value(value) for value in cells(column)]
+
+
+def _value(value: Any) -> Any:
+    if isinstance(value, pandas.Interval):
+        value = value.left, value.right
+    if type(value) is tuple:
+        return [_value(part) for part in value]
+    return str(value) if isinstance(value, pandas.Timedelta | pandas.Period) else value
+
+
+def _hashable(value: Any) -> Any:
+    return tuple(value) if isinstance(value, list) else value
 
 
 def _dtype(dtype: Any) -> Any:
     if isinstance(dtype, pandas.CategoricalDtype):
         categories = dtype.categories
         return {"categories": _values(categories), "dtype": _dtype(categories.dtype), "ordered": dtype.ordered}
+    if isinstance(dtype, pandas.IntervalDtype):
+        return {"closed": dtype.closed, "dtype": _dtype(dtype.subtype)}
     return str(dtype) if isinstance(dtype, pandas.StringDtype) else dtype_name(dtype)
 
 
@@ -101,6 +128,9 @@ def _columns(table: dict[str, Any]) -> list[Any]:
 def _column(values: list[Any], dtype: Any) -> Any:
     if not isinstance(dtype, dict):
         return pandas.Series(values, dtype=dtype)
-    codes = {category: code for code, category in enumerate(dtype["categories"])} | {None: -1}
-    categories = _column(dtype["categories"], dtype["dtype"])
-    return pandas.Series(pandas.Categorical.from_codes([codes[value] for value in values], categories, dtype["ordered"]))
+    if "closed" in dtype:
+        left, right = (_column([value and value[side] for value in values], dtype["dtype"]) for side in (0, 1))
+        return pandas.Series(pandas.arrays.IntervalArray.from_arrays(left, right, dtype["closed"]))
+    known = {_hashable(category): code for code, category in enumerate(dtype["categories"])} | {None: -1}
+    codes, categories = [known[_hashable(value)] for value in values], _column(dtype["categories"], dtype["dtype"])
+    return pandas.Series(pandas.Categorical.from_codes(codes, categories, dtype["ordered"]))

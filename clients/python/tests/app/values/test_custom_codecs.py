@@ -88,12 +88,14 @@ FRAMES = [
     TABLE.iloc[[2, 0, 0], [0, 0, 2]],
     TABLE.set_index("aware"),
     TABLE.set_index(["text", "small"]),
+    pd.DataFrame({"bin": pd.cut([1, 5], 2)}, pd.date_range("2026-01-01", periods=2, freq="MS")),
+    TABLE.groupby("text")[["small"]].agg(["min", "max"]),
+    pd.DataFrame({"bin": pd.cut([1, 5, 99], [0, 2, 9])}),
+    *(TABLE.pivot_table("small", "string", name, observed=True) for name in ("text", "grade", "month", "aware")),
 ]
 RECORDED_FRAMES = [
     pd.DataFrame(),
     pd.DataFrame({"mixed": [Decimal("1.10"), date(2026, 1, 2), pd.NA, pd.NaT, MOMENTS[0]]}),
-    pd.DataFrame({"bin": pd.cut([1, 5], 2)}, pd.date_range("2026-01-01", periods=2, freq="MS")),
-    TABLE.groupby("text")[["small"]].agg(["min", "max"]),
     TABLE.astype({"text": object}),
 ]
 
