@@ -8,7 +8,8 @@ import itertools
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import wraps
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 from zlib import crc32
@@ -192,6 +193,11 @@ class Map:
         for half in (items[: len(items) // 2], items[len(items) // 2 :]):
             outcomes += await self._outcomes(ctx, half, self.retry if len(half) == 1 else None)
         return outcomes
+
+    def step_with(self, mock: Callable[..., Any]) -> Callable[..., Any]:
+        """The function of the workers' step, with a test's mock in place of the app's function."""
+        mocked = replace(self, function=wraps(self.function)(lambda *arguments: mock(*arguments)))
+        return mocked._apply_async if inspect.iscoroutinefunction(mock) else mocked._apply
 
     def _apply(self, items: list[Any], model: Any) -> list[Any]:
         return self._results(self._call(items, model), len(items))

@@ -11,6 +11,7 @@ from typing import Any, NoReturn
 from weakref import WeakSet
 
 from ..errors import RekindleError, UsageError
+from ..mapping import Map
 from ..steps import step_name
 from ..worker.steps.call import Call
 
@@ -62,6 +63,8 @@ class Mocks:
                 self._find(companion, _names(companion, step, its_kind))
         names = [step] if is_step else _names(function, step, kind)
         mock = self._find(function, names)
+        if isinstance(owner := getattr(function, "__self__", None), Map) and (own := self._find(owner.function, [])):
+            mock = own if own is REAL else owner.step_with(own)
         if mock is REAL:
             return function
         if mock is not None:

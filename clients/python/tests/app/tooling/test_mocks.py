@@ -105,3 +105,12 @@ def test_steps_use_the_objects_of_an_async_test(is_given):
         assert await testing.run_async(pooled.workflow(ask), state=state, crash="everywhere") == id(loop)
 
     asyncio.run(test())
+
+
+def test_the_mock_of_a_maps_function_gets_its_decoded_items():
+    @rekindle.App("mocks").map(workers=1)
+    async def send(pair: tuple[int, int]):
+        real.append("send")
+
+    assert testing.run(send, [[1, 2]], steps={send: repr}, strict_mocks=True).results == ["(1, 2)"]
+    assert real == []
