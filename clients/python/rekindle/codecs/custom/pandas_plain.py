@@ -29,7 +29,7 @@ def decode_frame(document: Any) -> Any:
     """Also accepts a list of rows, or an object of columns."""
     if not isinstance(document, list | dict):
         raise TypeError("it is neither a list of rows nor an object of columns")
-    if not _is_table(document):
+    if isinstance(document, list) or not _is_table(document):
         return pandas.DataFrame(document)
     index = _decode_index(rows) if (rows := document.get("index")) else pandas.RangeIndex(len(document["data"]))
     names = _decode_index(labels) if (labels := document.get("column_index")) else document["columns"]
