@@ -15,7 +15,7 @@ from helpers import APPS
 import rekindle
 from tools.cluster import TIMEOUT, Dev, until
 
-CALLS = int(os.environ.get("REKINDLE_RACES", "40"))
+CALLS = int(os.environ.get("RACING_CALLS", "40"))
 SENDERS = 4
 FORM = "application/x-www-form-urlencoded"
 
@@ -40,10 +40,16 @@ def http(url, body=None, kind="application/json", **headers):
 def test_each_start_or_signal_is_handled_once_and_in_order(client, tmp_path, workflow):
     def send(sender):
         path, pauses = tmp_path / str(sender), random.Random(sender)
+        path.touch()
         options = {"id": f"{workflow}-{sender}", "reuse": "finished"}
         for event in range(CALLS // SENDERS):
+            began = time.monotonic()
             handle = client.start(f"edges.{workflow}", str(path), signal=("event", event), **options)
-            time.sleep(pauses.uniform(0, 0.04))
+            while path.read_text().count("\n") <= event:
+                assert time.monotonic() < began + TIMEOUT, f"event {event} is lost"
+                time.sleep(0.002)
+            # The next call comes at about the time of the return, however fast the machine is.
+            time.sleep(pauses.uniform(0, min(0.2, time.monotonic() - began)))
         handle.result(TIMEOUT)
         return list(map(int, path.read_text().split()))
 
@@ -76,6 +82,13 @@ def test_a_thread_keeps_the_key_and_the_permit_of_its_stopped_session(client, tm
     finally:
         (tmp_path / "release").touch()
     assert (same_key.result(TIMEOUT), same_limit.result(TIMEOUT)) == (None, None)
+
+
+def test_a_thread_that_never_ends_frees_the_key_with_its_process(client, tmp_path):
+    old, new = (client.start("edges.endless", directory, key="k") for directory in (str(tmp_path), None))
+    until((tmp_path / "began").exists)
+    old.cancel()
+    assert new.result(TIMEOUT) is None
 
 
 def test_a_step_learns_of_a_cancellation_at_once_and_cleanup_does_not(client, tmp_path):

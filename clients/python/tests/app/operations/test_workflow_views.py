@@ -1,4 +1,4 @@
-"""Workflows in the HTTP API, the metrics and the web UI. `REKINDLE_SCREENSHOTS` names a directory for screenshots."""
+"""Workflows in the HTTP API, the metrics and the web UI. `UI_SCREENSHOTS` names a directory for screenshots."""
 
 import json
 import os
@@ -100,7 +100,7 @@ class Page:
         for width in (800, 1400):
             self.browser.resize(width, 900)
             self.wait(f"innerWidth === {width} && document.documentElement.scrollWidth <= {width}")
-            if directory := os.environ.get("REKINDLE_SCREENSHOTS"):
+            if directory := os.environ.get("UI_SCREENSHOTS"):
                 Path(directory, f"{name}-{width}.png").write_bytes(self.browser.screenshot())
 
     def start(self, workflow, fields):

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import rekindle
 
-app = rekindle.App("counter", processes=1, evict_after="100ms", max_restarts=1)
+app = rekindle.App("counter", processes=1, evict_after="100ms", max_restarts=2)
 app.limit("provider", rate="10/s", concurrent=5)
 
 

@@ -63,6 +63,12 @@ async def load(ctx: rekindle.Context, directory: str) -> None:
         raise rekindle.TerminalError("told to fail")
 
 
+@app.workflow(max_concurrent_per_key=1, abort_timeout="1s")
+async def endless(ctx: rekindle.Context, directory: str | None) -> None:
+    if directory is not None:
+        await ctx.step("hold", hold, directory)
+
+
 @app.workflow(cancel_grace="1h")
 async def patient(ctx: rekindle.Context, directory: str) -> None:
     try:
