@@ -60,6 +60,15 @@ services:
     volumes: ["west:/data", "blobs:/blobs"]
     healthcheck: {<<: *health, test: [CMD, rekindle, health, --agent, west, --timeout, 3s]}
     depends_on: [node1, node2, node3]
+  # `up -d worker` attaches the app WORKER_APP in your own image, WORKER_IMAGE:WORKER_TAG.
+  worker:
+    <<: *rekindle
+    image: ${WORKER_IMAGE:-shop}:${WORKER_TAG:-latest}
+    profiles: [worker]
+    entrypoint: [python3, -m, rekindle, worker, "${WORKER_APP:-app:app}", --version, "${WORKER_TAG:-latest}"]
+    environment: {REKINDLE_ENDPOINTS: "node1:7101,node2:7102,node3:7103", PYTHONHASHSEED: "0"}
+    stop_grace_period: 40s
+    depends_on: [east, west]
   # `run --rm validate` crawls on the cluster, and exits with 0 if that completes.
   validate:
     <<: *rekindle

@@ -1,7 +1,6 @@
 """A role in a container image. `make compose` runs this, with the image that it has built."""
 
 import json
-import shutil
 import subprocess
 
 import pytest
@@ -42,15 +41,6 @@ global protocol Boxed(role outside, role inside) {
   data(Data) from inside to outside;
 }
 """
-
-
-@pytest.fixture(autouse=True)
-def built_image(unavailable):
-    if not shutil.which("docker"):
-        unavailable("docker is not installed")
-    inspected = subprocess.run(["docker", "image", "inspect", "rekindle:local"], capture_output=True, text=True)
-    if inspected.returncode != 0:
-        unavailable(f"the image of docker/images.sh is not available: {inspected.stderr}")
 
 
 def run(directory, image):

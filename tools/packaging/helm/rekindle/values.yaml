@@ -13,6 +13,10 @@ existingSecret: ""
 # Further names in the certificate that the chart creates, for clients outside Kubernetes.
 extraHosts: []
 
+# The start of callback URLs, such as https://hooks.example.org for an Ingress that passes /api/v1/callbacks/ to the Service's port `web`.
+# Default: the Service's own address, which only senders inside Kubernetes reach.
+publicUrl: ""
+
 log: info
 
 nodes:
@@ -64,6 +68,33 @@ agents:
   extraArgs: []
   resources:
     requests: {cpu: 500m, memory: 512Mi}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+# A Deployment of attached workers for each key, from your own image. Each overrides `workerDefaults`:
+#   shop: {image: {repository: registry.example.org/shop, tag: "2026.12.1"}, app: "shop.flows:app", tokenSecret: shop-token, replicas: 3}
+workers: {}
+workerDefaults:
+  image: {repository: "", tag: "", pullPolicy: IfNotPresent}
+  command: [python, -m, rekindle, worker]
+  app: ""
+  # A Secret whose key `token` is from `rekindle cluster token create --worker APP`.
+  tokenSecret: ""
+  # Default: the image's tag.
+  version: ""
+  # Default: the whole app.
+  roles: []
+  # `null` starts one, and leaves the number to an autoscaler or to `kubectl scale`.
+  replicas: null
+  # How long a terminating worker waits for its running steps.
+  graceSeconds: 30
+  minReadySeconds: 10
+  env: []
+  envFrom: []
+  serviceAccountName: ""
+  resources: {}
   podAnnotations: {}
   nodeSelector: {}
   tolerations: []

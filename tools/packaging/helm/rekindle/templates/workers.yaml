@@ -1,0 +1,78 @@
+{{- range $name, $given := .Values.workers }}
+{{- $worker := mergeOverwrite (deepCopy $.Values.workerDefaults) $given }}
+{{- $tag := required (printf "set workers.%s.image.tag" $name) $worker.image.tag }}
+{{- if not (kindIs "string" $tag) }}
+{{- fail (printf "workers.%s.image.tag is not a string: quote it, or use --set-string" $name) }}
+{{- end }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "rekindle.name" $ }}-worker-{{ $name }}
+  labels:
+    {{- include "rekindle.labels" $ | nindent 4 }}
+spec:
+  {{- if not (kindIs "invalid" $worker.replicas) }}
+  replicas: {{ $worker.replicas }}
+  {{- end }}
+  # A worker has no port to probe. One that is refused exits within this time, which stops the rollout.
+  minReadySeconds: {{ $worker.minReadySeconds }}
+  strategy:
+    rollingUpdate: {maxUnavailable: 0}
+  selector:
+    matchLabels:
+      {{- include "rekindle.selector" $ | nindent 6 }}
+      app.kubernetes.io/component: worker-{{ $name }}
+  template:
+    metadata:
+      annotations: {{ toJson $worker.podAnnotations }}
+      labels:
+        {{- include "rekindle.labels" $ | nindent 8 }}
+        app.kubernetes.io/component: worker-{{ $name }}
+    spec:
+      {{- include "rekindle.pod" (list $ $worker) | nindent 6 }}
+      affinity: {{ toJson $worker.affinity }}
+      {{- with $worker.serviceAccountName }}
+      serviceAccountName: {{ . }}
+      {{- end }}
+      terminationGracePeriodSeconds: {{ add $worker.graceSeconds 10 }}
+      containers:
+        - name: worker
+          image: "{{ required (printf "set workers.%s.image.repository" $name) $worker.image.repository }}:{{ $tag }}"
+          imagePullPolicy: {{ $worker.image.pullPolicy }}
+          securityContext: {{ toJson $.Values.securityContext }}
+          resources: {{ toJson $worker.resources }}
+          command: {{ toJson $worker.command }}
+          args:
+            - {{ required (printf "set workers.%s.app, such as shop.flows:app" $name) $worker.app | quote }}
+            - {{ printf "--version=%v" ($worker.version | default $tag) | quote }}
+            - --grace={{ $worker.graceSeconds }}s
+            {{- range $worker.roles }}
+            - {{ printf "--role=%s" . | quote }}
+            {{- end }}
+          env:
+            - {name: REKINDLE_ENDPOINTS, value: {{ include "rekindle.endpoints" $ | quote }}}
+            - {name: REKINDLE_TLS_CA, value: /etc/rekindle/ca.crt}
+            - {name: REKINDLE_TOKEN_FILE, value: /etc/rekindle/token}
+            - {name: PYTHONHASHSEED, value: "0"}
+            {{- range $worker.env }}
+            - {{ toJson . }}
+            {{- end }}
+          envFrom: {{ toJson $worker.envFrom }}
+          volumeMounts:
+            - {name: trust, mountPath: /etc/rekindle, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: trust
+          projected:
+            defaultMode: 0440
+            sources:
+              # Neither the cluster secret nor a private key.
+              - secret:
+                  name: {{ $.Values.existingSecret | default (include "rekindle.name" $) }}
+                  items: [{key: ca.crt, path: ca.crt}]
+              - secret:
+                  name: {{ required (printf "set workers.%s.tokenSecret" $name) $worker.tokenSecret }}
+                  items: [{key: token, path: token}]
+        - {name: tmp, emptyDir: {}}
+{{- end }}
