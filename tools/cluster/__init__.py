@@ -6,6 +6,7 @@ from .errors import ClusterError
 from .ports import Ports
 from .servers import Cluster
 from .waiting import TIMEOUT, until
+from .workers import Supervisor
 
 __all__ = [
     "ROOT",
@@ -16,6 +17,7 @@ __all__ = [
     "Commands",
     "Dev",
     "Ports",
+    "Supervisor",
     "binary",
     "cli",
     "environment",

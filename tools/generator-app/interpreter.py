@@ -13,7 +13,10 @@ from world import TIMEOUT, Op, World, act, act_in_thread, look_up, undo
 import rekindle
 from rekindle import Context
 
-app = rekindle.App("generated-python", protocol="program.scr", evict_after="200ms", max_restarts=5)
+# An attached worker makes a new revision only if its manifest differs.
+_KEEP = f"{24 + int(os.environ.get('REVISION', '0'))}h"
+
+app = rekindle.App("generated-python", protocol="program.scr", evict_after="200ms", max_restarts=5, keep=_KEEP)
 
 _FAILURES: dict[type[Exception], str] = {
     rekindle.StepTimeout: "timeout",

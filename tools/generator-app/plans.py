@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
@@ -15,8 +16,10 @@ from rekindle import Context
 
 # Release 0.3.0 has neither these options nor read-only steps.
 _HAS_LEDGER = "on_orphan" in inspect.signature(rekindle.App).parameters
+_LATE_DELAY = 0.5
 _MODES: dict[str, dict[str, Any]] = {
     "replay": {},
+    "replay-pipelined": {"commit": "pipelined"},
     "patient": {"claim_timeout": "1h"},
     "report": {"claim_timeout": "200ms"},
     "pause": {"claim_timeout": "200ms", "on_orphan": "pause"},
@@ -25,8 +28,18 @@ _MODES: dict[str, dict[str, Any]] = {
 
 async def _crash_once(world: World, id: int) -> None:
     if world.is_among_first(1, "crash", id):
-        world.request_kill()
-        await asyncio.Event().wait()
+        life = world.request_kill(asyncio.get_running_loop())
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            if life.fault != "cut":
+                raise
+            # Like a request that is already on its way, the step continues after the worker has reconnected.
+            delay = asyncio.ensure_future(asyncio.sleep(_LATE_DELAY))
+            while not delay.done():
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.shield(delay)
+            world.note("late step", id)
 
 
 @dataclass(frozen=True)
@@ -200,7 +213,7 @@ def add_workflows(app: rekindle.App) -> None:
     for mode, settings in _MODES.items():
         options: dict[str, Any] = {"max_restarts": 1000, "processes": 1, "abort_timeout": "5s"}
         options |= settings if _HAS_LEDGER else {}
-        app.workflow(f"solo-{mode}", deterministic=mode == "replay", **options)(lead)
+        app.workflow(f"solo-{mode}", deterministic=mode.startswith("replay"), **options)(lead)
         pair = app.add_protocol(f"pair-{mode}", "pair.scr", **options)
-        pair.role("main", deterministic=mode == "replay")(lead)
+        pair.role("main", deterministic=mode.startswith("replay"))(lead)
         pair.role("helper", count=1)(assist)

@@ -7,10 +7,12 @@ decides which of them an external system would have taken for a duplicate.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import json
 import os
 import signal
+import socket
 import threading
 import time
 from dataclasses import dataclass
@@ -23,8 +25,18 @@ Op = dict[str, Any]
 TIMEOUT = 0.1
 _LIMITED_DURATION = 0.005
 _KILL_POLL_INTERVAL = 0.02
-_PROCESS = f"{os.getpid()}-{os.urandom(4).hex()}"
 _encode = json.JSONEncoder(separators=(",", ":")).encode
+
+
+class Life:
+    """This process until its next fault."""
+
+    def __init__(self) -> None:
+        self.name = f"{os.getpid()}-{os.urandom(4).hex()}"
+        self.fault = ""
+
+
+_lives = [Life()]
 
 
 def _append(path: str, line: list[Any]) -> None:
@@ -45,7 +57,7 @@ class World:
 
     def note(self, event: str, id: int, value: Any = None) -> None:
         """Appends an event."""
-        _append(self.path, [event, id, self.session, self.role, value, _PROCESS, time.time()])
+        _append(self.path, [event, id, self.session, self.role, value, _lives[-1].name, time.time()])
 
     def values(self, event: str, id: int) -> list[Any]:
         """Returns the values of an operation's earlier events in this session."""
@@ -65,21 +77,46 @@ class World:
         self.is_among_first(3, "noise", id)
         return len(self.values("noise", id))
 
-    def request_kill(self) -> None:
-        """Starting a process is slow, so the driver collects the requests, and one kill serves many."""
-        directory = os.path.dirname(self.path)
-        _die_when_ordered(f"{directory}/kill-{_PROCESS}")
-        _append(f"{directory}/kills", [_PROCESS, self.role])
+    def request_kill(self, loop: asyncio.AbstractEventLoop | None = None) -> Life:
+        """Starting a process is slow, so the driver collects the requests, and one kill serves many.
+
+        Given the `loop` of its steps, the process can also suffer the faults that it survives.
+        """
+        directory, life = os.path.dirname(self.path), _lives[-1]
+        _fail_when_ordered(life, f"{directory}/kill-{life.name}", loop)
+        _append(f"{directory}/kills", [life.name, self.role])
+        return life
 
 
 @functools.cache
-def _die_when_ordered(order: str) -> None:
+def _fail_when_ordered(life: Life, order: str, loop: asyncio.AbstractEventLoop | None) -> None:
     def watch() -> None:
         while not os.path.exists(order):
             time.sleep(_KILL_POLL_INTERVAL)
-        os.kill(os.getpid(), signal.SIGKILL)
+        with open(order) as file:
+            life.fault = file.read()
+        if loop is None or life.fault == "kill":
+            os.kill(os.getpid(), signal.SIGKILL)
+        else:
+            # Between two steps, because no lease stops one that is frozen halfway.
+            loop.call_soon_threadsafe(_survive, life.fault)
 
     threading.Thread(target=watch, daemon=True).start()
+
+
+def _survive(fault: str) -> None:
+    _lives.append(Life())
+    if fault == "freeze":
+        signal.raise_signal(signal.SIGSTOP)
+        return
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with contextlib.suppress(OSError):
+            connection = socket.socket(fileno=descriptor)
+            try:
+                if connection.family != socket.AF_UNIX:
+                    connection.shutdown(socket.SHUT_RDWR)
+            finally:
+                connection.detach()
 
 
 def _receipt(op: Op, token: int) -> str:

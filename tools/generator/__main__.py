@@ -21,7 +21,7 @@ import rekindle
 
 from . import interpreters, programs
 from .driver import Run
-from .kills import Killer
+from .kills import FAULTS, Killer
 from .oracle import plans
 from .oracle.client import Trial
 from .oracle.outages import Outages
@@ -46,9 +46,15 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
     parser.add_argument("--basic", action="store_true", help="use only the features of release 0.2.0")
+    parser.add_argument("--attached", action="store_true", help="run the Python interpreter as an attached worker")
+    parser.add_argument("--lease", type=int, choices=range(2, 21), default=6, metavar="SECONDS", help="of that worker")
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="what the oracle does to that worker")
     own_sdk = Path(rekindle.__file__).parents[1]
     parser.add_argument("--python-sdk", type=Path, default=own_sdk, help="the directory from which workers import it")
-    return parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
+    if options.attached and options.language != "python":
+        parser.error("--attached needs --language python")
+    return options
 
 
 async def _search(options: argparse.Namespace, endpoints: list[str], killer: Killer, prepare: Prepare) -> bool:
@@ -87,7 +93,7 @@ async def _search(options: argparse.Namespace, endpoints: list[str], killer: Kil
             print(progress(), flush=True)
         kills.cancel()
         await lanes
-    totals["worker kills"] = len(killer.killed)
+    totals["worker faults" if killer.faults else "worker kills"] = len(killer.killed)
     print(progress() + "".join(f", {rule}: {count}" for rule, count in rules.most_common()))
     _print_counts(totals)
     return not verdicts[False]
@@ -99,13 +105,18 @@ def _print_counts(counts: Counter[str]) -> None:
 
 def _run_programs(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
     warnings.filterwarnings("ignore", ".* has orphaned steps")
-    killer = Killer(directory, max_wait=10)
+    killer = Killer(directory, max_wait=10, faults=["kill"] if options.attached else [])
 
     def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Run:
         return Run(client, killer, programs.generate(seed, options.basic), path)
 
-    with interpreters.serve(binary, app, directory, options.python_sdk.absolute()) as endpoints:
-        has_passed = asyncio.run(_search(options, endpoints, killer, prepare))
+    sdk = options.python_sdk.absolute()
+    if options.attached:
+        with interpreters.serve_killable(binary, app, directory, sdk, 1, options.lease) as (cluster, _):
+            has_passed = asyncio.run(_search(options, cluster.endpoints, killer, prepare))
+    else:
+        with interpreters.serve(binary, app, directory, sdk) as endpoints:
+            has_passed = asyncio.run(_search(options, endpoints, killer, prepare))
     times = os.times()
     client, children = times.user + times.system, times.children_user + times.children_system
     print(f"CPU: {client:.0f} s for the clients and the model, {children:.0f} s for the cluster and its workers")
@@ -115,9 +126,10 @@ def _run_programs(options: argparse.Namespace, binary: Path, app: Path, director
 def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
     # An upgrade of a nondeterministic role warns that it cannot be replayed.
     logging.getLogger("rekindle").setLevel(logging.ERROR)
-    with interpreters.serve_killable(binary, app, directory, options.python_sdk.absolute(), options.nodes) as cluster:
-        killer = Killer(directory, max_wait=20)
-        outages = Outages(cluster, app, killer)
+    sdk, lease = options.python_sdk.absolute(), options.lease if options.attached else None
+    with interpreters.serve_killable(binary, app, directory, sdk, options.nodes, lease) as (cluster, deploy):
+        killer = Killer(directory, max_wait=20, faults=options.faults if options.attached else [])
+        outages = Outages(cluster, deploy, killer)
 
         def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Trial:
             return Trial(client, outages, plans.generate(seed), path)

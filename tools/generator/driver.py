@@ -95,6 +95,9 @@ class Run:
         history.killed = processes & self._killer.killed
         history.gone = set(filter(self._killer.is_gone, processes))
         history.struck = set(self._killer.roles[self._first_kill :])
+        if self._killer.faults and history.struck:
+            history.struck = {"main", "helper", "fragile"}
+            history.attached_deaths = len(self._killer.roles) - self._first_kill
         return model.check(self._program, history)
 
     def _read(self) -> set[str]:

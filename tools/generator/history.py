@@ -66,6 +66,7 @@ class History:
     killed: set[str] = field(default_factory=set)
     gone: set[str] = field(default_factory=set)
     struck: set[str] = field(default_factory=set)
+    attached_deaths: int = 0
 
 
 class Violation(NamedTuple):

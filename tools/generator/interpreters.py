@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import compileall
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tools.cluster import Cluster, Dev
+from tools.cluster import Cluster, Dev, Supervisor, until
 
 LANGUAGES = ("python", "typescript", "rust")
 
@@ -26,17 +26,45 @@ def serve(binary: Path, app: Path, directory: Path, python_sdk: Path) -> Iterato
 
 
 @contextlib.contextmanager
-def serve_killable(binary: Path, app: Path, directory: Path, python_sdk: Path, nodes: int) -> Iterator[Cluster]:
-    """Like `serve`, with a process for each node and the agent."""
-    cluster = Cluster(directory, nodes=nodes, program=binary)
+def serve_killable(
+    binary: Path, app: Path, directory: Path, python_sdk: Path, nodes: int, lease: int | None
+) -> Iterator[tuple[Cluster, Callable[[int], object]]]:
+    """Like `serve`, with a process for each node and the agent. Also yields a function that deploys a numbered revision.
+
+    With a `lease` in seconds, all roles run in one attached worker.
+    """
+    ttl_ms = 500 * lease if lease else 60_000
+    election_ms = min(ttl_ms // 4, 1000)
+    timing = (f"--lease-ttl={ttl_ms}ms", f"--heartbeat={election_ms // 5}ms", f"--election-timeout={election_ms}ms")
+    cluster = Cluster(directory, nodes=nodes, program=binary, timing=timing)
     cluster.environment["PYTHONPATH"] = str(python_sdk)
     # The client takes only the session and the token from a callback's URL.
     cluster.node_flags = ["--public-url", f"http://{cluster.endpoints[0]}"]
     compileall.compile_dir(python_sdk / "rekindle", quiet=2)
     with cluster:
         cluster.wait_for_agent()
-        cluster.deploy(app)
-        yield cluster
+        if lease:
+            with _attach(cluster, app, lease) as deploy:
+                yield cluster, deploy
+        else:
+            cluster.deploy(app)
+            yield cluster, lambda number: cluster.cli("deploy", app, "--env", f"REVISION={number}")
+
+
+@contextlib.contextmanager
+def _attach(cluster: Cluster, app: Path, lease: int) -> Iterator[Callable[[int], None]]:
+    def latest() -> int:
+        apps = cluster.json("app", "list")["apps"]
+        return max((int(revision["number"]) for each in apps for revision in each["revisions"]), default=0)
+
+    def deploy(number: int) -> None:
+        before, cluster.environment["REVISION"] = latest(), str(number)
+        worker.replace()
+        until(lambda: latest() > before, "the new worker")
+
+    with Supervisor(cluster, cluster.directory / "worker.log", app, "--grace", "2s", thaw_after=lease + 1) as worker:
+        until(latest, "the worker")
+        yield deploy
 
 
 def app_file(language: str, binary: Path) -> Path:

@@ -1,7 +1,8 @@
 """Serves the steps that ask for the end of their process.
 
 Starting a process costs as much as several programs, so the requests are collected. A kill also hits every other role in
-the process, wherever it is. A process kills itself when the file with its name appears.
+the process, wherever it is. A process kills itself when the file with its name appears. An attached worker may be
+ordered to cut its connections or to freeze instead, and then continues under a new name.
 """
 
 from __future__ import annotations
@@ -9,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
+FAULTS = ("kill", "cut", "freeze")
 _POLL_INTERVAL = 0.05
 _WAITING_SHARE = 1 / 3
 
@@ -19,13 +22,15 @@ class Killer:
     """Orders kills once a share of the running programs waits for one, or after `max_wait` seconds.
 
     Attributes:
+        faults: What an attached worker suffers, in turn. Empty for the workers of an agent.
         running: The number of programs.
         holds: While positive, a program waits for a late compensation, which a kill would excuse.
         roles: The role of each killed process, in order.
         recent: Where in `roles` the last kills begin. Those processes may still be alive.
     """
 
-    def __init__(self, directory: Path, max_wait: float) -> None:
+    def __init__(self, directory: Path, max_wait: float, faults: Sequence[str] = ()) -> None:
+        self.faults = faults
         self.directory = directory
         self._max_wait = max_wait
         self.running = 0
@@ -58,6 +63,8 @@ class Killer:
     def _kill(self, roles: dict[str, str]) -> None:
         self.recent = len(self.roles)
         for process, role in roles.items():
+            order = self.directory / "order"
+            order.write_text(self.faults[len(self.killed) % len(self.faults)] if self.faults else "kill")
             self.killed.add(process)
             self.roles.append(role)
-            (self.directory / f"kill-{process}").touch()
+            order.rename(self.directory / f"kill-{process}")

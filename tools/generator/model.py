@@ -17,6 +17,7 @@ from .steps import Executions
 
 _STATUS = {"return": "completed", "fail": "failed", "cancel": "cancelled"}
 _RUNTIME_LABEL = {"helper": "failed", "timed": "late", "fragile": "crash"}
+_SUSPECT_DEATHS = 2
 _MAX_RESTARTS = 5
 _FAILURES_PER_ROUND = 2
 
@@ -75,6 +76,8 @@ class _Checker:
                 self._check_children(op)
 
     def _explains(self, pause: str) -> bool:
+        if "exited or lost its connection" in pause and self._session.history.attached_deaths > _SUSPECT_DEATHS:
+            return True
         has_failed = any(self._session.failures(role) > _MAX_RESTARTS for role in ("main", "helper"))
         return has_failed and "replay" not in pause and "rolled back" not in pause
 

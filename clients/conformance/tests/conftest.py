@@ -1,17 +1,36 @@
 """One embedded cluster, on which the apps of every language are deployed."""
 
+import contextlib
 import functools
+import os
+from pathlib import Path
 
 import pytest
 from suites import APPS, LANGUAGES, Session
 
-from tools.cluster import Dev
+from tools.cluster import Dev, Supervisor, until
+
+
+def attach(cluster, workers, logs, file):
+    """Serves one of the suite's Python or TypeScript apps from an attached worker. Deploys any other file."""
+    path = Path(file)
+    if path.parent != APPS:
+        return Dev.deploy(cluster, file)
+    workers.enter_context(Supervisor(cluster, logs / f"{path.name}.log", file, "--version", path.name))
+
+    def served():
+        apps = cluster.json("app", "list")["apps"]
+        return [app["name"] for app in apps for worker in app["workers"] if worker["version"] == path.name]
+
+    return until(served)[0]
 
 
 @pytest.fixture(scope="session")
-def cluster():
+def cluster(tmp_path_factory):
     """Deploys each file only once. `admin` is its client."""
-    with Dev(APPS / "scenarios.py") as cluster, cluster.client() as cluster.admin:
+    with Dev(APPS / "scenarios.py") as cluster, cluster.client() as cluster.admin, contextlib.ExitStack() as workers:
+        if os.environ.get("CONFORMANCE_ATTACHED"):
+            cluster.deploy = functools.partial(attach, cluster, workers, tmp_path_factory.mktemp("workers"))
         cluster.deploy = functools.cache(cluster.deploy)
         yield cluster
 

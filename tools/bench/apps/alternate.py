@@ -41,17 +41,22 @@ def run_together(sides: list[multiprocessing.Process]) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     sandbox.add_options(parser)
-    parser.add_argument("baseline", type=os.path.abspath, help="the other build's binary")
-    parser.add_argument("baseline_sdk", type=os.path.abspath, help="its `clients/python`")
+    parser.add_argument("baseline", nargs="?", type=os.path.abspath, help="the other build's binary")
+    parser.add_argument("baseline_sdk", nargs="?", type=os.path.abspath, help="its `clients/python`")
+    parser.add_argument("--attached", action="store_true", help="compare attached workers with an agent's own")
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
     parser.add_argument("--slices", type=int, default=60, help="of each workload on each build")
     parser.add_argument("--seconds", type=float, default=0.4, help="length of a slice")
     options = parser.parse_args()
     if min(options.slices, options.seconds) <= 0:
         parser.error("--slices and --seconds must be positive")
+    if options.attached and not options.baseline:
+        options.baseline, options.baseline_sdk = options.rekindle, options.sdk
+    if not options.baseline_sdk:
+        parser.error("give the other build's binary and SDK, or --attached")
     sandbox.require_build(parser, options.rekindle, options.sdk)
     sandbox.require_build(parser, options.baseline, options.baseline_sdk)
-    builds = [{}, {"rekindle": options.baseline, "sdk": options.baseline_sdk}]
+    builds = [{}, {"rekindle": options.baseline, "sdk": options.baseline_sdk, "attached": False}]
     with tempfile.TemporaryDirectory() as scratch:
         sides = []
         for side, build in enumerate(builds):

@@ -56,7 +56,7 @@ class Trial:
     async def play(self, app: str, timeout: float) -> list[Violation]:
         """Runs the plan until its sessions have finished, or for `timeout` seconds. Returns the broken rules."""
         try:
-            await asyncio.wait_for(self._play(f"{app}.{self._plan.shape}-{self._plan.mode}"), timeout)
+            await asyncio.wait_for(self._play(f"{app}.{self._plan.workflow}"), timeout)
         except rekindle.ClientError as error:
             return [Violation("client", repr(error))]
         except asyncio.TimeoutError:
@@ -67,7 +67,7 @@ class Trial:
         """What has happened, for the summary."""
         counts = Counter(refusals=len(self._refusals))
         for it in self._sessions:
-            counts.update(f"{event.event}s" for event in it.events if event.event in ("effect", "undo", "raise"))
+            counts.update(f"{event.event}s" for event in it.events if event.event in ("effect", "undo", "raise", "late step"))
             counts.update(f"`{operation}`" for operation in it.operations)
             counts.update(pauses=len(it.pauses), reports=len(it.orphans))
         return counts
@@ -171,7 +171,7 @@ class Trial:
 
     @property
     def _main(self) -> str:
-        return "main" if self._plan.shape == "pair" else f"solo-{self._plan.mode}"
+        return "main" if self._plan.shape == "pair" else self._plan.workflow
 
     async def _query(self, handle: rekindle.AsyncHandle) -> Any:
         return await handle.query(self._main, wait=0)

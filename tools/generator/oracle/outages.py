@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from pathlib import Path
+from collections.abc import Callable
 
 from tools.cluster import Cluster
 
@@ -19,8 +19,8 @@ _WAITING_SHARE = 1 / 3
 class Outages:
     """Serves the requests once a share of the running programs waits."""
 
-    def __init__(self, cluster: Cluster, app: Path, killer: Killer) -> None:
-        self._cluster, self._app, self._killer = cluster, app, killer
+    def __init__(self, cluster: Cluster, deploy: Callable[[int], object], killer: Killer) -> None:
+        self._cluster, self._deploy, self._killer = cluster, deploy, killer
         self._batch: asyncio.Task[None] | None = None
         self._requests: list[str] = []
         self._turn = asyncio.Lock()
@@ -45,7 +45,7 @@ class Outages:
     def _cause(self, kind: str) -> None:
         cluster = self._cluster
         if kind == "deploy":
-            cluster.cli("deploy", self._app, "--env", f"REVISION={self.counts['revisions']}")
+            self._deploy(self.counts["revisions"])
             return
         name = "agent" if kind == "agent" else cluster.leader()
         # A restart must not hide that the process has crashed by itself.

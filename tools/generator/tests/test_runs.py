@@ -42,3 +42,11 @@ def test_kills_of_workers_agents_and_leaders_are_transparent(language):
     # The last two delete a session, and pause a waiting role to upgrade it.
     seeds = [*range(1, 10), 15, 20, 43, 48, *((56, 472) if language == "python" else ())]
     assert run(language, seeds, "--oracle") == 0
+
+
+# A worker confirms the end of a cut connection, so the run does not wait for its long lease.
+@pytest.mark.slow
+def test_an_attached_worker_that_acts_after_it_is_cut_off_is_transparent(capsys):
+    seeds = (63, 96)
+    assert run("python", seeds, "--oracle", "--nodes", "1", "--attached", "--faults", "cut", "--lease", "20") == 0
+    assert "late steps" in capsys.readouterr().out

@@ -1,12 +1,15 @@
 """Rekindle: three nodes, one agent, and the public `AsyncClient`."""
 
 import asyncio
+import sys
 
 import rekindle
 
+from harness import processes
 from harness.cluster import Cluster
 from programs.work import Order
 from systems.base import Approve, Conversation, Stop, System, unique
+from tools.cluster import until
 
 
 class Rekindle(System):
@@ -67,3 +70,17 @@ class Rekindle(System):
             return await handle.result(or_paused=True)
 
         return approve
+
+
+class AttachedRekindle(Rekindle):
+    """Runs each role in an attached worker of its own, so that it has as many processes as an agent would start."""
+
+    async def deploy(self, app: str) -> str:
+        if app not in self.deployed:
+            self.deployed.add(app)
+            for role in {"order": ("stock", "payment", "shipping"), "conversation": ("asker", "answerer")}[app]:
+                command = [sys.executable, "-m", "rekindle", "worker", f"programs.{app}:app", "--role", role]
+                processes.spawn("workers", role, *command, env=self.cluster.servers.environment)
+            # Blocks the loop, so that no other client starts a session of an app that is not registered yet.
+            until(lambda: app in self.cluster.servers.cli("app", "list").stdout, "the workers")
+        return app

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from programs import work
 from systems.base import Conversation, System, progress_file
-from systems.on_rekindle import Rekindle
+from systems.on_rekindle import AttachedRekindle, Rekindle
 from systems.workloads import closed_loop, running
 
 WARM_UP_SLICES = 4
@@ -42,7 +42,7 @@ MEASURES: dict[str, Callable[[System], Awaitable[float]]] = {
 
 async def main(options: argparse.Namespace) -> bool:
     """Takes each turn from the FIFO `options.turn`, passes it to `options.next`, and writes the figures to `options.out`."""
-    system = Rekindle(options)
+    system = AttachedRekindle(options) if options.attached else Rekindle(options)
     await system.start()
     figures: dict[str, list[float]] = {name: [] for name in options.workloads}
     with open(options.turn, "r+b", buffering=0) as turn, open(options.next, "r+b", buffering=0) as following:
