@@ -14,7 +14,7 @@ from . import codecs, confinement, flow, replication, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Around, Hook, Hooks, around
-from .interactive import allows_redefinition
+from .interactive import CellSchedules, allows_redefinition
 from .retry import Retry
 from .roles import Role
 from .signatures import MapFunction, P, Result
@@ -137,6 +137,7 @@ class App:
         self._role_defaults = _role_settings(hosting, processes, None)
         self._role_settings: dict[str, dict[str, Any]] = {}
         self._schedules: list[dict[str, Any]] = []
+        self._cell_schedules = CellSchedules()
         self._includes: list[dict[str, Any]] = []
 
     @overload
@@ -420,16 +421,16 @@ class App:
         content_type, body = codecs.join(codecs.encode(input))
         if content_type not in ("", codecs.JSON):
             raise AppError(f"schedule {cron!r}: the input must be JSON, without bytes, arrays or non-finite numbers")
-        if allows_redefinition():
-            self._schedules = [schedule for schedule in self._schedules if schedule["name"] != name]
-        name = name or f"schedule-{len(self._schedules) + 1}"
         value = json.loads(body) if body else None
-        self._schedules.append(_present(name=name, cron=cron, timezone=str(timezone), input=value, overlap=overlap))
+        schedule = _present(cron=cron, timezone=str(timezone), input=value, overlap=overlap)
         if workflow is not None and workflow is not self:
             target = getattr(workflows.definition(workflow), "name", workflow)
             if not isinstance(target, str):
                 raise AppError(f"schedule {cron!r}: {workflow!r} is not a workflow; decorate it with `@app.workflow`")
-            self._schedules[-1]["workflow"] = target.removeprefix(f"{self.name}.")
+            schedule["workflow"] = target.removeprefix(f"{self.name}.")
+        if allows_redefinition():
+            name = self._cell_schedules.make_room(self._schedules, name, schedule)
+        self._schedules.append({"name": name or f"schedule-{len(self._schedules) + 1}", **schedule})
 
     @property
     def has_protocol(self) -> bool:
