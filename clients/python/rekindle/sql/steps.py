@@ -116,6 +116,8 @@ def _execution(name: str, engine: Any, function: Callable[[Any], Any]) -> Iterat
 
 
 def _source(name: str, engine: Any) -> Any:
+    if hasattr(engine, "session_factory"):
+        raise UsageError(f"transaction `{name}` needs its own session: pass the `session_factory` of the scoped session")
     if engine is not None:
         return engine() if callable(engine) and not hasattr(engine, "kw") else engine
     attempt = current_attempt.get()

@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import async_sessionmaker
-from sqlalchemy.orm import sessionmaker
+from sqlalchemy.orm import scoped_session, sessionmaker
 
 import rekindle
 from rekindle import sql, testing
@@ -226,3 +226,24 @@ def test_rollbacks_rewinds_and_forks_leave_the_rows_of_one_run_each(db, cluster,
     fork = handle.fork(f"{handle.id}-fork", "order", step="book")
     until(lambda: fork.status().questions)
     assert sum(db.query(AMOUNTS)) == 10
+
+
+@on_sqlite
+def test_rows_are_results_and_arguments(db):
+    def read(handle, *_rows):
+        query = sa.select(sa.literal(Decimal(2)).label("price"), sa.func.count())
+        return handle.execute(query).one(), handle.execute(query).mappings().one()
+
+    reading = db.transaction(read)
+
+    async def role(ctx):
+        row, mapping = await reading(*await reading())
+        return row.price == mapping["price"] == 2 and row == (2, 1) and row._asdict() == dict(mapping)
+
+    assert run(role, crash="everywhere") is True
+
+
+@on_sqlite
+def test_a_scoped_session_is_refused_with_the_remedy(db):
+    with pytest.raises(rekindle.UsageError, match="session_factory"):
+        db.wait(db.transaction(book, scoped_session(sessionmaker(db.engine)))(1))
