@@ -333,8 +333,9 @@ class Task(steps.Recorder):
         problem = f"a crash would repeat the tool `{tool}` of a graph that `{self._name}` invokes"
         remedy = "declare whether the node or the tool is `idempotent` in `durable`"
         is_recorded = self._gate.is_enabled and namespace.rpartition("|")[0] in self._checkpoints.pending_tools
-        # An interrupted idempotent step leaves no trace, so the run after a crash could not refuse.
-        if not is_recorded and self._has_checkpoints and self._name == own.get("langgraph_node"):
+        attempt = current_attempt.get()
+        may_have_run = attempt is not None and (attempt.call.follows_crash or attempt.number > 1)
+        if may_have_run and not is_recorded and self._has_checkpoints and self._name == own.get("langgraph_node"):
             raise _Refusal(
                 f"{problem}, because that graph has `checkpointer=False` or its own `thread_id`, or blocks an `async` "
                 f"node with `invoke`: change that, or {remedy}"

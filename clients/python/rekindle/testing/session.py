@@ -266,6 +266,7 @@ class Session:
         others = [self._players[name] for name in crash.others if name in self._players]
         for victim in (player, *others):
             await self._abort(victim.host, victim.instance)
+            victim.host.resources.has_injected_crash = True
             victim.inbox.clear()
             victim.outbox.clear()
             self._cluster.request("kill" if crash.is_failure else "restart", instance=victim.instance)

@@ -208,7 +208,7 @@ async def invoked_agent_in_doubt(world):
     return await chat(world, build(world, delegating(agent(world, payment(world, crashes=True)).compile())))
 
 
-UNRECORDED = {"stop": "a crash would repeat the tool `pay`", "when": "before the tool runs"}
+UNRECORDED = {"stop": "a crash would repeat the tool `pay`", "when": "after a crash, and warns in the first run"}
 
 
 @features.add(**UNRECORDED)

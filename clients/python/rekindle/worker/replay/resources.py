@@ -34,6 +34,8 @@ class Resources:
         """Only an attached worker has one."""
         self.mocks: Mocks | None = None
         """Is set in a test."""
+        self.has_injected_crash = False
+        """A test has crashed an instance, which the agent does not announce as a recovery."""
 
     @cached_property
     def threads(self) -> Executor:

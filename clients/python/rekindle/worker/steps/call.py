@@ -27,6 +27,8 @@ class Call:
     """The key of the call before a rollback that this one continues."""
     was_interrupted = False
     """A crash has interrupted the current attempt."""
+    follows_crash = False
+    """An earlier instance may have begun it. If it is idempotent, nothing has recorded that."""
     settles = 0
     """The number of an interrupted attempt whose outcome it only has to learn, in an instance without the role."""
 

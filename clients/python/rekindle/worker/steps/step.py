@@ -35,6 +35,7 @@ class StepTable:
         self.compensations: list[Compensation] = []
         self.repeated_changes: dict[int, int] = {}
         """See `mutations.repeat`."""
+        self.has_new_outcome = False
 
     def outlive_round(self) -> None:
         """Tells the attempts without a recorded outcome that the runtime has ended the role's round."""
@@ -75,6 +76,8 @@ class Step:
         self._description = ""
         self._state: State = "requested"
         self._request = 0
+        if not table.has_new_outcome:
+            call.follows_crash = "recovery" in call.run.start or call.run.resources.has_injected_crash
         self._request_attempt()
 
     def receive(self, kind: str, header: Header, body: Body) -> None:
@@ -196,6 +199,7 @@ class Step:
     def _conclude(self, header: Header, body: Body) -> None:
         """Uses only what was recorded, so that the first run and a replay behave alike."""
         call, is_replayed = self.call, self._state == "requested"
+        self._table.has_new_outcome |= not is_replayed
         self._enter("ended")
         content_type, body, _ = undo.detach(header.get("content_type", ""), body)
         if content_type == mutations.CONTENT_TYPE:
