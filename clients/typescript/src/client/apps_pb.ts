@@ -90,6 +90,9 @@ export const MESSAGES = {
     orphanedSteps: [101, "AppAffectedStep", "repeated"],
     orphanedStepCount: [102, "uint64"],
     workflow: [120, "string"],
+    waitingFor: [210, "string", "repeated"],
+    wakesMs: [211, "uint64"],
+    heldBy: [212, "string", "repeated"],
   },
   AppWaitRequest: {
     id: [1, "string"],
@@ -292,6 +295,8 @@ export const MESSAGES = {
     expiresMs: [6, "uint64"],
     typeName: [120, "string"],
     exclusive: [121, "bool"],
+    form: [210, "string"],
+    answerTypes: [211, "string", "map"],
   },
   AppCut: {
     role: [1, "string"],

@@ -70,6 +70,11 @@ def awaited_by(task: Any) -> object:
     return task._fut_waiter
 
 
+def has_raised(task: Any) -> bool:
+    """Unlike `task.exception()`, this keeps asyncio's warning about an exception that nobody retrieves."""
+    return task._exception is not None
+
+
 def is_suspended(task: Any) -> bool:
     """Whether `task` waits for a future that is not yet resolved."""
     return task._fut_waiter is not None and not task._fut_waiter.done()
