@@ -275,6 +275,8 @@ def summary(error: BaseException) -> str:
         text = " ".join(str(error).split())
     except Exception:
         text = ""
+    if isinstance(error, StepError) and text.partition(":")[0] == type(error).__name__:
+        text = text.partition(": ")[2]
     # The message of a group gives only the number of its exceptions.
     if (leaves := _leaves(error))[0] is not error:
         text += ": " + "; ".join(dict.fromkeys(map(summary, leaves)))

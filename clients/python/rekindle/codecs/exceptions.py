@@ -60,7 +60,8 @@ def describe(error: BaseException, copy: Callable[[Any], Any]) -> tuple[list[Any
     with contextlib.suppress(Exception):
         if summary(build(name_of(type(error)), copy(arguments), copies, notes["unset"])) == summary(error):
             return [name_of(type(error)), arguments, attributes], notes
-    notes["stand_in"] = [type(error).__name__, str(error)]
+    name = type(error).__name__
+    notes["stand_in"] = [name, str(error).removeprefix(f"{name}: ") if isinstance(error, StepError) else str(error)]
     return [base, [_or_placeholder(argument, copy) for argument in arguments], attributes], notes
 
 
@@ -166,5 +167,7 @@ def _library_base(cls: type) -> str | None:
 
 
 def _stand_in(base: type, name: str, message: str) -> type:
-    members = {"__module__": base.__module__, "__str__": lambda _: message, "__repr__": lambda _: f"{name}({message!r})"}
+    # The text of every `StepError` names the original class.
+    text = f"{name}: {message}" if message else name
+    members = {"__module__": base.__module__, "__str__": lambda _: text, "__repr__": lambda _: f"{name}({message!r})"}
     return type(name, (base, StepError), members)

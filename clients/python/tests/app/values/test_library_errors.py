@@ -42,7 +42,7 @@ def test_aiohttp(url):
     error = aiohttp.ClientResponseError(request, (), status=429, headers=headers(Age="5"))
     copy = recorded(error)
     assert isinstance(copy, aiohttp.ClientResponseError) and not copy.request_info.headers
-    assert (copy.status, copy.headers["age"], str(copy)) == (429, "5", str(error))
+    assert (copy.status, copy.headers["age"]) == (429, "5") and str(copy).endswith(str(error))
 
 
 def test_a_generated_class_is_caught_by_its_base():
@@ -58,7 +58,7 @@ class Busy(Exception):
 
 def test_an_argument_that_cannot_be_encoded_does_not_lose_the_class():
     copy = recorded(error := Busy(5, threading.Lock()))
-    assert isinstance(copy, Busy) and (copy.args, str(copy)) == ((5, "<lock>"), str(error))
+    assert isinstance(copy, Busy) and (copy.args, str(copy)) == ((5, "<lock>"), f"Busy: {error}")
 
 
 def test_causes_are_kept_although_they_form_a_cycle():
