@@ -38,4 +38,23 @@ impl Swaps {
         self.0.extend(unordered.and_then(|it| Some((it.name.clone(), it.arguments?))));
         Ok(())
     }
+
+    /// The same for a child, given the digests of its request and of the recorded one with its key.
+    pub(super) fn check_child(
+        &mut self,
+        app: &str,
+        request: impl FnOnce() -> Option<u64>,
+        recorded: Option<u64>,
+    ) -> Result<(), String> {
+        let request = (recorded.is_some() || !self.0.is_empty()).then(request).flatten();
+        let Some(request) = request.filter(|it| Some(*it) != recorded) else { return Ok(()) };
+        if self.0.contains(&(app.to_owned(), request)) {
+            return Err(format!(
+                "its replay differs: it calls the workflow `{app}` in another order than before, so one call has got the child of another; \
+                 this happens if a task's exception does not recur, or if the order of a set varies; give each call its own `key`"
+            ));
+        }
+        self.0.extend(recorded.map(|it| (app.to_owned(), it)));
+        Ok(())
+    }
 }

@@ -29,6 +29,18 @@ pub(crate) fn recall(track: &Track, instance: &mut Instance, env: &Env, calls: &
     }
 }
 
+/// Fails if the child that the instance has just requested under `key` was recorded under another.
+pub(crate) fn check_child(track: &Track, instance: &mut Instance, key: &str, calls: &CallLog) -> Result<(), String> {
+    // A child takes up to two waits.
+    let request = instance.sleeps.iter().rev().take(2).find_map(|sleep| match &sleep.cause {
+        Some(Cause::Child(request, _)) if sleep.call == key => Some(request),
+        _ => None,
+    });
+    let Some(request) = request else { return Ok(()) };
+    let recorded = calls.call(track.role, key).filter(|it| it.kind.is_some()).and_then(|it| it.arguments);
+    instance.swaps.check_child(&request.app, || describe::released_child(track, request).arguments, recorded)
+}
+
 /// Enters the timers, waits and children of a live instance into the ledger.
 pub(crate) fn admit(
     (track, instance): (&mut Track, &mut Instance),

@@ -5,7 +5,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 
 use super::runner::Violation;
-use crate::interactions::{Action, CallLog, Cancel, Instance, StepTag, requests, signals};
+use crate::interactions::{Action, CallLog, Cancel, Instance, StepTag, requests, signals, timers};
 use crate::journal::{Env, Reporter, Track};
 use crate::recovery::{Lifecycle, Role};
 
@@ -100,9 +100,11 @@ pub(super) fn accept(
             role.schedule_checkpoint(env.now);
             Action::Checkpoint { state: logged(payload(content_type), "a checkpoint")?, abandoned }
         }
-        FromWorker::Call { ref content_type, .. } => {
+        FromWorker::Call { ref content_type, ref key, .. } => {
             let input = logged(payload(content_type.clone()), "the input of a child session")?;
-            return requests::accept((track, instance), env, &reporter.timeline, header, input);
+            let key = key.clone();
+            requests::accept((track, instance), env, &reporter.timeline, header, input)?;
+            return timers::check_child(track, instance, &key, calls);
         }
         FromWorker::Listen { ref content_type, .. } => {
             let about = payload(content_type.clone());

@@ -17,11 +17,17 @@ async def charge(path, customer):
     return customer
 
 @app.workflow
+async def one(ctx, arguments):
+    return await ctx.step("charge", charge, *arguments)
+
+@app.workflow
 async def both(ctx, order):
     async def bill(customer):
         if customer == "ann" and ctx.recovery is None:
             raise ConnectionError("only once")
-        return await ctx.step("charge", charge, order["path"], customer, idempotent=order["idempotent"])
+        if order["kind"] == "child":
+            return await ctx.call(one, [order["path"], customer])
+        return await ctx.step("charge", charge, order["path"], customer, idempotent=order["kind"] == "idempotent")
 
     tasks = [asyncio.create_task(bill(customer)) for customer in ("ann", "bob")]
     if order["late"]:
@@ -36,9 +42,9 @@ def deployed(shared_cluster, tmp_path_factory):
     shared_cluster.deploy(path)
 
 
-@pytest.fixture(params=[False, True], ids=["at-most-once", "idempotent"])
+@pytest.fixture(params=["at-most-once", "idempotent", "child"])
 def bill(request, deployed, client, tmp_path):
-    order = {"path": str(tmp_path / "charges"), "idempotent": request.param}
+    order = {"path": str(tmp_path / "charges"), "kind": request.param}
     return lambda late: client.start("failed-tasks.both", order | {"late": late}).result(TIMEOUT, or_paused=True)
 
 
@@ -48,6 +54,6 @@ def test_a_crashing_role_starts_no_step_under_the_key_of_the_failed_task(bill, t
 
 
 def test_a_replay_that_swaps_two_calls_pauses_before_the_second_effect(bill, tmp_path):
-    with pytest.raises(rekindle.SessionPaused, match="step `charge` in another order"):
+    with pytest.raises(rekindle.SessionPaused, match="in another order"):
         bill(late=True)
     assert (tmp_path / "charges").read_text().split() == ["bob"]
