@@ -105,8 +105,8 @@ impl Feature {
             | Feature::Successors
             | Feature::Expectations
             | Feature::Stragglers
-            | Feature::SlotDeadlocks => Level(7),
-            Feature::Ledger
+            | Feature::SlotDeadlocks
+            | Feature::Ledger
             | Feature::RecoveryTables
             | Feature::SafeForks
             | Feature::RealTime

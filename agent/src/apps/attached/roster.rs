@@ -204,7 +204,9 @@ impl Roster {
         }
         for (lane, frames) in lanes {
             // The engine of a trial may have ended.
-            drop(state.engines.get(&lane).map(|it| it.send(Notice(id, Change::Frames(frames, Arc::clone(&permit))))));
+            if let Some(engine) = state.engines.get(&lane) {
+                drop(engine.send(Notice(id, Change::Frames(frames, Arc::clone(&permit)))));
+            }
         }
         Ok(())
     }

@@ -83,9 +83,9 @@ impl Threads {
         Threads { port, state: Mutex::default() }
     }
 
-    pub(crate) fn advance(&self, stage: Stage) {
+    pub(crate) fn advance(&self, to: Stage) {
         let mut state = self.state();
-        state.stage = state.stage.max(stage);
+        state.stage = state.stage.max(to);
     }
 
     /// Tells the agent which attempts run on. Precedes a frame after which it would free their permits or the session's key.

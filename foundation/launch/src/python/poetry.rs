@@ -28,14 +28,14 @@ pub(super) fn named_requirements(project: &Settings, declared: &[String], lock: 
     if declared.is_empty() {
         names.extend(main_dependencies(project).into_iter().map(|(name, _)| package_name(name)));
     }
-    let named = |(name, line): (String, String)| {
+    let by_name = |(name, line): (String, String)| {
         if line.contains(['/', '@']) {
             with_marker(name + &bracketed(&extras(&line).join(",")), marker(&line))
         } else {
             line
         }
     };
-    names.into_iter().zip(requirements(project, declared, lock)).map(named).collect()
+    names.into_iter().zip(requirements(project, declared, lock)).map(by_name).collect()
 }
 
 fn main_dependencies(project: &Settings) -> Vec<(&str, &Value)> {
@@ -52,7 +52,7 @@ pub(super) fn assignments(project: &Settings) -> Vec<(String, &str)> {
     bound.filter(|(name, _)| name != "rekindle").collect()
 }
 
-/// The index of a project without a lock file; `None` for PyPI. It fails if there are several, among which an installer would not choose
+/// The index of a project without a lock file; `None` for the public one. It fails if there are several, among which an installer would not choose
 /// as Poetry does.
 pub(super) fn only_index(project: &Settings) -> io::Result<Option<String>> {
     let sources = project.all(&["tool", "poetry", "source", "*"]);

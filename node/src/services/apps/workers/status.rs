@@ -43,10 +43,10 @@ fn absence(spec: &RevisionSpec, role: &str, services: &[Arc<Service>]) -> Option
         match service.check(spec, role).err()? {
             Mismatch::Role | Mismatch::Version => {}
             Mismatch::Machine => {
-                detail = format!(": the attached one lacks this {kind}, or has another protocol for it")
+                detail = format!(": the attached one lacks this {kind}, or has another protocol for it");
             }
             Mismatch::Policy(_) => {
-                detail = format!(": version `{}` differs in `deterministic` or `on_divergence`", service.version)
+                detail = format!(": version `{}` differs in `deterministic` or `on_divergence`", service.version);
             }
             Mismatch::Consent(other) => {
                 detail = format!(
