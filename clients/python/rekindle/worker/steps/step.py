@@ -155,6 +155,15 @@ class Step:
         is_compared = self._number == 1 and "replica" in start
         arguments = (fingerprint(call.function, call.arguments, call.keywords),) if is_compared else ()
         self._enter("requested", call.run.request("step", fields, arguments))
+        holdback = call.run.link.holdback
+        if holdback is not None and self._number == 1 and call.run.has_ledger and not call.run.tasks.is_unordered:
+            holdback.amendments[self._request] = self._describe_again
+
+    def _describe_again(self, header: str) -> str:
+        """A task had raised just before this call."""
+        rest = header.replace(self._description, "", 1)[:-1]
+        self._description = self.call.context.copy().run(self._describe_call, True)
+        return f"{rest}{self._description}}}"
 
     def _describe_call(self, has_digest: bool) -> str:
         """Returns the fields by which the agent recognises the call after a rollback."""

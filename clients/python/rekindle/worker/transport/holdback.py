@@ -21,9 +21,12 @@ class Holdback:
 
     def __init__(self, write: Callable[[str, Sequence[Part]], None]) -> None:
         self.frames: deque[tuple[int | None, str, Sequence[Part]]] = deque()
+        self.amendments: dict[int, Callable[[str], str]] = {}
+        """By request: rewrites a header that was made before the failure of a task was known."""
         self._write = write
         self._loop = asyncio.get_running_loop()
         self._remaining = 0
+        self._has_failure = False
 
     def add(self, request: int | None, header: str, parts: Sequence[Part]) -> None:
         """Queues a frame. The done callback of a task that has already failed runs before a request is released."""
@@ -35,7 +38,7 @@ class Holdback:
         """Notes that a task has raised."""
         if not self._remaining:
             self._loop.call_soon(self._count_down)
-        self._remaining = _PROPAGATION_ITERATIONS
+        self._remaining, self._has_failure = _PROPAGATION_ITERATIONS, True
 
     def withdraw(self) -> list[int]:
         """Drops the requests that were made after a task had raised, and returns their numbers."""
@@ -48,10 +51,15 @@ class Holdback:
 
     def flush(self) -> None:
         """Sends all frames."""
+        amendments, self.amendments = self.amendments, {}
         while self.frames:
-            self._write(*self.frames.popleft()[1:])
+            request, header, parts = self.frames.popleft()
+            amend = amendments.get(request or 0) if self._has_failure else None
+            self._write(header if amend is None else amend(header), parts)
 
     def _release(self, request: int) -> None:
+        if not self._remaining:
+            self.amendments.pop(request, None)
         while self.frames and not self._remaining and (self.frames[0][0] or 0) <= request:
             self._write(*self.frames.popleft()[1:])
 

@@ -70,5 +70,5 @@ def test_a_step_can_opt_out_of_the_tracking_of_its_arguments(solo, is_tracked):
     async def role(ctx):
         return await count(Rows([1, 2]))
 
-    assert testing.run(solo(role, record_arguments=False)).result == 2
+    assert testing.run(solo(role, record_arguments=False)) == 2
     assert bool(reads) == is_tracked
