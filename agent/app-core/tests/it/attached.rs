@@ -104,7 +104,7 @@ impl LateWorker {
         // One that was frozen beyond its lease is stopped only by the keys at the destination.
         let mut rejecting = Outside::default();
         while self.process.read(if now < self.lease_ends { &mut *outside } else { &mut rejecting }) {}
-        let Some(Agent { engine, .. }) = agent else { return };
+        let Some(engine) = agent.map(|agent| &mut agent.engine) else { return };
         let failed =
             FromWorker::Failed { error: LATE_ERROR.to_owned(), traceback: None, crashed: false, diverged: false };
         for (instance, model) in self.process.instances {

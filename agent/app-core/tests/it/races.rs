@@ -173,11 +173,11 @@ impl World {
                 }
             }
             (950..954, _, Some((_, id))) if !matches!(race, Race::Return { .. }) => {
-                drop(cluster.control(&id, Action::Cancel))
+                drop(cluster.control(&id, Action::Cancel));
             }
             (960, Some((&id, _)), _) => agent.kill(id, cluster),
             (961, ..) => {
-                assert_eq!(StateMachine::restore(&cluster.machine.snapshot()).expect("its snapshot"), cluster.machine)
+                assert_eq!(StateMachine::restore(&cluster.machine.snapshot()).expect("its snapshot"), cluster.machine);
             }
             (995.., ..) if (self.accepted.len() as u64) < CALLS => self.call(),
             _ => {}
