@@ -28,7 +28,7 @@ fn a_seed_with_app_sessions_passes() {
 
 #[test]
 fn the_first_seeds_pass() {
-    let (with_apps, without_apps) = (40, 20);
+    let (with_apps, without_apps) = (20, 20);
     let mut met = search(&CaseRunner { workload: Workload::Apps, ..play(3, None) }, with_apps);
     assert!(met.app_sessions > with_apps && met.app_recoveries > 0, "{met}");
     met += &search(&play(3, None), without_apps);

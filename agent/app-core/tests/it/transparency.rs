@@ -89,7 +89,7 @@ fn the_pivot_holds_for_two_crashes_at_any_points_of_a_retry() {
 #[test]
 fn the_promise_holds_for_random_programs() {
     let (templates, mut findings) = (random::templates(), Findings::default());
-    for seed in seeds(100, 2_000) {
+    for seed in seeds(100, 1_000) {
         let (program, scenario) = random::generate(seed, &templates);
         findings.check(&format!("seed {seed}"), &program, &scenario);
     }

@@ -53,8 +53,9 @@ class Registry:
 
     def reload_credentials(self) -> None:
         """Picks up a file that was rotated. One that is being written keeps its previous content."""
+        options: dict[str, Any] = {**self._client, "endpoints": self.settings.endpoints}
         with contextlib.suppress(InvalidRequest):
-            self._router.settings = settings.resolve(**self._client | {"endpoints": self.settings.endpoints})
+            self._router.settings = settings.resolve(**options)
 
     def attach_frame(self, agent: str) -> Header:
         """The first frame for an agent."""
