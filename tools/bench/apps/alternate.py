@@ -1,4 +1,4 @@
-"""Compares two builds of Rekindle on W1 and W2. Both clusters stay up, and take turns at short slices of load.
+"""Compares two builds of Rekindle. Both clusters stay up, and take turns at short slices of load.
 
 A shared machine changes its speed within seconds, so only neighbouring slices are compared.
 """
@@ -16,7 +16,19 @@ from pathlib import Path
 from harness import sandbox
 from harness.medians import median_with_interval
 
-WORKLOADS = {"W1.single": "p50 ms", "W1.concurrent": "orders/s", "W2.plain": "rounds/s"}
+WORKLOADS = {
+    "W5.idle": "% of a core",
+    "W1.single": "p50 ms",
+    "W1.concurrent": "orders/s",
+    "W1.default.single": "p50 ms",
+    "W1.default.concurrent": "orders/s",
+    "W1.pipelined.single": "p50 ms",
+    "W1.pipelined.concurrent": "orders/s",
+    "W2.plain": "rounds/s",
+    "W2.stored": "rounds/s",
+    "W3": "MB/s",
+}
+ATTACHED_WORKLOADS = ["W1.single", "W1.concurrent", "W2.plain"]
 
 
 def measure(options: argparse.Namespace) -> None:
@@ -44,19 +56,24 @@ def main() -> int:
     parser.add_argument("baseline", nargs="?", type=os.path.abspath, help="the other build's binary")
     parser.add_argument("baseline_sdk", nargs="?", type=os.path.abspath, help="its `clients/python`")
     parser.add_argument("--attached", action="store_true", help="compare attached workers with an agent's own")
-    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, help="all if none are given")
     parser.add_argument("--slices", type=int, default=60, help="of each workload on each build")
     parser.add_argument("--seconds", type=float, default=0.4, help="length of a slice")
     options = parser.parse_args()
     if min(options.slices, options.seconds) <= 0:
         parser.error("--slices and --seconds must be positive")
+    supported = ATTACHED_WORKLOADS if options.attached else list(WORKLOADS)
+    options.workloads = options.workloads or supported
+    if not set(options.workloads) <= set(supported):
+        parser.error(f"--attached supports {', '.join(supported)}")
     if options.attached and not options.baseline:
         options.baseline, options.baseline_sdk = options.rekindle, options.sdk
     if not options.baseline_sdk:
         parser.error("give the other build's binary and SDK, or --attached")
     sandbox.require_build(parser, options.rekindle, options.sdk)
     sandbox.require_build(parser, options.baseline, options.baseline_sdk)
-    builds = [{}, {"rekindle": options.baseline, "sdk": options.baseline_sdk, "attached": False}]
+    baseline = {"rekindle": options.baseline, "sdk": options.baseline_sdk, "attached": False, "pipelined": False}
+    builds = [{"pipelined": True}, baseline]
     with tempfile.TemporaryDirectory() as scratch:
         sides = []
         for side, build in enumerate(builds):

@@ -94,9 +94,9 @@ def main() -> int:
     start = add_check("start", "time from the start of a gather or a pool to its result, at four sizes")
     start.add_argument("--members", type=size, default=1000, help="the largest size; each other is half the next")
 
-    fan_out = add_check("fan-out", "CPU time per gathered step, timer or child, at two sizes")
+    fan_out = add_check("fan-out", "CPU time per gathered step, timer, child or signal, at two sizes")
     fan_out.add_argument("--items", type=size, default=10_000, help="the larger size; the other is a tenth")
-    kinds = ["steps", "timers", "children"]
+    kinds = ["steps", "timers", "children", "signals"]
     fan_out.add_argument("--kinds", nargs="+", choices=kinds, default=kinds, help="what is gathered")
 
     races = add_check("races", "races between a deadline and a message, under kills")

@@ -1,11 +1,24 @@
 """The CPU time per item of a gather, at two sizes."""
 
 import argparse
+import asyncio
 
 import rekindle
 
 from harness import processes
 from harness.cluster import Cluster
+
+# A session buffers at most 1,024 signals.
+SIGNAL_BATCH = 1000
+
+
+async def send_signals(handle: rekindle.AsyncHandle, count: int) -> None:
+    taken = aiter(handle.outputs(follow=True))
+    for first in range(0, count, SIGNAL_BATCH):
+        batch = range(first, min(first + SIGNAL_BATCH, count))
+        await asyncio.gather(*(handle.send("item", number) for number in batch))
+        await handle.send("batch", len(batch))
+        await anext(taken)
 
 
 async def main(options: argparse.Namespace) -> bool:
@@ -20,6 +33,8 @@ async def main(options: argparse.Namespace) -> bool:
         for count in (10, options.items // 10, options.items):
             before = processes.cpu_seconds()
             handle = await client.start("fan-out.gather", (kind, count))
+            if kind == "signals":
+                await send_signals(handle, count)
             is_exact &= await handle.result(or_paused=True) == sum(range(count))
             costs.append(processes.growth(before, processes.cpu_seconds(), 1000 / count))
         _, small, large = costs

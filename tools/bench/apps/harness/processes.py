@@ -53,9 +53,9 @@ def family() -> Iterator[tuple[str, psutil.Process]]:
 def cpu_seconds() -> dict[str, float]:
     """Returns the CPU time of each group so far."""
     for _, process in family():
-        with contextlib.suppress(psutil.Error):
-            times = process.cpu_times()
-            _cpu_seconds[process] = times.user + times.system
+        with contextlib.suppress(OSError):
+            # The id that `clock_getcpuclockid` returns. The ticks in /proc are too coarse for an idle process.
+            _cpu_seconds[process] = time.clock_gettime(~process.pid << 3 | 2)
     totals: dict[str, float] = defaultdict(float)
     for process, seconds in _cpu_seconds.items():
         totals[_groups[process]] += seconds

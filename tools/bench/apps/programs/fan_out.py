@@ -1,4 +1,4 @@
-"""One workflow that gathers many steps, timers or children."""
+"""One workflow that gathers many steps, timers or children, or takes many signals."""
 
 import asyncio
 
@@ -19,6 +19,15 @@ async def child(ctx: rekindle.Context, number: int) -> int:
 @app.workflow
 async def gather(ctx: rekindle.Context, job: tuple[str, int]) -> int:
     kind, count = job
+    if kind == "signals":
+        total = 0
+        while count:
+            # The client sends this after a batch, which has been buffered meanwhile.
+            size = await ctx.signal("batch", int) or 0
+            total += sum([await ctx.signal("item", int) or 0 for _ in range(size)])
+            count -= size
+            await ctx.output(count)
+        return total
 
     async def item(number: int) -> int:
         if kind == "children":

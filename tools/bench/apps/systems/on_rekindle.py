@@ -26,6 +26,7 @@ class Rekindle(System):
             file, variables = {
                 "order": ("order.py", {}),
                 "default-order": ("order.py", {"STEPS": "default"}),
+                "pipelined-order": ("order.py", {"STEPS": "default", "PIPELINED": "1"}),
                 "plain-order": ("plain_order.py", {}),
                 "approval": ("approval.py", {}),
                 "conversation": ("conversation.py", {}),

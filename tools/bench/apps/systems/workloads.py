@@ -209,6 +209,8 @@ MEASURES: dict[str, Callable[[System], Awaitable[Figure]]] = {
     "W1.concurrent": lambda system: orders(system, 32),
     "W1.default.single": lambda system: orders(system, 1, "default-order"),
     "W1.default.concurrent": lambda system: orders(system, 32, "default-order"),
+    "W1.pipelined.single": lambda system: orders(system, 1, "pipelined-order"),
+    "W1.pipelined.concurrent": lambda system: orders(system, 32, "pipelined-order"),
     "W1.workflow.single": lambda system: orders(system, 1, "plain-order"),
     "W1.workflow.concurrent": lambda system: orders(system, 32, "plain-order"),
     "W2.plain": rounds,
