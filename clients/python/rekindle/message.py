@@ -66,6 +66,13 @@ class Message(Generic[T]):
         except PayloadError as error:
             raise PayloadError(f"the payload of `{self.label}` from `{self.sender}` does not decode: {error}") from None
 
+    def __getstate__(self) -> tuple[None, dict[str, Any]]:
+        """A body in shared memory cannot be pickled or copied as it is."""
+        state = {name: getattr(self, name) for name in Message.__slots__}
+        if self._encoded is not None and not isinstance(self._encoded[1], bytes):
+            state["_encoded"] = (self._encoded[0], bytearray(self._encoded[1]))
+        return None, state
+
     def __repr__(self) -> str:
         return f"Message(sender={self.sender!r}, label={self.label!r})"
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
 from importlib import import_module
 from typing import Any
 
@@ -124,7 +125,7 @@ class Writer:
         return content_type, [len(document).to_bytes(4, "big") + document + padding, *self._parts]
 
 
-def read(body: Body, kinds: Mapping[str, Callable[..., Any]]) -> Any:
+def read(body: Part, kinds: Mapping[str, Callable[..., Any]]) -> Any:
     """Parses an envelope. `kinds` builds values from the fields of placeholders other than buffers and numbers."""
     end = 4 + int.from_bytes(body[:4], "big")
     buffers = memoryview(body)[end + -end % _ALIGNMENT :]
@@ -143,7 +144,7 @@ def read(body: Body, kinds: Mapping[str, Callable[..., Any]]) -> Any:
             raise ValueError("a buffer is truncated")
         return _BUFFERS[kind](data, *rest)
 
-    return json.loads(body[4:end], object_hook=build)
+    return json.loads(bytes(body[4:end]), object_hook=build)
 
 
 def _describe(dtype: Any) -> Any:
@@ -183,12 +184,17 @@ def _dtype(description: Any) -> Any:
     return descr_to_dtype(description)
 
 
-def _array(data: memoryview, description: str, shape: list[int]) -> Any:
+@lru_cache(maxsize=64)
+def _literal(text: str) -> Any:
     from ast import literal_eval
 
+    return literal_eval(text)
+
+
+def _array(data: memoryview, description: str, shape: list[int]) -> Any:
     import numpy
 
-    dtype = _dtype(literal_eval(description))
+    dtype = _dtype(_literal(description))
     if dtype.hasobject:
         raise ValueError("arrays of objects are not supported")
     return numpy.ndarray(shape, dtype, bytearray(data) if data.readonly else data)

@@ -9,7 +9,7 @@ import asyncio
 import contextvars
 import mmap
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from ...codecs.envelope import Part
 
@@ -23,7 +23,7 @@ else:
 
 _MAX_BUFFERS = 32
 _MAX_BYTES = 256 << 20
-_TRIM_INTERVAL = 2.0
+TRIM_INTERVAL = 2.0
 
 
 class Buffer:
@@ -50,8 +50,9 @@ class Buffer:
 class BufferPool:
     """A bounded set of buffers. Those that stay unused for a few seconds are freed."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, on_freed: Callable[[int], None]) -> None:
         self._loop = loop
+        self._on_freed = on_freed
         self._lent: dict[int, Buffer] = {}
         self._free: list[Buffer] = []
         self._trim_scheduled = False
@@ -72,11 +73,15 @@ class BufferPool:
         """Takes a buffer back. Without `reuse`, its content may still be read and must not change."""
         buffer = self._lent.pop(descriptor)
         if not reuse:
-            buffer.close()
+            self._close(buffer)
             return
         buffer.recently_used = True
         self._free.append(buffer)
         self._schedule_trim()
+
+    def _close(self, buffer: Buffer) -> None:
+        buffer.close()
+        self._on_freed(buffer.descriptor)
 
     def _take(self, capacity: int) -> Buffer | None:
         for buffer in reversed(self._free):
@@ -94,7 +99,7 @@ class BufferPool:
     def _schedule_trim(self) -> None:
         if self._free and not self._trim_scheduled:
             self._trim_scheduled = True
-            self._loop.call_later(_TRIM_INTERVAL, self._trim, context=contextvars.Context())
+            self._loop.call_later(TRIM_INTERVAL, self._trim, context=contextvars.Context())
 
     def _trim(self) -> None:
         self._trim_scheduled = False
@@ -104,5 +109,5 @@ class BufferPool:
                 buffer.recently_used = False
                 self._free.append(buffer)
             else:
-                buffer.close()
+                self._close(buffer)
         self._schedule_trim()

@@ -15,11 +15,13 @@ import struct
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from ...codecs.envelope import Body, Part, scan
 from . import Header
 from .buffers import BufferPool
 from .introspection import has_ready_callbacks, run_ready_callbacks, time_until_work
+from .loans import Loans
 
 WaitForInput = Callable[[int, float | None], bool]
 """Waits for the loop's I/O, at most so many seconds. Returns whether the only event is input on this descriptor."""
@@ -43,6 +45,7 @@ class Connection:
         self.closed: asyncio.Future[None] = loop.create_future()
         self._socket = stream
         self._transmit: Callable[[bytes | memoryview], int] = stream.send
+        self._recv_into: Callable[[memoryview], int] = stream.recv_into
         self._loop = loop
         self._wait_for_input = wait_for_input
         self._buffer = memoryview(bytearray(_READ_BYTES))
@@ -56,6 +59,7 @@ class Connection:
         self._blocked = False
         self._batch_deadline = 0.0
         self._pool: BufferPool | None = None
+        self._loans: Loans | None = None
         self._is_disowned = False
 
     def listen(self, receive: Callable[[int, Header, Body], None]) -> None:
@@ -218,7 +222,7 @@ class Connection:
             self._read_large(*self._large)
 
     def _read_into(self, buffer: memoryview) -> int:
-        count = self._socket.recv_into(buffer)
+        count = self._recv_into(buffer)
         if not count:
             raise EOFError
         return count
@@ -239,7 +243,7 @@ class Connection:
                 body[: self._large_filled] = memoryview(data)[body_start:]
                 start = available
                 break
-            if instance or header["type"] == "stopping":
+            if instance or header["type"] in ("stopping", "fetched"):
                 self._receive(instance, header, data[body_start:end])
             else:
                 self._receive_own(header)
@@ -249,9 +253,19 @@ class Connection:
     def _receive_own(self, header: Header) -> None:
         """Handles a frame for the process itself."""
         if header["type"] == "share":
-            self._pool = BufferPool(self._loop)
+            self._pool = BufferPool(self._loop, self._report_freed)
+            if header.get("mapping"):
+                self._loans = Loans(self._socket, self._loop, partial(self.write, 0), self._receive)
+                self._recv_into, self._receive = self._loans.read_into, self._loans.receive
+                self.write(0, '{"type":"mapping"}')
+        elif header["type"] == "lent" and self._loans is not None:
+            self._loans.announce(header)
         elif header["type"] == "release" and self._pool is not None:
             self._pool.release(header["buffer"], header["reuse"])
+
+    def _report_freed(self, buffer: int) -> None:
+        if self._loans is not None:
+            self.write(0, f'{{"type":"freed","buffer":{buffer}}}')
 
     def _read_large(self, instance: int, header: Header, body: bytearray) -> None:
         while self._large_filled < len(body):
