@@ -216,7 +216,10 @@ def _dataclass(value: Any, writer: Writer) -> Any:
 def _model(value: Any, writer: Writer) -> Any:
     state = value.__getstate__()
     tag = writer.tag("state", *_walk([generics.describe(type(value)), state], writer))
-    return _noted(tag, writer, unset=absent(type(value), state.get("__dict__", ()) if isinstance(state, dict) else ()))
+    if writer.has_notes:
+        # Even an empty note tells this record from one of release 0.3.
+        tag["unset"] = absent(type(value), state.get("__dict__", ()) if isinstance(state, dict) else ())
+    return tag
 
 
 def _named_tuple(value: Any, writer: Writer) -> Any:
@@ -331,7 +334,7 @@ def _object(name: str, attributes: dict[str, Any], unset: Collection[str] = ()) 
     return value
 
 
-def _state(description: Any, state: Any, unset: Collection[str] = ()) -> Any:
+def _state(description: Any, state: Any, unset: Collection[str] | None = None) -> Any:
     cls = generics.build(description)
     value = cls.__new__(cls)
     value.__setstate__(complete_model(cls, state, unset))

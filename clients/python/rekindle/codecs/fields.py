@@ -45,14 +45,17 @@ def complete(
     return {name: values[name] for name in _declared(cls) if name in values} | values
 
 
-def complete_model(cls: Any, state: Any, unset: Collection[str]) -> Any:
-    """Like `complete`, for the state of a pydantic model."""
+def complete_model(cls: Any, state: Any, unset: Collection[str] | None) -> Any:
+    """Like `complete`, for the state of a pydantic model. The records of version 0.3 and earlier have no `unset`."""
     if not isinstance(state, dict) or "__dict__" not in state:
         return state
     attributes, extra = state["__dict__"], state.get("__pydantic_extra__") or {}
     for name in absent(cls, attributes) if extra else ():
         if name in extra:
             attributes[name] = _validated(cls, name, extra.pop(name))
+    if unset is None:
+        # `model_construct` may have left them out.
+        unset = [name for name, field in _model_fields(cls).items() if _is_required(field)]
     state["__dict__"] = complete(cls, attributes, unset)
     key = "__pydantic_private__" if hasattr(cls, "model_fields") else "__private_attribute_values__"
     for name, private in cls.__private_attributes__.items():
@@ -91,6 +94,10 @@ def _model_fields(cls: Any) -> Any:
     return next((getattr(cls, holder) for holder in holders if hasattr(cls, holder)), {})
 
 
+def _is_required(field: Any) -> bool:
+    return bool(field.is_required() if hasattr(field, "is_required") else field.required)
+
+
 def _dataclass_default(cls: Any, name: str) -> dict[str, Any]:
     field = cls.__dataclass_fields__[name]
     if not field.init and name in _names_in(getattr(cls, "__post_init__", None)):
@@ -106,7 +113,7 @@ def _dataclass_default(cls: Any, name: str) -> dict[str, Any]:
 
 def _model_default(cls: Any, name: str, values: dict[str, Any]) -> dict[str, Any]:
     field = _model_fields(cls)[name]
-    if field.is_required() if hasattr(field, "is_required") else field.required:
+    if _is_required(field):
         raise _required(cls, name)
     make = field.default_factory or field.get_default
     if getattr(field, "default_factory_takes_validated_data", False):

@@ -98,6 +98,13 @@ def test_a_field_that_was_never_set_stays_unset(define):
     assert vars(exact.decode(*record(define(MODEL).model_construct()))) == {}
 
 
+def test_an_incomplete_model_of_an_earlier_release_opens(define):
+    state = {"__dict__": {"name": "tea"}, "__pydantic_extra__": None, "__pydantic_private__": None}
+    document = json.dumps({"$rk": ["state", "prices:Price", state]}).encode()
+    define(MODEL, "name: str", "count: int = 1")
+    assert vars(exact.decode(exact.EXACT, len(document).to_bytes(4, "big") + document)) == {"name": "tea", "count": 1}
+
+
 APP = """
 from dataclasses import dataclass, field
 import rekindle
