@@ -272,6 +272,7 @@ def _tuple(arguments: tuple[Any, ...], strict: bool) -> Decoder:
 
 def _mapping(build: Decoder, key_type: Any, item_type: Any, strict: bool) -> Decoder:
     key, item = _decoder(key_type, strict), _decoder(item_type, strict)
+    is_untyped = item_type is Any and (key_type is str or key_type is Any)
 
     def decode_key(text: str) -> Any:
         try:
@@ -285,6 +286,8 @@ def _mapping(build: Decoder, key_type: Any, item_type: Any, strict: bool) -> Dec
     def decode(value: Any) -> Any:
         if type(value) is not dict:
             raise _expected("an object", value)
+        if is_untyped and {str}.issuperset(map(type, value)):
+            return build(value)
         return build({_at(name, decode_key, name): _at(name, item, element) for name, element in value.items()})
 
     return decode

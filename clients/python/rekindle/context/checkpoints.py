@@ -76,21 +76,23 @@ class Checkpoints(Base):
         is_new = progress.pass_checkpoint(state)
         if load is not None and (restored := progress.take_unloaded_directory()) and not is_new:
             await hooks.call(load, restored.path)
-        if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
-            run.checkpoint.is_due = True
-        began = time.monotonic()
-        if is_new and self._saves_every_round and began >= self._save_again_at:
-            run.checkpoint.is_due = True
+        if not is_new:
+            return
+        checkpoint = run.checkpoint
+        if self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
+            checkpoint.is_due = True
+        if self._saves_every_round and time.monotonic() >= self._save_again_at:
+            checkpoint.is_due = True
         if state is None and not progress.can_restore(state):
             state = NO_STATE
-        if is_new and not run.checkpoint.is_due and load is None:
+        if not checkpoint.is_due and load is None:
             is_stateless = state is None or state is NO_STATE
-            if progress.calls >= self._local_calls or (is_stateless and began >= self._local_at):
+            if progress.calls >= self._local_calls or (is_stateless and time.monotonic() >= self._local_at):
                 self._save_locally(state)
-        if is_new and run.checkpoint.precedes_effects:
-            await self._save_choice(state, load, began)
-        elif is_new and run.checkpoint.is_due and run.can_checkpoint():
-            await self._save(state, load, began)
+        if checkpoint.precedes_effects:
+            await self._save_choice(state, load, time.monotonic())
+        elif checkpoint.is_due and run.can_checkpoint():
+            await self._save(state, load, time.monotonic())
 
     async def _save_with_wait(self, state: Any) -> bool:
         """Saves without throttling. Returns whether the role's latest checkpoint is this one."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Mapping
 from datetime import datetime
+from functools import partial
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -101,9 +102,18 @@ class Messages(Base):
                 "check the `label` of the message that it returns"
             )
         timer = None if timeout is None else self._start_timer("receive", timeout)
+        delivery = run.mailbox.take(from_) if run.mailbox.unclaimed else None
         try:
-            delivery = run.mailbox.take(from_) if run.mailbox.unclaimed else None
-            header, body = delivery or await self._next_message(from_, timer)
+            if delivery is None:
+                answer = self._request_message(from_, timer)
+                header, body = await answer
+            else:
+                header, body = delivery
+        except asyncio.CancelledError:
+            run.tasks.note_cancelled_call()
+            if answer.done() and not answer.cancelled() and answer.exception() is None:
+                run.mailbox.put_back(answer.result())
+            raise
         finally:
             if timer is not None:
                 timer.cancel()
@@ -111,7 +121,7 @@ class Messages(Base):
             return Message(header["from"], header["label"], header.get("content_type", ""), body)
         return to_message((header, body), type)
 
-    async def _next_message(self, sender: str | None, timer: Answer | None) -> Delivery:
+    def _request_message(self, sender: str | None, timer: Answer | None) -> Answer:
         run = self._run
         mailbox = run.mailbox
         answer = Answer(loop=run.loop)
@@ -119,23 +129,14 @@ class Messages(Base):
             request = run.request("receive", "" if sender is None else f',"from":{quote(sender)}')
             mailbox.requests[request] = (sender, answer)
         if timer is not None:
-
-            def expire(_: object) -> None:
-                if not answer.done() and not timer.cancelled():
-                    answer.set_exception(
-                        Timeout(f"no message from {f'`{sender}`' if sender else 'any role'} arrived in time")
-                    )
-
             run.tasks.is_concurrent = True
-            timer.add_done_callback(expire)
-        try:
-            delivery: Delivery = await answer
-        except asyncio.CancelledError:
-            run.tasks.note_cancelled_call()
-            if answer.done() and not answer.cancelled() and answer.exception() is None:
-                mailbox.put_back(answer.result())
-            raise
-        return delivery
+            timer.add_done_callback(partial(_expire, answer, sender))
+        return answer
+
+
+def _expire(answer: Answer, sender: str | None, timer: asyncio.Future[Any]) -> None:
+    if not answer.done() and not timer.cancelled():
+        answer.set_exception(Timeout(f"no message from {f'`{sender}`' if sender else 'any role'} arrived in time"))
 
 
 def to_message(delivery: Delivery, type: Any) -> Message[Any]:

@@ -98,7 +98,9 @@ class Steps(Base):
             raise UsageError(f"step {key!r}: `unknown` and `compensate` must be functions")
         if not (retry is None or isinstance(retry, Retry | int | float)):
             raise UsageError(f"step {key!r}: `retry` must be a `rekindle.Retry(...)` or a number, but is {retry!r}")
-        name = printable(str(key)[:200])
+        name = str(key)[:200]
+        if not name.isascii():
+            name = printable(name)
         limit_field, readonly, is_untracked = "", False, False
         if kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)

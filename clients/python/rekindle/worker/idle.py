@@ -38,9 +38,11 @@ class IdleSweeper:
         busy = introspection.runnable(self._loop, current_run) | introspection.with_timers(self._loop, current_run)
         watched, self._remaining_sweeps = self._remaining_sweeps, {}
         for id, remaining in watched.items():
-            instance = self._instances.get(id)
+            if (instance := self._instances.get(id)) is None:
+                continue
+            instance.link.is_active = False
             # A later frame in either direction brings such an instance back.
-            if instance is None or not instance.run.has_requests() or instance.steps.attempts.open:
+            if not instance.run.has_requests() or instance.steps.attempts.open:
                 continue
             if any(straggler.call.compensation is not None for straggler in instance.steps.attempts.stragglers):
                 continue

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 _RECANCEL_INTERVAL = 0.05
 _UNWIND_ITERATIONS = 20
+_CONTROL_FRAMES = frozenset(("credit", "due", "abort"))
 _NO_VALUE: Encoded = ("", ())
 _SPREAD_CANCELLATION: tuple[str, Header, Body] = ("spread", {}, b"")
 """Is queued like an answer, so that it takes effect when all tasks are blocked."""
@@ -74,9 +75,20 @@ class Instance:
         """Handles a frame."""
         self.seen += 1
         self.run.credit.resumed_at = time.monotonic()
-        self.link.note_activity(self.link.id)
+        if not self.link.is_active:
+            self.link.note_activity()
         if self.link.is_aborted:
             return
+        if kind in _CONTROL_FRAMES:
+            self._control(kind, header)
+        elif self._answers or kind == "cancel" or (self.run.tasks.is_concurrent and kind != "run"):
+            self._answers.append((kind, header, body))
+            self._host.deliver_when_blocked(self)
+        else:
+            self._deliver(kind, header, body)
+
+    def _control(self, kind: str, header: Header) -> None:
+        """Handles a frame that is outside the recorded order."""
         if kind == "credit":
             self.run.credit.grant(header["bytes"])
         elif kind == "due":
@@ -88,11 +100,6 @@ class Instance:
             if header.get("stopping") or not header.get("abandoned"):
                 self.steps.attempts.report_running()
             self._abort(header.get("abandoned", False))
-        elif self._answers or kind == "cancel" or (self.run.tasks.is_concurrent and kind != "run"):
-            self._answers.append((kind, header, body))
-            self._host.deliver_when_blocked(self)
-        else:
-            self._deliver(kind, header, body)
 
     def deliver_next(self) -> bool:
         """Hands over one queued answer. Returns whether more are queued."""
@@ -106,7 +113,8 @@ class Instance:
             run.now_ms = now_ms
         if run.span is not None:
             run.span.note_frame(kind)
-        run.cursor.note_frame(kind)
+        if run.cursor.needs_frames:
+            run.cursor.note_frame(kind)
         if run.lineage.originals:
             run.lineage.note_frame(kind)
         if kind != "run":
@@ -116,15 +124,6 @@ class Instance:
                 run.progress.note_taken(header["taken"])
             run.position.note_message(header.get("state"))
             run.mailbox.deliver(header, body)
-        elif kind == "cancel":
-            # A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
-            run.now_ms = max(run.now_ms, run.start["now"])
-            self._cancel(header.get("reason") or "the session was cancelled")
-        elif kind == "spread" and self._cancellation is not None:
-            self._cancellation.spread()
-            run.tasks.notify()
-        elif header.get("request") in run.inbox.listens:
-            run.inbox.deliver(header, body)
         elif (step := self.steps.pending.get(header.get("request", 0))) is not None:
             try:
                 step.receive(kind, header, body)
@@ -136,6 +135,15 @@ class Instance:
                     f"cannot repeat that: {error}; return the new value from the step instead"
                 )
             run.tasks.notify()
+        elif kind == "cancel":
+            # A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
+            run.now_ms = max(run.now_ms, run.start["now"])
+            self._cancel(header.get("reason") or "the session was cancelled")
+        elif kind == "spread" and self._cancellation is not None:
+            self._cancellation.spread()
+            run.tasks.notify()
+        elif header.get("request") in run.inbox.listens:
+            run.inbox.deliver(header, body)
         elif kind in ("fired", "child") and (timer := run.timers.pop(header["request"], None)) and not timer.done():
             timer.set_result((header, body))
             run.tasks.notify()
@@ -291,7 +299,7 @@ class Instance:
         try:
             self.run.loaded = await self._host.loader.load(role.name)
             self._start_span()
-            recovery = hooks.Recovery.of(self.run.start, checkpoint is not None)
+            recovery = hooks.Recovery.of(self.run.start, checkpoint is not None) if "recovery" in self.run.start else None
             if recovery is not None and (hook := self._app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, recovery)
             self.run.context = self.context = Context(self.run, self.steps, recovery, restored)

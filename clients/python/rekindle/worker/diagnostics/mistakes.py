@@ -19,6 +19,7 @@ from ...errors import printable, summary
 from ..replay.run import RoleRun
 from ..replay.scope import current_run
 from ..steps.attempt import Attempts
+from ..transport import introspection
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVarTuple, Unpack
@@ -31,6 +32,8 @@ _LONG_TIMER_SECONDS = 60
 
 class WorkerLoop(asyncio.SelectorEventLoop):
     """Warns once per instance that stays in `asyncio.sleep`, `wait_for` or `timeout` for long, outside a step."""
+
+    call_soon: Any = introspection.call_soon
 
     def __init__(self, selector: BaseSelector | None = None) -> None:
         super().__init__(selector)

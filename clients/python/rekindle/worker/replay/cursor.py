@@ -17,8 +17,6 @@ _before_failure: dict[tuple[str, str], Lines] = {}
 class Cursor:
     """An instance's place in its replay."""
 
-    __slots__ = ("_answers", "_has_progressed", "_is_copy", "_repeated", "_start", "_waited", "is_replaying", "lines")
-
     def __init__(self, start: Header) -> None:
         trace = start.get("trace", {})
         self._start = start
@@ -28,6 +26,8 @@ class Cursor:
         self._has_progressed = False
         self._repeated: Lines = {}
         self.is_replaying = False
+        self.needs_frames = True
+        """False while `note_frame` would change nothing: past the replay, and with nothing logged."""
         self.lines: Lines = {}
         """Since the last answer."""
 
@@ -35,7 +35,8 @@ class Cursor:
         """Is called just before the role's function, so that `on_recovery` is not part of the replay."""
         self.is_replaying = self._is_copy or self._waited or self._answers > 0
         self.lines = {}
-        if self._start.get("recovery", {}).get("reason") == "exception":
+        self.needs_frames = True
+        if "recovery" in self._start and self._start["recovery"].get("reason") == "exception":
             self._repeated = _before_failure.pop((self._start["seed"], self._start["role"]), {})
 
     def note_frame(self, kind: str) -> None:
@@ -45,6 +46,7 @@ class Cursor:
             self.is_replaying = self._is_copy or self._waited or self._answers > 0
         elif kind in _ANSWERS or kind == "run" or (kind == "cancel" and not self._answers):
             self._answers, self.is_replaying, self._has_progressed = 0, self._is_copy, True
+            self.needs_frames = False
             if self.lines or self._repeated:
                 self.lines, self._repeated = {}, {}
 
@@ -52,6 +54,7 @@ class Cursor:
         """Counts a log record, and returns whether it is new."""
         if self.is_replaying:
             return False
+        self.needs_frames = True
         count = self.lines[file, line] = self.lines.get((file, line), 0) + 1
         return count > self._repeated.get((file, line), 0)
 

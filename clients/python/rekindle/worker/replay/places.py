@@ -32,8 +32,8 @@ def app_frames() -> Iterator[FrameType]:
 
 def caller() -> str | None:
     """The innermost line of the app, such as `app.py:12`. None if a call of the context is a task of its own."""
-    # Every step comes here, and a loop is faster than `app_frames`.
-    frame: FrameType | None = sys._getframe(1)
+    # Every step comes here, and a loop is faster than `app_frames`. The direct caller is in this package.
+    frame: FrameType | None = sys._getframe(2)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
         if not file.startswith((PACKAGE_DIRECTORY, _ASYNCIO)):
             return name(file, frame.f_lineno)

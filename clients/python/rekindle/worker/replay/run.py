@@ -24,34 +24,37 @@ from .tasks import Tasks
 if TYPE_CHECKING:
     from .spans import RoleSpan
 
+_UNSET: Any = None
+
 
 class NextCheckpoint:
     """What asks for a checkpoint, and what delays it."""
 
-    is_due = False
-    is_last = False
-    """The role continues in another process after it."""
-    holds = 0
-    """While positive, the role is at a place to which it could not return from a checkpoint."""
-    precedes_effects = False
-    """The role is nondeterministic, and must not lose a choice on which it has acted."""
-    last_effect: int | None = None
-    """The number of its calls of `ctx.checkpoint` before its last effect."""
-    skipped_because = ""
-    """Why its last call of `ctx.checkpoint` did not save."""
+    def __init__(self) -> None:
+        self.is_due = False
+        self.is_last = False
+        """The role continues in another process after it."""
+        self.holds = 0
+        """While positive, the role is at a place to which it could not return from a checkpoint."""
+        self.precedes_effects = False
+        """The role is nondeterministic, and must not lose a choice on which it has acted."""
+        self.last_effect: int | None = None
+        """The number of its calls of `ctx.checkpoint` before its last effect."""
+        self.skipped_because = ""
+        """Why its last call of `ctx.checkpoint` did not save."""
 
 
 class RoleRun:
     """The parts on which the calls of `Context` work, and the requests that are pending in them."""
 
-    role: Role
-    """Is set before any of the role's code runs."""
-    context: object = None
-    """The role's `ctx`."""
-    tokens: tuple[str, ...] = ()
-    """Those of its latest callbacks."""
-
     def __init__(self, link: Link, start: Header, loop: asyncio.AbstractEventLoop, resources: Resources) -> None:
+        # An attribute that is first set later can cost each instance a dict, and slows the access to all others.
+        self.role: Role = _UNSET
+        """Is set before any of the role's code runs."""
+        self.context: object = None
+        """The role's `ctx`."""
+        self.tokens: tuple[str, ...] = ()
+        """Those of its latest callbacks."""
         self.link = link
         self.start = start
         self.has_ledger = "ledger" in start
@@ -79,8 +82,11 @@ class RoleRun:
         """Sends a request and returns its number. `fields` is empty or starts with a comma."""
         self.progress.note_call()
         request = self.link.next_request()
-        write = self.link.write_effect if kind == "step" else self.link.write
-        write(f'{{"type":"{kind}","request":{request}{fields}}}', parts)
+        header = f'{{"type":"{kind}","request":{request}{fields}}}'
+        if self.link.holdback is not None and kind == "step":
+            self.link.write_effect(header, parts)
+        else:
+            self.link.write(header, parts)
         return request
 
     def note_effect(self, name: str) -> None:

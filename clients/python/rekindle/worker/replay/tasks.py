@@ -95,7 +95,7 @@ class Tasks:
             self.is_unordered = True
             self._link.hold_effects().note_failure()
         if not self._link.is_gone:
-            self._link.note_activity(self._link.id)
+            self._link.note_activity()
             self.notify()
 
     async def change(self) -> None:

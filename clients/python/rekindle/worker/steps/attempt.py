@@ -221,7 +221,7 @@ class Attempt:
 
     async def _await(self, body: Callable[[], Awaitable[Any]]) -> None:
         # From here on a cancellation is caught below, and the callback would only cost an iteration of the loop.
-        if (task := asyncio.current_task(self.call.run.loop)) is not None:
+        if (task := self.task or asyncio.current_task(self.call.run.loop)) is not None:
             task.remove_done_callback(self._on_task_done)
         try:
             lease = self.call.run.resources.lease

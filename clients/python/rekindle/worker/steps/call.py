@@ -18,20 +18,6 @@ if TYPE_CHECKING:
 class Call:
     """The function, arguments and options that all attempts of a step share."""
 
-    readonly = False
-    is_untracked = False
-    """Its arguments are not watched for changes."""
-    is_marker = False
-    """It does nothing, and only marks a place in the journal."""
-    origin: str | None = None
-    """The key of the call before a rollback that this one continues."""
-    was_interrupted = False
-    """A crash has interrupted the current attempt."""
-    follows_crash = False
-    """An earlier instance may have begun it. If it is idempotent, nothing has recorded that."""
-    settles = 0
-    """The number of an interrupted attempt whose outcome it only has to learn, in an instance without the role."""
-
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
         self.run = run
         self.key = key
@@ -44,6 +30,19 @@ class Call:
         self.retry: Retry | None = None
         self.timeout: float | None = None
         self.idempotent = False
+        self.readonly = False
+        self.is_untracked = False
+        """Its arguments are not watched for changes."""
+        self.is_marker = False
+        """It does nothing, and only marks a place in the journal."""
+        self.origin: str | None = None
+        """The key of the call before a rollback that this one continues."""
+        self.was_interrupted = False
+        """A crash has interrupted the current attempt."""
+        self.follows_crash = False
+        """An earlier instance may have begun it. If it is idempotent, nothing has recorded that."""
+        self.settles = 0
+        """The number of an interrupted attempt whose outcome it only has to learn, in an instance without the role."""
         self.unknown: Callable[..., Any] | None = None
         self.compensation: Compensation | None = None
         """Lacks the step's outcome."""

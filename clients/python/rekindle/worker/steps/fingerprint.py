@@ -13,14 +13,15 @@ from ...codecs import exact
 from ...errors import PayloadError
 
 _SHOWN_CHARACTERS = 60
-_LITERALS = (bool, int, float, str, bytes, type(None))
 
 
 def fingerprint(function: Callable[..., Any], arguments: tuple[Any, ...], keywords: Mapping[str, Any]) -> bytes:
     """Returns text that differs if an argument differs, and that a person can read in the report of a difference."""
     if isinstance(function, partial):
         arguments, keywords = (*function.args, *arguments), {**function.keywords, **keywords}
-    parts = [*map(_describe, arguments), *(f"{name}={_describe(value)}" for name, value in keywords.items())]
+    parts = [*map(_describe, arguments)]
+    for name, value in keywords.items():
+        parts.append(f"{name}={_describe(value)}")
     return f"({', '.join(parts)})".encode(errors="backslashreplace")
 
 
@@ -38,9 +39,12 @@ def captured(function: Callable[..., Any]) -> list[Any]:
 
 
 def _describe(value: Any) -> str:
-    if type(value) in _LITERALS and _is_short(value):
+    cls = type(value)
+    if (cls is str or cls is bytes) and len(value) <= _SHOWN_CHARACTERS:
         return repr(value)
-    name = type(value).__qualname__
+    if value is None or cls is bool or cls is float or (cls is int and value.bit_length() <= 128):
+        return repr(value)
+    name = cls.__qualname__
     try:
         parts = exact.encode(value, notes=False)[1]
     except PayloadError:
@@ -50,9 +54,3 @@ def _describe(value: Any) -> str:
     for part in parts:
         digest.update(part)
     return f"<{name} {digest.hexdigest()}>"
-
-
-def _is_short(value: Any) -> bool:
-    if isinstance(value, str | bytes):
-        return len(value) <= _SHOWN_CHARACTERS
-    return not isinstance(value, int) or value.bit_length() <= 128

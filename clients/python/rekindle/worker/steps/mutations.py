@@ -38,6 +38,8 @@ _FIRST_ARGUMENT = 2
 
 Path = tuple[int, ...]
 """Leads from a step's function and arguments to an object, by positions in `_Kind.read`."""
+_Sized = list[tuple[Any, int]]
+"""Lists and dicts, with the lengths that they had."""
 
 
 class Unrepeatable(Exception):
@@ -173,47 +175,58 @@ class _Comparison:
 
 
 class SmallWatch:
-    """Copies of a few small lists and dicts. For those, it is cheaper than a `Watch`."""
+    """The contents of a few small lists and dicts, in one list. For those, it is cheaper than a `Watch`."""
 
-    __slots__ = ("_copies", "_outliving", "_roots")
+    __slots__ = ("_containers", "_items", "_outliving", "_roots")
 
-    def __init__(self, roots: tuple[Any, ...], outliving: list[Any], copies: list[tuple[Any, Any]]) -> None:
-        self._roots, self._outliving, self._copies = roots, outliving, copies
+    def __init__(self, roots: tuple[Any, ...], outliving: list[Any], containers: _Sized, items: list[Any]) -> None:
+        self._roots = roots
+        self._outliving = outliving
+        self._containers = containers
+        self._items = items
+        """The arguments, and then the contents of each container. A dict's keys precede its values."""
 
     def changes(self, is_shared: bool) -> list[_Change]:
         """See `Watch.changes`."""
-        for value, copy in self._copies:
-            is_same = len(value) == len(copy) and all(map(is_, value, copy))
-            if not is_same or (type(copy) is dict and not all(map(is_, value.values(), copy.values()))):
-                earlier = {id(it): _MAPPING.read(old) if type(old) is dict else old for it, old in self._copies}
-                return _Comparison(self._roots, _by_id(self._outliving), earlier).changes(is_shared)
-        return []
+        items = [*self._roots[_FIRST_ARGUMENT:]]
+        for container, length in self._containers:
+            if len(container) != length:
+                return self._compare(is_shared)
+            items += container
+            if type(container) is dict:
+                items += container.values()
+        return [] if all(map(is_, items, self._items)) else self._compare(is_shared)
+
+    def _compare(self, is_shared: bool) -> list[_Change]:
+        items = islice(self._items, len(self._roots) - _FIRST_ARGUMENT, None)
+        earlier: dict[int, list[Any]] = {}
+        for container, length in self._containers:
+            contents = list(islice(items, length))
+            if type(container) is dict:
+                contents = list(chain.from_iterable(zip(contents, islice(items, length))))
+            earlier[id(container)] = contents
+        return _Comparison(self._roots, _by_id(self._outliving), earlier).changes(is_shared)
 
 
 def watch(roots: tuple[Any, ...], outliving: list[Any]) -> Watch | SmallWatch:
     """Starts to watch a step's function, lookup and arguments, except for the result of `process_state`."""
-    copies = _small_copies(roots)
-    return Watch(roots, _by_id(outliving)) if copies is None else SmallWatch(roots, outliving, copies)
-
-
-def _small_copies(roots: tuple[Any, ...]) -> list[tuple[Any, Any]] | None:
-    """Returns each list and dict with a shallow copy, or None if the roots lead to anything else or to too much."""
-    function, lookup, *pending = roots
+    function, lookup, *items = roots
     if type(function) is not FunctionType or function.__closure__ or function.__defaults__ or lookup is not None:
-        return None
-    copies = []
-    for value in pending:
-        cls = type(value)
-        if cls in _SCALARS:
+        return Watch(roots, _by_id(outliving))
+    containers: _Sized = []
+    for value in items:
+        if type(value) in _SCALARS:
             continue
-        if (cls is not dict and cls is not list) or len(pending) + len(value) > _MAX_SMALL_ITEMS:
-            return None
+        cls = type(value)
+        if (cls is not dict and cls is not list) or len(items) + len(value) > _MAX_SMALL_ITEMS:
+            return Watch(roots, _by_id(outliving))
+        # The thread of another step may be changing it.
         copy = value.copy()
-        copies.append((value, copy))
-        pending += copy
+        containers.append((value, len(copy)))
+        items += copy
         if cls is dict:
-            pending += copy.values()
-    return copies
+            items += copy.values()
+    return SmallWatch(roots, outliving, containers, items)
 
 
 def _by_id(objects: list[Any]) -> dict[int, Any]:
@@ -228,7 +241,10 @@ def may_change(function: Callable[..., Any], arguments: Iterable[Any]) -> bool:
 
 def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loaded: Any) -> list[Any]:
     """The objects that outlive a role: global variables, those around its function, and `ctx.loaded`."""
-    objects, functions = [loaded, *getattr(step, "__globals__", {}).values()], [role]
+    variables = getattr(step, "__globals__", {})
+    objects, functions = [loaded, *variables.values()], [role]
+    if isinstance(role, FunctionType) and role.__globals__ is variables and role.__closure__ is None:
+        return objects
     seen: set[int] = set()
     while functions:
         if isinstance(function := functions.pop(), FunctionType) and id(function) not in seen:

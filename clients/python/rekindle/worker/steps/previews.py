@@ -19,7 +19,7 @@ from typing import Any
 _CHARACTERS = 600
 _TEXT_CHARACTERS = 200
 _DEPTH = 6
-_BRACKETS = ((list, "[]"), (deque, "[]"), (tuple, "()"), (set, "{}"), (frozenset, "{}"))
+_BRACKETS = ((deque, "[]"), (tuple, "()"), (set, "{}"), (frozenset, "{}"))
 _PRINTED_MODULES = frozenset(("uuid", "decimal", "fractions", "pathlib", "ipaddress"))
 
 
@@ -83,8 +83,10 @@ def _join(items: Iterable[Any], prefixes: Iterable[str] | None, room: int, depth
             parts.append("…")
             break
         text = _describe(item, room, depth + 1)
-        parts.append(text if prefix is None else next(prefix) + text)
-        room -= len(parts[-1]) + 2
+        if prefix is not None:
+            text = next(prefix) + text
+        parts.append(text)
+        room -= len(text) + 2
     return ", ".join(parts)
 
 
@@ -94,7 +96,8 @@ def _mapping(item: dict[Any, Any], room: int, depth: int) -> str:
         if room <= 0 or depth > _DEPTH:
             parts.append("…")
             break
-        text = f"{_describe(key, room, depth + 1)}: {_describe(member, room, depth + 1)}"
+        name = quote(key) if type(key) is str and len(key) <= _TEXT_CHARACTERS else _describe(key, room, depth + 1)
+        text = f"{name}: {_describe(member, room, depth + 1)}"
         parts.append(text)
         room -= len(text) + 2
     return f"{{{', '.join(parts)}}}"
@@ -104,8 +107,17 @@ def _describe(item: Any, room: int, depth: int) -> str:
     cls = type(item)
     if cls is str:
         return quote(item) if len(item) <= _TEXT_CHARACTERS else quote(item[:_TEXT_CHARACTERS] + "…")
-    if item is None or cls is bool or cls is float or (cls is int and item.bit_length() <= 256):
+    if cls is dict:
+        return _mapping(item, room, depth)
+    if cls is list:
+        return f"[{_join(item, None, room, depth)}]"
+    if (cls is int and item.bit_length() <= 256) or item is None or cls is bool or cls is float:
         return repr(item)
+    return _object(item, room, depth)
+
+
+def _object(item: Any, room: int, depth: int) -> str:
+    cls = type(item)
     if issubclass(cls, dict):
         return _mapping(item, room, depth)
     for base, brackets in _BRACKETS:

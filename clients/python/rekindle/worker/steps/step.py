@@ -92,7 +92,7 @@ class Step:
             call.execution = header.get("execution", "")
             call.origin = header.get("key")
             call.was_interrupted = bool(header.get("unknown"))
-            in_doubt = (self._in_doubt or bool(header.get("unknown"))) and not call.idempotent
+            in_doubt = (self._in_doubt or call.was_interrupted) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.true_number += header.get("reruns", 0)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
@@ -130,34 +130,38 @@ class Step:
             self._table.pending[request] = self
 
     def _request_attempt(self) -> None:
-        call, start = self.call, self.call.run.start
-        self._number += 1
+        call, run = self.call, self.call.run
+        number = self._number = self._number + 1
         begin = "false" if call.idempotent and call.compensation is None else "true"
-        key = quote(f"{call.key}/{self._number}")
-        fields = f',"key":{key},"name":{quote(call.name)},"attempt":{self._number},"begin":{begin}'
-        fields += call.limit_field
+        key = quote(f"{call.key}/{number}")
+        fields = f',"key":{key},"name":{quote(call.name)},"attempt":{number},"begin":{begin}{call.limit_field}'
         if call.timeout is not None:
             fields += f',"timeout_ms":{min(max(1, round(call.timeout * 1000)), 1 << 50)}'
         if call.compensates is not None:
             fields += f',"compensates":{call.compensates}'
         elif call.compensation is None:
             fields += f',"grace_ms":{self._table.attempts.grace_ms}'
-        if self._number == 1 and "undo" in start and not call.settles:
-            tasks = call.run.tasks
-            may_swap = tasks.is_unordered or (tasks.is_concurrent and bool(start.get("replay") or "recovery" in start))
-            has_digest = begin == "true" or "exposed" in start or (may_swap and call.run.has_ledger)
-            if has_digest or call.readonly or call.run.checkpoint.holds:
+        if number > 1:
+            # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
+            self._enter("requested", run.request("step", fields + self._description))
+            return
+        if "undo" in run.start and not call.settles:
+            has_digest = begin == "true" or "exposed" in run.start or (run.has_ledger and self._may_swap())
+            if has_digest or call.readonly or run.checkpoint.holds:
                 self._description = self._describe_call(has_digest)
-        fields += self._description
-        if self._number == 1 and call.run.resources.settings.get("record_arguments", True):
+                fields += self._description
+        if run.resources.settings.get("record_arguments", True):
             fields += f',"preview":{quote(previews.arguments(call.function, call.arguments, call.keywords))}'
-        # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
-        is_compared = self._number == 1 and "replica" in start
-        arguments = (fingerprint(call.function, call.arguments, call.keywords),) if is_compared else ()
-        self._enter("requested", call.run.request("step", fields, arguments))
-        holdback = call.run.link.holdback
-        if holdback is not None and self._number == 1 and call.run.has_ledger and not call.run.tasks.is_unordered:
+        arguments = (fingerprint(call.function, call.arguments, call.keywords),) if "replica" in run.start else ()
+        self._enter("requested", run.request("step", fields, arguments))
+        holdback = run.link.holdback
+        if holdback is not None and run.has_ledger and not run.tasks.is_unordered:
             holdback.amendments[self._request] = self._describe_again
+
+    def _may_swap(self) -> bool:
+        """Whether a replay could give this call the key of another."""
+        tasks, start = self.call.run.tasks, self.call.run.start
+        return tasks.is_unordered or (tasks.is_concurrent and bool(start.get("replay") or "recovery" in start))
 
     def _describe_again(self, header: str) -> str:
         """A task had raised just before this call."""
@@ -174,16 +178,20 @@ class Step:
             fields += f',"digest":"{blake2b(text, digest_size=12).hexdigest()}"'
         if not fields:
             return ""
-        idempotent, compensable = str(call.idempotent).lower(), str(call.compensation is not None).lower()
+        idempotent = "true" if call.idempotent else "false"
+        compensable = "false" if call.compensation is None else "true"
         return f',"call":{{"idempotent":{idempotent},"compensable":{compensable}{fields}}}'
 
     def _ledger_fields(self) -> str:
         call, run = self.call, self.call.run
-        fields = ',"readonly":true' * call.readonly + ',"marker":true' * call.is_marker
-        fields += ',"unordered":true' * run.tasks.is_unordered
+        fields = ',"readonly":true' if call.readonly else ""
+        if call.is_marker:
+            fields += ',"marker":true'
+        if run.tasks.is_unordered:
+            fields += ',"unordered":true'
         if run.tasks.has_hash_order and run.start.get("replay") and not self._takes_process_state():
             fields += ',"hashed":true'
-        if intent := intents.describe(call):
+        if call.compensation is not None and (intent := intents.describe(call)):
             fields += f',"intent":{intent}'
         is_exposed = "exposed" in run.start
         # A role that no failure rolls back pays for the digest only while it has a callback to hand out.
@@ -210,7 +218,9 @@ class Step:
         call, is_replayed = self.call, self._state == "requested"
         self._table.has_new_outcome |= not is_replayed
         self._enter("ended")
-        content_type, body, _ = undo.detach(header.get("content_type", ""), body)
+        content_type = header.get("content_type", "")
+        if undo.MARK in content_type:
+            content_type, body, _ = undo.detach(content_type, body)
         if content_type == mutations.CONTENT_TYPE:
             content_type, body, changes, is_shared = mutations.unwrap(body)
             if is_replayed:

@@ -90,7 +90,7 @@ class Straggler:
         if not self.settled.done():
             self.settled.set_result(None)
             self._unsettled.discard(self)
-            self.call.run.link.note_activity(self.call.run.link.id)
+            self.call.run.link.note_activity()
 
 
 async def wait(stragglers: set[Straggler], has_crashed: bool) -> None:

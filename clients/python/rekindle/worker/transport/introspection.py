@@ -18,6 +18,15 @@ class Answer(asyncio.Future[Any]):
     """A future that only a frame from the agent, or the end of the instance's own tasks, resolves."""
 
 
+def call_soon(loop: Any, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
+    """The loop's method of this name, without its nested calls. Every wake-up of a task passes through it."""
+    if loop._debug or loop._closed:
+        return asyncio.BaseEventLoop.call_soon(loop, callback, *args, context=context)
+    handle = asyncio.Handle(callback, args, loop, context)
+    loop._ready.append(handle)
+    return handle
+
+
 def has_ready_callbacks(loop: Any) -> bool:
     """Whether any callback runs in the next iteration."""
     return bool(loop._ready)

@@ -26,9 +26,10 @@ _LOG_CHARACTERS = 16_000
 class Link:
     """Writes an instance's frames for as long as the agent takes them."""
 
-    def __init__(self, id: int, start: Header, write: Write, note_activity: Callable[[int], None]) -> None:
+    def __init__(self, id: int, start: Header, write: Write, watch: Callable[[int], None]) -> None:
         self.id = id
-        self.note_activity = note_activity
+        self.is_active = False
+        """The idle sweeper has been told of activity since its last sweep, and need not be told again."""
         self.is_cancelled = False
         self.is_closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
@@ -38,6 +39,7 @@ class Link:
         """Exists once the role has created a task."""
         self._start = start
         self._write = write
+        self._watch = watch
         self._requests = 0
         self._warnings: set[str] = set()
 
@@ -64,8 +66,14 @@ class Link:
     def next_request(self) -> int:
         """Returns the number of a request that the caller is about to send."""
         self._requests += 1
-        self.note_activity(self.id)
+        if not self.is_active:
+            self.note_activity()
         return self._requests
+
+    def note_activity(self) -> None:
+        """Makes the idle sweeper examine the instance."""
+        self.is_active = True
+        self._watch(self.id)
 
     def log(self, level: str, text: str) -> None:
         """Adds a line to the session's log."""
@@ -113,7 +121,7 @@ class Credit:
         turn = Answer()
         self.waiters.append(turn)
         self.grant()
-        self._link.note_activity(self._link.id)
+        self._link.note_activity()
         try:
             await turn
             self._spend(fields, (content_type, (body,)))

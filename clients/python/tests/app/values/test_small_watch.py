@@ -1,0 +1,31 @@
+"""Small arguments are watched in a cheaper way, which must record the same changes."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from rekindle.worker.steps import mutations
+
+Change = Callable[[dict[str, Any]], object]
+
+CHANGES: dict[str, Change] = {
+    "replace a value": lambda order: order.update(number=2),
+    "replace a value by an equal one of another type": lambda order: order.update(number=True),
+    "rename the last key": lambda order: order.update(shipped=order.pop("done")),
+    "reorder keys": lambda order: order.update(number=order.pop("number")),
+    "move an item to the next list": lambda order: order["done"].append(order["open"].pop()),
+    "change a nested dict": lambda order: order["open"][0].update(count=3),
+    "clear": lambda order: order.clear(),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES.values(), ids=list(CHANGES))
+def test_both_watches_record_the_same_change(change: Change) -> None:
+    order = {"number": 1, "notes": {}, "open": [{"count": 2}, "tea"], "done": []}
+    roots = (change, None, "stock", order)
+    small, general = mutations.watch(roots, []), mutations.Watch(roots, {})
+    assert isinstance(small, mutations.SmallWatch)
+    assert small.changes(False) == []
+    change(order)
+    assert small.changes(False) == general.changes(False) != []
