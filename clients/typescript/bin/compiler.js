@@ -83,6 +83,8 @@ function compile(roots, options, inherit = false) {
     resolveJsonModule: true,
     rewriteRelativeImportExtensions: true,
     noLib: true,
+    // Before it emits, the compiler would check all definition files.
+    skipLibCheck: true,
     types: [],
     ...options,
   });
@@ -100,4 +102,4 @@ function compile(roots, options, inherit = false) {
   return outputs;
 }
 
-module.exports = { compile };
+module.exports = { compile, loadCompiler };

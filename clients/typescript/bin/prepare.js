@@ -11,7 +11,8 @@ const { createHash } = require("node:crypto");
 const fs = require("node:fs");
 const path = require("node:path");
 
-const { compile } = require("./compiler.js");
+const { cached } = require("./cache.js");
+const { compile, loadCompiler } = require("./compiler.js");
 const { dependencyFiles, filesBelow, findUpwards } = require("./packages.js");
 
 const PACKAGE = path.dirname(__dirname);
@@ -34,16 +35,31 @@ function write(file, text) {
   fs.renameSync(`${file}.${process.pid}`, file);
 }
 
+/** @param {string[]} files */
+function digest(files) {
+  return files.reduce((hash, file) => hash.update(fs.readFileSync(file)), createHash("sha256")).digest("hex");
+}
+
+/**
+ * The compiled files of this package, by their paths in it.
+ * @param {string[]} sources
+ */
+function compilePackage(sources) {
+  const options = { declaration: true, stripInternal: true, noLib: false, outDir: path.join(PACKAGE, "dist") };
+  return Object.fromEntries(compile(sources, options).map(({ file, text }) => [path.relative(PACKAGE, file), text]));
+}
+
 /** @param {string} root */
 function installPackage(root) {
   const sources = filesBelow(path.join(PACKAGE, "src"));
-  const stamp = sources.reduce((hash, file) => hash.update(fs.readFileSync(file)), createHash("sha256")).digest("hex");
+  const stamp = digest(sources);
   const found = findUpwards(process.cwd(), "node_modules/rekindle/package.json");
   const target = found === undefined ? path.resolve(root, "node_modules/rekindle") : path.dirname(found);
   const stampFile = path.join(target, STAMP);
   if (found !== undefined && (!fs.existsSync(stampFile) || fs.readFileSync(stampFile, "utf8") === stamp)) return;
-  const options = { declaration: true, stripInternal: true, noLib: false, outDir: path.join(target, "dist") };
-  for (const { file, text } of compile(sources, options)) write(file, text);
+  const settings = digest([path.join(PACKAGE, "package.json"), ...filesBelow(__dirname)]);
+  const compiled = cached(`${loadCompiler().version} ${settings} ${stamp}`, () => compilePackage(sources));
+  for (const [name, text] of Object.entries(compiled)) write(path.join(target, name), text);
   // An interrupted installation has no package.json yet, or still has the old stamp.
   write(stampFile, stamp);
   write(path.join(target, "package.json"), fs.readFileSync(path.join(PACKAGE, "package.json"), "utf8"));
