@@ -10,12 +10,15 @@ CARGO := cargo
 STAGE := @tools/scripts/stage.sh
 SUBMAKE := $(MAKE) --no-print-directory
 PYTEST := $(IN_VENV) python -m pytest
+RUST_TESTS := env $(IN_VENV) tools/scripts/test-rust.sh
+# `$(STAGE_BESIDE) NAME COMMAND -- OTHER` runs a stage in the CPU time that the other command leaves idle.
+STAGE_BESIDE := @tools/scripts/beside.sh tools/scripts/stage.sh
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
 .PHONY: run crawler build quick test test-slow build-tests test-rust test-python test-docs compat verify lint fmt-check clippy ruff lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
-.PHONY: test-typescript test-conformance lint-javascript setup-node site docs
+.PHONY: test-typescript test-conformance lint-javascript setup-node site docs io-stages slow-io-stages
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
 # `--workspace` and an example select the same features as `make test`, which then reuses the compilation.
@@ -46,13 +49,19 @@ quick:
 # Every crate, SDK and stored format, and the regression seeds. Needs neither root nor Docker once its packages are installed.
 test:
 	$(STAGE) "compile tests" $(SUBMAKE) build-tests
+	$(STAGE_BESIDE) "pure Rust (beside)" $(RUST_TESTS) fast pure -- $(SUBMAKE) io-stages
+
+io-stages:
 	$(STAGE) "TypeScript tests" $(SUBMAKE) test-typescript
-	$(STAGE) "Rust tests" $(SUBMAKE) test-rust
+	$(STAGE) "Rust tests" $(RUST_TESTS) fast io
 	$(STAGE) "Python tests" $(SUBMAKE) test-python
 
 # What `make test` leaves out: the full seeds, mutants, browsers, all manual pages, network namespaces and Compose.
 test-slow: build-tests
-	$(STAGE) "slow Rust tests" env $(IN_VENV) tools/scripts/test-rust.sh slow
+	$(STAGE_BESIDE) "slow pure Rust (beside)" $(RUST_TESTS) slow pure -- $(SUBMAKE) slow-io-stages
+
+slow-io-stages:
+	$(STAGE) "slow Rust tests" $(RUST_TESTS) slow io
 	$(STAGE) "slow Python tests" env $(PYTEST) -n 4 -m "slow and not compose"
 	$(STAGE) "namespaces" $(SUBMAKE) jepsen
 	$(STAGE) "Compose" $(SUBMAKE) compose
@@ -63,7 +72,8 @@ build-tests: setup
 	    $(CARGO) build --locked --workspace --bins --examples --tests; status=$$?; wait $$tools && exit $$status
 
 test-rust: setup venv
-	$(IN_VENV) tools/scripts/test-rust.sh fast
+	$(RUST_TESTS) fast pure
+	$(RUST_TESTS) fast io
 
 test-python: build venv setup-node
 	$(PYTEST) -n 4 -m "not slow"
@@ -105,7 +115,7 @@ ruff: venv
 	$(IN_VENV) ruff check --config ruff.toml --no-cache .
 
 lint-python: ruff
-	$(IN_VENV) tools/scripts/lint-python.sh
+	$(IN_VENV) MYPY_CACHE_DIR="$(abspath $(TARGET))/mypy" tools/scripts/lint-python.sh
 
 fmt-check: setup
 	$(CARGO) fmt --all --check
@@ -198,7 +208,7 @@ $(PREVIOUS)/target/debug/rekindle:
 # The experiments of docker/README.md on a cluster in containers, and half a minute of faults; skipped without an engine, except in CI.
 compose: build venv
 	@if docker info > /dev/null 2>&1; then \
-	    docker/images.sh $(TARGET)/debug && docker/experiments.sh && $(PYTEST) -m compose && \
+	    docker/images.sh $(TARGET)/debug && docker/experiments.sh && $(PYTEST) docker/tests -m compose && \
 	    { $(TARGET)/debug/rekindle-jepsen compose --seed $(SEED) --duration 30s --out $(TARGET)/jepsen-compose || $(NO_VERDICT); }; \
 	else \
 	    tools/scripts/skip.sh "there is no container engine"; \

@@ -1,29 +1,46 @@
 #!/usr/bin/env bash
-# Usage: test-rust.sh fast|slow
-# Runs one tier of the Rust tests, with cargo-nextest if it is installed. .config/rust-tiers.txt assigns tests to tiers.
+# Usage: test-rust.sh fast|slow pure|io
+# Runs one part of one tier of the Rust tests. .config/rust-tiers.txt assigns tests to tiers.
+# Only cargo-nextest can select crates without compiling them again, so without it `io` runs both parts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export REKINDLE_TIER=$1
+part=$2
+
+# These tests do not depend on real time, so they pass however little CPU time they get.
+pure='package(/^rekindle-(protocol|statemachine|app-core)$/) or (binary_id(=rekindle-jepsen::it) and test(/^(sim|nodes|costs|cuts)::/))'
+case $part in
+    pure) selection=(--profile pure -E "$pure") ;;
+    io) selection=(--profile "${REKINDLE_TIER/fast/default}" -E "not ($pure)") ;;
+    *) echo "error: the part is \`$part\`; expected \`pure\` or \`io\`" >&2; exit 2 ;;
+esac
 
 # Usage: filters PATTERN [PREFIX]. Prints the name filters whose tier matches the pattern.
 filters() { awk -v tier="^($1)$" -v prefix="${2:-}" '$1 ~ tier { print prefix, $2 }' .config/rust-tiers.txt; }
 
 run() {
     if cargo nextest --version > /dev/null 2>&1; then
-        cargo nextest run --locked --workspace --profile "${REKINDLE_TIER/fast/default}" -- "$@"
-    else
+        cargo nextest run --locked --workspace "${selection[@]}" -- "$@"
+    elif [ "$part" = io ]; then
         # The built-in runner cannot limit a single test, so the limit applies to each test binary.
         cargo test --locked --workspace --tests --no-fail-fast \
             --config 'target."cfg(unix)".runner = ["timeout", "--foreground", "--verbose", "30m"]' -- "$@"
+    else
+        echo "cargo-nextest is not installed, so the pure tests run with the other Rust tests"
     fi
 }
+
+# With PYTHONDONTWRITEBYTECODE, each worker would compile the SDK.
+[ "$part" = pure ] || python3 -m compileall -q clients/python/rekindle clients/python/rekindle_worker
 
 # shellcheck disable=SC2046
 if [ "$REKINDLE_TIER" = fast ]; then
     run $(filters slow --skip)
+elif [ "$part" = pure ]; then
+    run $(filters 'slow|both')
+    cargo test --locked --workspace --doc
 else
     run $(filters 'slow|both')
     # This test starves those beside it.
     run --ignored many_workers::
-    cargo test --locked --workspace --doc
 fi
