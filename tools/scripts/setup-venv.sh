@@ -11,15 +11,20 @@ if ! python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>
     tools/scripts/install-packages.sh python3 python3-venv
 fi
 
-# The editable install points into this checkout, so its path is an input too.
-inputs=$({ pwd; python3 -VV; cat requirements-dev.txt clients/python/pyproject.toml; } | cksum)
-if [ "$(cat "$venv/inputs" 2>/dev/null)" = "$inputs" ] && "$venv/bin/python" -c 'import pytest' 2>/dev/null; then
+inputs=$({ python3 -VV; cat requirements-dev.txt clients/python/pyproject.toml; } | cksum)
+if [ "$(cat "$venv/packages" 2>/dev/null)" != "$inputs" ] || ! "$venv/bin/python" -c 'import pytest' 2>/dev/null; then
+    echo "creating the Python environment in $venv" >&2
+    python3 -m venv --clear "$venv"
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check "$(grep '^uv[>=]' requirements-dev.txt)"
+    # The tests' processes write no bytecode, so each would compile all that it imports.
+    set -- --compile-bytecode -r requirements-dev.txt
+elif [ "$(cat "$venv/checkout" 2>/dev/null)" != "$(pwd)" ]; then
+    # Only the editable install points into another checkout.
+    rm -f "$venv/checkout"
+    set -- --no-deps --reinstall
+else
     exit 0
 fi
-
-echo "creating the Python environment in $venv" >&2
-python3 -m venv --clear "$venv"
-"$venv/bin/python" -m pip install --quiet --disable-pip-version-check "$(grep '^uv[>=]' requirements-dev.txt)"
 
 # uv is several times faster than pip, but does not read pip's settings.
 index=${PIP_INDEX_URL:-$("$venv/bin/python" -m pip config get global.index-url 2>/dev/null || true)}
@@ -28,7 +33,6 @@ certificates=${PIP_CERT:-$("$venv/bin/python" -m pip config get global.cert 2>/d
 [ -z "$certificates" ] || export SSL_CERT_FILE="${SSL_CERT_FILE:-$certificates}"
 export UV_HTTP_TIMEOUT="${UV_HTTP_TIMEOUT:-180}"
 
-# The tests' processes write no bytecode, so each would compile all that it imports.
-"$venv/bin/uv" pip install --quiet --compile-bytecode --python "$venv/bin/python" \
-    -r requirements-dev.txt -e 'clients/python[test]'
-echo "$inputs" > "$venv/inputs"
+"$venv/bin/uv" pip install --quiet --python "$venv/bin/python" "$@" -e 'clients/python[test]'
+echo "$inputs" > "$venv/packages"
+pwd > "$venv/checkout"
