@@ -46,11 +46,19 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.xdist_group("conformance"))
         elif not item.get_closest_marker("independent"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
+    # xdist hands out groups of equal size in this order, and the longest single tests must not come last.
+    items.sort(key=lambda item: not item.get_closest_marker("timeout"))
 
 
-def pytest_collection_finish():
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
     # Every full collection of garbage would otherwise visit all the imported frameworks.
-    gc.freeze()
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.fixture(scope="session")
