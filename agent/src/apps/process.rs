@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 use super::Environment;
 use super::code::{CodeDir, Launch};
 use super::mask::Mask;
-use super::shared::SharedBodies;
+use super::shared::{Loans, SharedBodies};
 use super::socket::{self, Outgoing, Reader};
 
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
@@ -133,10 +133,11 @@ impl WorkerTask {
         }
         drop(self.events.send(Event::Started(self.id, pid)).await);
         let (reader, writer) = socket.split();
-        let reader = Reader::new(reader, (self.id, &self.bodies), self.frames.clone());
+        let loans = Loans::default();
+        let reader = Reader::new(reader, (self.id, &self.bodies), &loans, self.frames.clone());
         // If the worker stops reading, the reader still has to pass on what the worker wrote.
         let writing = async {
-            drop(socket::write(writer, outgoing, &self.bodies).await);
+            drop(socket::write(writer, outgoing, &self.bodies, &loans).await);
             std::future::pending::<()>().await;
         };
         let mut ended = exit.ended;

@@ -1,16 +1,18 @@
 //! Frames on a worker's socket, including those that pass a body in shared memory.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, IoSliceMut};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::apps::limits::MESSAGE_BYTES;
 use rekindle_wire::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -18,7 +20,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 
-use super::shared::SharedBodies;
+use super::shared::{Buffers, File, Loans, Retire, SharedBodies};
 
 const READ_BYTES: usize = 64 << 10;
 /// Larger bodies are written directly, without a copy into the write buffer.
@@ -35,8 +37,24 @@ pub(super) enum Outgoing {
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(super) enum ToProcess {
-    Share,
-    Release { buffer: u64, reuse: bool },
+    Share {
+        mapping: bool,
+    },
+    Release {
+        buffer: u64,
+        reuse: bool,
+    },
+    /// The attached file begins with the body of the next frame.
+    Lent {
+        loan: u64,
+        file: u64,
+        length: usize,
+    },
+    /// Answers `fetch`.
+    Fetched {
+        #[serde(skip)]
+        body: Bytes,
+    },
 }
 
 /// The parts of process-level frames that this module reads.
@@ -51,14 +69,27 @@ enum FromProcess {
         buffer: u64,
         length: usize,
     },
+    /// The worker accepts `lent`, and sends `freed`.
+    Mapping,
+    Freed {
+        buffer: u64,
+    },
+    Returned {
+        loan: u64,
+        reuse: bool,
+    },
+    /// The worker could not receive the loan's descriptor.
+    Fetch {
+        loan: u64,
+    },
     #[serde(other)]
     Other,
 }
 
 pub(super) struct Reader<'a> {
     socket: ReadHalf<'a>,
-    process: ProcessId,
-    bodies: &'a Arc<SharedBodies>,
+    buffers: Buffers,
+    loans: &'a Loans,
     outgoing: mpsc::UnboundedSender<Outgoing>,
     buffer: BytesMut,
     /// Empty unless the worker shares memory. Receiving descriptors needs an initialised buffer.
@@ -71,11 +102,16 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(
         socket: ReadHalf<'a>,
-        (process, bodies): (ProcessId, &'a Arc<SharedBodies>),
+        (process, bodies): (ProcessId, &Arc<SharedBodies>),
+        loans: &'a Loans,
         outgoing: mpsc::UnboundedSender<Outgoing>,
     ) -> Self {
         let (buffer, chunk, descriptors, shared) = Default::default();
-        Reader { socket, process, bodies, outgoing, buffer, chunk, descriptors, shared }
+        let owner = outgoing.clone();
+        let retire: Retire =
+            Arc::new(move |buffer| drop(owner.send(Outgoing::Process(ToProcess::Release { buffer, reuse: false }))));
+        let buffers = Buffers::new(process, Arc::clone(bodies), retire);
+        Reader { socket, buffers, loans, outgoing, buffer, chunk, descriptors, shared }
     }
 
     /// Waits for more bytes. Returns false once the socket has closed.
@@ -112,20 +148,34 @@ impl<'a> Reader<'a> {
                 return Ok(None);
             };
             match FromProcess::deserialize(&header).map_err(malformed)? {
-                FromProcess::Shared { buffer, length } => {
-                    self.shared = Some(self.adopt(buffer, length)?);
-                    continue;
+                FromProcess::Shared { buffer, length } => self.shared = Some(self.adopt(buffer, length)?),
+                FromProcess::Mapping => {
+                    self.buffers.keep_mappings();
+                    self.loans.enable();
                 }
-                FromProcess::Hello { shared_memory: true } => {
-                    self.chunk.resize(READ_BYTES, 0);
-                    drop(self.outgoing.send(Outgoing::Process(ToProcess::Share)));
+                FromProcess::Freed { buffer } => self.buffers.free(buffer),
+                FromProcess::Returned { loan, reuse } => drop(self.end_loan(loan, reuse)?),
+                FromProcess::Fetch { loan } => self.reply(ToProcess::Fetched { body: self.end_loan(loan, true)? }),
+                other @ (FromProcess::Hello { .. } | FromProcess::Other) => {
+                    if matches!(other, FromProcess::Hello { shared_memory: true }) {
+                        self.chunk.resize(READ_BYTES, 0);
+                        self.reply(ToProcess::Share { mapping: true });
+                    }
+                    let header = FromWorker::deserialize(&header).map_err(malformed)?;
+                    return Ok(Some(Frame { instance, header, body }));
                 }
-                FromProcess::Hello { .. } | FromProcess::Other => {}
             }
-            return Ok(Some(Frame { instance, header: FromWorker::deserialize(&header).map_err(malformed)?, body }));
         }
         Ok(Frame::read(&mut self.buffer)?
             .map(|frame| Frame { body: self.shared.take().unwrap_or(frame.body), ..frame }))
+    }
+
+    fn reply(&self, header: ToProcess) {
+        drop(self.outgoing.send(Outgoing::Process(header)));
+    }
+
+    fn end_loan(&self, loan: u64, reuse: bool) -> Result<Bytes, String> {
+        self.loans.end(loan, reuse).ok_or_else(|| format!("a frame about loan {loan}, which it does not hold"))
     }
 
     fn adopt(&mut self, buffer: u64, length: usize) -> Result<Bytes, String> {
@@ -133,7 +183,7 @@ impl<'a> Reader<'a> {
             return Err(format!("a body of {length} bytes; the limit is {MESSAGE_BYTES}"));
         }
         let file = self.descriptors.pop_front().ok_or("a `shared` frame whose descriptor did not arrive")?;
-        let body = self.bodies.adopt((self.process, buffer), file, length);
+        let body = self.buffers.adopt(buffer, file, length);
         body.map_err(|error| format!("shared memory that cannot be mapped: {error}"))
     }
 }
@@ -171,27 +221,42 @@ pub(super) async fn write(
     mut socket: WriteHalf<'_>,
     mut outgoing: mpsc::UnboundedReceiver<Outgoing>,
     bodies: &SharedBodies,
+    loans: &Loans,
 ) -> io::Result<()> {
     let (mut batches, mut buffer) = (Vec::new(), BytesMut::new());
     while outgoing.recv_many(&mut batches, usize::MAX).await > 0 {
         for batch in batches.drain(..) {
             let frames = match batch {
                 Outgoing::Frames(frames) => frames,
+                Outgoing::Process(ToProcess::Fetched { body }) => {
+                    let frame =
+                        Frame { instance: InstanceId(0), header: ToProcess::Fetched { body: Bytes::new() }, body };
+                    frame.write_head(&mut buffer);
+                    socket.write_all_buf(&mut buffer).await?;
+                    socket.write_all(&frame.body).await?;
+                    continue;
+                }
                 Outgoing::Process(header) => {
                     Frame { instance: InstanceId(0), header, body: Bytes::new() }.write_head(&mut buffer);
                     continue;
                 }
             };
             for frame in frames {
-                frame.write_head(&mut buffer);
                 if frame.body.len() <= MAX_COPIED_BYTES {
+                    frame.write_head(&mut buffer);
                     buffer.extend_from_slice(&frame.body);
-                } else {
-                    socket.write_all_buf(&mut buffer).await?;
-                    // The socket refers to the file's pages until they are read, and only messages are retained for so long.
-                    let file = bodies.file_of(&frame.body).filter(|_| matches!(frame.header, ToWorker::Message { .. }));
-                    write_large(&mut socket, &frame.body, file).await?;
+                    continue;
                 }
+                // The socket refers to the file's pages until they are read, and only messages are retained for so long.
+                let file = bodies.file_of(&frame.body).filter(|_| matches!(frame.header, ToWorker::Message { .. }));
+                if let Some(file) = &file
+                    && lend(socket.as_ref(), &mut buffer, &frame, file, loans).await
+                {
+                    continue;
+                }
+                frame.write_head(&mut buffer);
+                socket.write_all_buf(&mut buffer).await?;
+                write_large(&mut socket, &frame.body, file).await?;
             }
         }
         socket.write_all_buf(&mut buffer).await?;
@@ -199,12 +264,43 @@ pub(super) async fn write(
     Ok(())
 }
 
-async fn write_large(socket: &mut WriteHalf<'_>, body: &Bytes, file: Option<Arc<OwnedFd>>) -> io::Result<()> {
+/// Sends `buffer`, and then the frame with its file in place of its body. The bytes that the socket does not take at once stay in `buffer`.
+/// Returns false, with nothing sent, if the worker or the system does not accept the descriptor.
+async fn lend(
+    socket: &UnixStream,
+    buffer: &mut BytesMut,
+    frame: &Frame<ToWorker>,
+    file: &Arc<File>,
+    loans: &Loans,
+) -> bool {
+    let Some(loan) = loans.begin(&frame.body, file) else { return false };
+    let earlier_bytes = buffer.len();
+    let header = ToProcess::Lent { loan, file: file.number, length: frame.body.len() };
+    Frame { instance: InstanceId(0), header, body: Bytes::new() }.write_head(buffer);
+    Frame { instance: frame.instance, header: &frame.header, body: Bytes::new() }.write_head(buffer);
+    let transfer = || {
+        let descriptors = [file.descriptor.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut ancillary = SendAncillaryBuffer::new(&mut space);
+        ancillary.push(SendAncillaryMessage::ScmRights(&descriptors));
+        Ok(rustix::net::sendmsg(socket, &[IoSlice::new(&buffer[..])], &mut ancillary, SendFlags::NOSIGNAL)?)
+    };
+    let Ok(sent) = socket.async_io(Interest::WRITABLE, transfer).await else {
+        buffer.truncate(earlier_bytes);
+        loans.end(loan, true);
+        return false;
+    };
+    buffer.advance(sent);
+    true
+}
+
+async fn write_large(socket: &mut WriteHalf<'_>, body: &Bytes, file: Option<Arc<File>>) -> io::Result<()> {
     let mut sent = 0;
     if let Some(file) = file {
         let stream: &UnixStream = socket.as_ref();
         while sent < body.len() {
-            let transfer = || Ok(rustix::fs::sendfile(stream, &*file, Some(&mut (sent as u64)), body.len() - sent)?);
+            let transfer =
+                || Ok(rustix::fs::sendfile(stream, &file.descriptor, Some(&mut (sent as u64)), body.len() - sent)?);
             // If the system does not allow the zero-copy transfer, the rest is copied.
             let Ok(count @ 1..) = stream.async_io(Interest::WRITABLE, transfer).await else { break };
             sent += count;

@@ -16,9 +16,12 @@ pub struct Mapping {
 // SAFETY: the mapping is only read, and belongs to no thread.
 #[allow(unsafe_code, reason = "it holds a pointer")]
 unsafe impl Send for Mapping {}
+// SAFETY: as for `Send`.
+#[allow(unsafe_code, reason = "it holds a pointer")]
+unsafe impl Sync for Mapping {}
 
 impl Mapping {
-    /// Maps the first `length` bytes of a `memfd`. The writer must leave them unchanged.
+    /// Maps the first `length` bytes of a `memfd`. The writer must leave them unchanged while a slice of them is in use.
     ///
     /// # Errors
     /// The file is shorter or could shrink, either of which would turn a read into `SIGBUS`; or `length` is 0.
