@@ -33,6 +33,25 @@ test("a step that outlives its session is reported until it ends", async () => {
   assert.deepEqual(only(await agent.send(), "straggling").requests, []);
 });
 
+test("a limited step that outlives its timeout is reported until it ends", async () => {
+  const end = new Answer<void>();
+  const timedOut = new Answer<void>();
+  const hang = ({ signal }: { signal: AbortSignal }): Promise<void> => {
+    signal.addEventListener("abort", () => timedOut.resolve());
+    return end.promise;
+  };
+  const app = appOf((ctx) => ctx.step("s", hang, { limit: "table", timeout: 1 }));
+  app.limit("table", { concurrent: 1 });
+  const agent = new Agent(app);
+  await agent.start(START);
+  const frames = await agent.send({ type: "run", request: 1 });
+  await timedOut.promise;
+  frames.push(...(await agent.send()));
+  assert.deepEqual(types(frames).slice(-2), ["straggling", "complete"]);
+  end.resolve();
+  assert.deepEqual(only(await agent.send(), "straggling").requests, []);
+});
+
 test("a signal that arrives while the role returns is given back", async () => {
   const agent = new Agent(appOf((ctx) => Promise.race([ctx.signal("add"), ctx.sleep(1)])));
   await agent.start(START);

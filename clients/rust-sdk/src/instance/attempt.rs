@@ -213,6 +213,9 @@ impl Attempt {
                 Err(miss) => miss,
             },
         };
+        if matches!(miss, Miss::Timeout { .. }) && options.limit.is_some() {
+            self.threads.report_where(|request| *request == self.request);
+        }
         // After a timeout the effect may have happened, so a retry asks the lookup first.
         let is_in_doubt = matches!(miss, Miss::Timeout { .. }) && options.unknown.is_some() && !options.idempotent;
         Err((if is_in_doubt { Outcome::Unknown } else { Outcome::Error }, self.failure(miss, false).await))

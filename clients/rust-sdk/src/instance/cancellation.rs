@@ -1,5 +1,6 @@
 //! Lets the blocking code of a step, which no dropped future stops, ask whether it should end.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,7 +8,7 @@ use crate::frames::{Port, ToAgent};
 
 /// Tells a step whether it should end. Get it with [`cancellation`](crate::cancellation), and move it into blocking code.
 ///
-/// While it exists, a stopped session keeps its key and the step's permit.
+/// While it exists, a stopped session keeps its key and the step's permit, and an attempt that has timed out keeps its permit.
 pub struct Cancellation {
     threads: Arc<Threads>,
     request: u64,
@@ -39,7 +40,8 @@ impl Drop for Cancellation {
         if let Some(at) = state.requests.iter().position(|request| *request == self.request) {
             state.requests.swap_remove(at);
         }
-        if state.requests.is_empty() && std::mem::take(&mut state.is_reported) {
+        let has_ended = !state.requests.contains(&self.request);
+        if has_ended && state.reported.remove(&self.request) && state.reported.is_empty() {
             self.threads.write(Vec::new());
         }
     }
@@ -75,7 +77,7 @@ struct State {
     stage: Stage,
     /// One for each handle.
     requests: Vec<u64>,
-    is_reported: bool,
+    reported: BTreeSet<u64>,
 }
 
 impl Threads {
@@ -90,10 +92,15 @@ impl Threads {
 
     /// Tells the agent which attempts run on. Precedes a frame after which it would free their permits or the session's key.
     pub(crate) fn report(&self) {
+        self.report_where(|_| true);
+    }
+
+    pub(crate) fn report_where(&self, is_meant: impl Fn(&u64) -> bool) {
         let mut state = self.state();
-        if !state.requests.is_empty() {
-            state.is_reported = true;
-            self.write(state.requests.clone());
+        let requests: Vec<u64> = state.requests.iter().copied().filter(is_meant).collect();
+        if !requests.is_empty() {
+            state.reported.extend(&requests);
+            self.write(requests);
         }
     }
 

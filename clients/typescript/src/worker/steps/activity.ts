@@ -18,7 +18,7 @@ export class Activity {
   readonly #running = new Set<Running>();
   /** The attempts whose code has not ended, including those that nothing waits for. */
   readonly #executing = new Set<Running>();
-  #hasReportedStragglers = false;
+  readonly #reported = new Set<Running>();
   #isStopping = false;
   #holds = 0;
 
@@ -46,17 +46,15 @@ export class Activity {
     this.#executing.add(attempt);
     return () => {
       this.#executing.delete(attempt);
-      if (this.#executing.size > 0 || !this.#hasReportedStragglers) return;
-      this.#hasReportedStragglers = false;
-      this.onStragglers([]);
+      if (this.#reported.delete(attempt) && this.#reported.size === 0) this.onStragglers([]);
     };
   }
 
   /** Has the agent hold the session's key and permits for the code that still runs. */
-  reportStragglers(): void {
-    if (this.#executing.size === 0) return;
-    this.#hasReportedStragglers = true;
-    this.onStragglers([...this.#executing].map(({ request }) => request));
+  reportStragglers(only?: Running): void {
+    const attempts = [...this.#executing].filter((attempt) => attempt === (only ?? attempt));
+    for (const attempt of attempts) this.#reported.add(attempt);
+    if (attempts.length > 0) this.onStragglers(attempts.map(({ request }) => request));
   }
 
   get isHeld(): boolean {

@@ -205,6 +205,7 @@ export class RunningAttempt implements Running {
       const consequence = mayOverlap ? "" : "; it is not retried, because its effect could happen twice";
       this.#warn(`timed out and still runs${consequence}; pass its \`signal\` to what it waits for`);
       if (plan.compensate !== undefined) this.#release = instance.activity.hold(overrunMs);
+      if (plan.limit !== undefined) instance.activity.reportStragglers(this);
       this.#finish(() => this.#threw(error, mayOverlap));
     };
     let isRetried: boolean;
@@ -218,6 +219,7 @@ export class RunningAttempt implements Running {
       this.#timers.push(after(overrunMs, giveUp));
     } else {
       if (plan.compensate !== undefined) this.#release = instance.activity.hold(overrunMs);
+      if (plan.limit !== undefined) instance.activity.reportStragglers(this);
       this.#finish(() => this.#threw(error));
     }
     this.controller.abort(error);
