@@ -49,7 +49,7 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
   async swapped(ctx, job) {
     const charge = async (card: string): Promise<string> => {
       if (card === "a") job.crashPoint("task");
-      return ctx.step("charge", () => job.record(card), { args: card });
+      return ctx.step("charge", () => job.record(card), { args: card, idempotent: job.value === "late" });
     };
     const tasks = ["a", "b"].map(charge);
     if (job.value === "late") await Promise.allSettled(tasks);

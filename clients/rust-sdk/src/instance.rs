@@ -206,7 +206,6 @@ impl Instance {
         let state = &mut *self.state();
         state.now_ms = state.now_ms.max(now_ms);
         state.lineage.note_frame(&kind);
-        state.requests.note_frame();
         match kind {
             FromAgent::Message(delivery) => {
                 state.requests.progress.note_taken(delivery.taken);

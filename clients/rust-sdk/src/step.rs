@@ -191,13 +191,8 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
             }
             let answer = {
                 let state = &mut *instance.enter("step")?;
-                plan.options.ledger = signature.describe(
-                    &plan.options,
-                    &instance.start,
-                    &instance.registry,
-                    &state.callbacks,
-                    state.requests.is_concurrent(),
-                );
+                plan.options.ledger =
+                    signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks);
                 instance.store_choices(state, !signature.is_readonly);
                 state.steps.begin(&mut state.requests, plan)
             };

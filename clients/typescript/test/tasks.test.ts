@@ -35,3 +35,22 @@ test("a concurrent role lets the agent compare its calls, in case it has survive
   const { unordered, digest } = only(frames, "step").call;
   assert.ok(unordered && digest);
 });
+
+test("the agent can compare a lone idempotent step, by as many of its values as can be encoded", async () => {
+  const store = step("store", (_pool: object, card: string) => card, { idempotent: true });
+  const calls: ((ctx: Context, card: string) => Promise<string>)[] = [
+    (_ctx, card) => charge(card),
+    (_ctx, card) => store(new AbortController(), card),
+    (ctx, card) => ctx.step("closure", () => card, { idempotent: true, args: card }),
+  ];
+  for (const call of calls) {
+    const digests = new Set<string | undefined>();
+    for (const card of ["a", "b", "b"]) {
+      const agent = new Agent(appOf((ctx) => Promise.allSettled([failing(new Error("transient")), call(ctx, card)])));
+      const { unordered, digest, request } = only(await agent.start({ ledger: {} }), "step").call;
+      assert.ok(unordered);
+      digests.add(digest ?? request);
+    }
+    assert.equal(digests.size, 2);
+  }
+});

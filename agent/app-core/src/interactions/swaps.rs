@@ -18,12 +18,15 @@ impl Swaps {
     /// `recorded` is the call that has the step's key.
     pub(crate) fn check(&mut self, name: &str, info: &CallInfo, recorded: Option<&Call>) -> Result<(), String> {
         let unordered = recorded.filter(|it| it.is_unordered);
-        let text = info.digest.as_ref().filter(|_| unordered.is_some() || !self.0.is_empty());
+        // A call with a value that cannot be encoded may have only `request`, which covers its other values.
+        let digest_of = |call: &Call| if info.digest.is_some() { call.arguments } else { call.request };
+        let text = info.digest.as_ref().or(info.request.as_ref().filter(|_| info.unordered));
+        let text = text.filter(|_| unordered.is_some() || !self.0.is_empty());
         let Some(arguments) = text.map(|it| digest(&Payload::json(it.clone()), true)) else { return Ok(()) };
-        if recorded.is_some_and(|it| it.arguments == Some(arguments)) {
+        if recorded.and_then(digest_of) == Some(arguments) {
             return Ok(());
         }
-        if info.hashed && unordered.is_some_and(|it| it.arguments.is_some()) {
+        if info.hashed && info.digest.is_some() && unordered.is_some_and(|it| it.arguments.is_some()) {
             return Err(format!(
                 "its replay differs: it calls step `{name}` with other arguments than before; the order of a set differs between \
                  processes unless PYTHONHASHSEED is fixed, so iterate over `sorted(...)`"
@@ -35,7 +38,7 @@ impl Swaps {
                  happens if a task's exception does not recur, or if the order of a set varies; give each call its own step name"
             ));
         }
-        self.0.extend(unordered.and_then(|it| Some((it.name.clone(), it.arguments?))));
+        self.0.extend(unordered.and_then(|it| Some((it.name.clone(), digest_of(it)?))));
         Ok(())
     }
 
@@ -56,5 +59,24 @@ impl Swaps {
         }
         self.0.extend(recorded.map(|it| (app.to_owned(), it)));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_without_a_digest_of_their_arguments_are_compared_by_their_requests() {
+        let info =
+            |request: &str| CallInfo { request: Some(request.to_owned()), unordered: true, ..CallInfo::default() };
+        let request = Some(digest(&Payload::json("b".to_owned()), true));
+        let recorded = Call { name: "charge".to_owned(), request, is_unordered: true, ..Call::default() };
+        let stops = [["a", "b"], ["b", "a"], ["b", "b"], ["a", "c"]].map(|[first, second]| {
+            let mut swaps = Swaps::default();
+            assert_eq!(swaps.check("charge", &info(first), Some(&recorded)), Ok(()));
+            swaps.check("charge", &info(second), None).is_err()
+        });
+        assert_eq!(stops, [true, false, false, false]);
     }
 }

@@ -78,7 +78,9 @@ async fn charge_card(ctx: &Context, job: &Job, card: &str) -> Result<String> {
     if card == "a" {
         job.crash_point("task")?;
     }
-    Ok(job.effect(ctx, "charge", card).arguments(&card).await?)
+    let step = job.effect(ctx, "charge", card).arguments(&card);
+    let step = if job.value == json!("late") { step.idempotent() } else { step };
+    Ok(step.await?)
 }
 
 async fn stateless(ctx: &Context, job: &Job) -> Result<bool> {

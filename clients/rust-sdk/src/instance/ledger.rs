@@ -53,7 +53,6 @@ impl Signature {
         start: &Start,
         registry: &Registry,
         own_tokens: &BTreeSet<String>,
-        is_concurrent: bool,
     ) -> Option<Box<LedgerCall>> {
         start.ledger.as_ref()?;
         let opaque = self.hides_values || self.values.contains(&None);
@@ -67,8 +66,7 @@ impl Signature {
             tokens.extend(json.split("/callbacks/").skip(1).filter_map(token_after_session));
         }
         // A future that fails skips its calls, unseen by the SDK, so this call may have the key of one of them.
-        let is_recorded = !options.idempotent || options.undo.is_some();
-        let unordered = options.arguments.is_some() && (is_recorded || is_concurrent);
+        let unordered = options.arguments.is_some();
         Some(Box::new(LedgerCall {
             request: hasher.finalize().to_hex()[..24].to_owned(),
             opaque,
@@ -113,4 +111,21 @@ pub(crate) fn settling_step(settle: &Settle, registry: &Registry) -> Result<Plan
     };
     let action = (registry.steps.find(&intent.function)?.bind)(input);
     Ok(Plan { key: settle.key.clone(), name: settle.name.clone(), action, options })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lone_idempotent_step_is_compared_if_it_has_arguments() {
+        let start = serde_json::json!({"session": "s", "role": "a", "incarnation": 1, "seed": "ab", "ledger": {}});
+        let start: Start = serde_json::from_value(start).expect("a valid start frame");
+        let compared = [Some("digest".to_owned()), None].map(|arguments| {
+            let options = Options { idempotent: true, arguments, ..Options::default() };
+            let call = Signature::default().describe(&options, &start, &Registry::default(), &BTreeSet::new());
+            call.expect("the session has a ledger").unordered
+        });
+        assert_eq!(compared, [true, false]);
+    }
 }

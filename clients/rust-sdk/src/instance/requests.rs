@@ -7,23 +7,11 @@ pub(crate) struct Requests {
     pub(crate) port: Port,
     pub(crate) progress: Progress,
     last: u64,
-    last_at_frame: u64,
-    was_concurrent: bool,
 }
 
 impl Requests {
     pub(crate) fn new(port: Port, has_stable_keys: bool) -> Self {
-        Requests { port, progress: Progress::new(has_stable_keys), last: 0, last_at_frame: 0, was_concurrent: false }
-    }
-
-    /// Whether the role has made two requests without a frame between them, or does so with its next one.
-    pub(crate) fn is_concurrent(&self) -> bool {
-        self.was_concurrent || self.last > self.last_at_frame
-    }
-
-    pub(crate) fn note_frame(&mut self) {
-        self.was_concurrent |= self.last > self.last_at_frame + 1;
-        self.last_at_frame = self.last;
+        Requests { port, progress: Progress::new(has_stable_keys), last: 0 }
     }
 
     /// Sends a request and returns its number.

@@ -142,7 +142,6 @@ export class Instance implements Caller {
     if (header.type !== "run" && header.type !== "due") this.gate.beginTurn();
     this.spans?.noteFrame(header.type);
     this.lineage.noteFrame(header.type);
-    this.requests.noteFrame();
     this.#cursor.noteFrame(header.type);
     if ("now" in header) this.progress.advanceClock(header.now);
     this.waits.deliver(header, payload);

@@ -5,24 +5,12 @@ import type { Progress } from "./progress.js";
 /** Numbers the requests of one instance. */
 export class Requests {
   #last = 0;
-  #lastAtFrame = 0;
-  #isConcurrent = false;
 
   constructor(
     private readonly link: Link,
     private readonly progress: Progress,
     private readonly onActivity: () => void,
   ) {}
-
-  /** Whether the role has made two requests without a frame between them, or does so with its next one. */
-  get isConcurrent(): boolean {
-    return this.#isConcurrent || this.#last > this.#lastAtFrame;
-  }
-
-  noteFrame(): void {
-    this.#isConcurrent ||= this.#last > this.#lastAtFrame + 1;
-    this.#lastAtFrame = this.#last;
-  }
 
   /** Sends a request and returns its number. */
   send(request: Request): number {

@@ -24,7 +24,7 @@ interface Intent {
 
 /** @param ownTokens Those of the instance's open callbacks. */
 export function describeCall<T>(
-  { start, compensations, requests }: StepOwner,
+  { start, compensations }: StepOwner,
   fn: object,
   { args, readonly, idempotent, unknown, compensate }: StepOptions<T>,
   ownTokens: ReadonlySet<string>,
@@ -32,8 +32,10 @@ export function describeCall<T>(
   if (start.ledger === undefined) return undefined;
   const isRecorded = start.exposed || ownTokens.size > 0 || compensate !== undefined || !(idempotent || readonly);
   const call: LedgerCall = readonly ? { readonly: true } : {};
-  if (!isRecorded && !requests.isConcurrent && !start.replay && !start.recovery) return call;
   const bound = boundCall(fn);
+  // The error of a task cannot be observed if the role handles it, so any call may have taken the key of a skipped one.
+  if (bound !== undefined || args !== undefined) call.unordered = true;
+  if (!isRecorded && !call.unordered && !start.replay && !start.recovery) return call;
   const id = bound && idOf(bound.declaration);
   const identity = id ?? sourceDigest(bound?.declaration.run ?? fn);
   const { digest, isOpaque, tokens } = fingerprint([identity, bound?.values, args], ownTokens);
@@ -43,8 +45,6 @@ export function describeCall<T>(
     // The part that cannot be seen may hold any of them.
     for (const token of ownTokens) tokens.add(token);
   }
-  // The error of a task cannot be observed if the role handles it, so any call may have taken the key of a skipped one.
-  if (!call.opaque && (isRecorded || requests.isConcurrent)) call.unordered = true;
   if (tokens.size > 0) call.tokens = [...tokens].slice(0, MAX_TOKENS);
   const canSettle = (idempotent || unknown) && compensate && compensations.describe(compensate);
   const limitBytes = start.exposed ? INTENT_BYTES : REWIND_INTENT_BYTES;
