@@ -12,7 +12,7 @@ mod settings;
 mod signals;
 mod tls;
 
-#[allow(clippy::pedantic, unreachable_pub, dead_code, reason = "generated")]
+#[allow(clippy::pedantic, clippy::large_enum_variant, unreachable_pub, dead_code, reason = "generated")]
 mod v1 {
     tonic::include_proto!("rekindle.v1");
 }
