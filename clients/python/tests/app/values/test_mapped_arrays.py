@@ -1,11 +1,11 @@
 """Arrays that a receiver maps from the sender's buffer."""
 
 import asyncio
+import contextlib
 import gc
 import json
 import os
 import pickle
-import resource
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,7 +36,8 @@ class Agent:
         self.loans = 0
         self.messages: list[rekindle.Message[Any]] = []
         self.frames: list[dict[str, Any]] = []
-        Connection(theirs, loop, lambda *_: False).listen(
+        self.connection = Connection(theirs, loop, lambda *_: False)
+        self.connection.listen(
             lambda _, header, body: self.messages.append(rekindle.Message("a", "x", header["content_type"], body))
         )
 
@@ -61,6 +62,14 @@ class Agent:
         self.lend(value)
         self.run()
         return self.messages.pop().payload
+
+    def descriptors(self) -> int:
+        """Counts only those of the buffer, because other threads open and close files."""
+        count = 0
+        for name in os.listdir("/proc/self/fd"):
+            with contextlib.suppress(OSError):
+                count += os.path.sameopenfile(int(name), self.file)
+        return count
 
     def returned(self) -> dict[int, bool]:
         self.run()
@@ -105,9 +114,8 @@ def test_a_role_that_overwrites_its_arrays_gets_copies(agent: Agent) -> None:
 
 
 def test_kept_arrays_hold_few_descriptors_and_buffers(agent: Agent) -> None:
-    before = len(os.listdir("/proc/self/fd"))
     kept = [agent.deliver(np.ones(10)) for _ in range(100)]
-    assert len(os.listdir("/proc/self/fd")) - before <= 8
+    assert agent.descriptors() <= 1 + 8
     assert len(kept) - len(agent.returned()) == 8
 
 
@@ -140,16 +148,13 @@ def test_a_mapped_message_can_be_pickled(agent: Agent) -> None:
     assert message.payload.sum() == pickle.loads(pickle.dumps(message)).decode(None).sum() == ITEMS
 
 
-def test_bodies_are_fetched_in_order_at_the_limit_of_open_files(agent: Agent) -> None:
+def test_bodies_without_descriptors_are_fetched_in_order(agent: Agent, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The kernel acts as at the limit of open files, which would also hit the other threads of this process.
+    monkeypatch.setattr(agent.connection._loans, "_ancillary_bytes", 0)
     agent.lend(1)
     agent.lend(2)
     agent.socket.sendall(frame(1, b"3", type="message", content_type=codecs.JSON))
-    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
-    try:
-        agent.run()
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    agent.run()
     assert (agent.frames, agent.messages) == ([{"type": "fetch", "loan": loan} for loan in (1, 2)], [])
     agent.socket.sendall(frame(0, b"1", type="fetched") + frame(0, b"2", type="fetched"))
     agent.run()

@@ -11,16 +11,6 @@ import rekindle
 app = rekindle.App("mapped", protocol="mapped.scr")
 
 
-@app.role(checkpoint_every=1)
-async def sender(ctx: rekindle.Context) -> None:
-    while True:
-        await ctx.checkpoint(None)
-        message = await ctx.receive("receiver")
-        if message.label == "stop":
-            return
-        await ctx.send("receiver", "array", np.full(50_000, message.payload))
-
-
 def check_in_child(array: Any, number: int) -> tuple[int, int]:
     """Returns the child, and a pipe whose closing starts the check."""
     reader, writer = os.pipe()
@@ -57,3 +47,13 @@ async def receiver(ctx: rekindle.Context) -> dict[str, Any]:
     damaged += [number for number, array in kept.items() if (array != number).any()]
     is_mapped = any(not isinstance(array.base, bytearray) for array in kept.values())
     return {"mapped": is_mapped, "damaged": damaged, "child": os.waitpid(child, 0)[1]}
+
+
+@app.role(checkpoint_every=1)
+async def sender(ctx: rekindle.Context) -> None:
+    while True:
+        await ctx.checkpoint(None)
+        message = await ctx.receive("receiver")
+        if message.label == "stop":
+            return
+        await ctx.send("receiver", "array", np.full(50_000, message.payload))
