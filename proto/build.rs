@@ -26,8 +26,12 @@ const SHARED_BYTES: [&str; 9] = [
 ];
 
 /// Boxed, because each is many times the size of the other variants of its `oneof`.
-const LARGE_VARIANTS: [&str; 2] =
-    [".rekindle.v1.CommandRequest.command.start_session", ".rekindle.v1.FoundSession.kind.app"];
+const LARGE_VARIANTS: [&str; 4] = [
+    ".rekindle.v1.AppCall.request.start",
+    ".rekindle.v1.AppAnswer.outcome.wait",
+    ".rekindle.v1.CommandRequest.command.start_session",
+    ".rekindle.v1.FoundSession.kind.app",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for file in FILES {

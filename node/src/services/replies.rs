@@ -29,7 +29,7 @@ impl ObligationSlot {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(obligation);
     }
 
-    fn take(&self) -> Option<Obligation> {
+    pub(super) fn take(&self) -> Option<Obligation> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }

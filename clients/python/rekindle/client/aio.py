@@ -17,7 +17,7 @@ from ..errors import ClientError, Timeout
 from ..signatures import Input, MapFunction, Result, StartOptions, WithInput, WithoutInput
 from ..workflows import Workflow
 from . import apps_pb2 as pb
-from . import feeds, inputs, messages, rollbacks, settings
+from . import batching, feeds, inputs, messages, rollbacks, settings
 from .models import LogLine, Question, SessionInfo, StreamEvent
 from .routing import Attempts, Router
 from .settings import File
@@ -337,6 +337,12 @@ class AsyncHandle(Generic[Result]):
 async def _call(attempts: Attempts, method: str, request: Any) -> Any:
     while True:
         try:
+            if batching.fits(method, request):
+                with attempts.next("Batch") as (batcher, options):
+                    if (reply := await batcher.call(method, request, **options)) is not None:
+                        attempts.router.prefer_leader(batcher.initial_metadata())
+                        return reply
+                attempts.ended()
             with attempts.next(method, request) as (call, options):
                 pending = call(request, **options)
                 reply = await pending

@@ -606,6 +606,54 @@ class AppWaitRequest(_message.Message):
     details: bool
     def __init__(self, id: _Optional[str] = ..., or_paused: _Optional[bool] = ..., details: _Optional[bool] = ...) -> None: ...
 
+class AppCalls(_message.Message):
+    __slots__ = ("calls", "cancelled")
+    CALLS_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    calls: _containers.RepeatedCompositeFieldContainer[AppCall]
+    cancelled: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, calls: _Optional[_Iterable[_Union[AppCall, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class AppCall(_message.Message):
+    __slots__ = ("number", "start", "wait")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    start: AppStartRequest
+    wait: AppWaitRequest
+    def __init__(self, number: _Optional[int] = ..., start: _Optional[_Union[AppStartRequest, _Mapping]] = ..., wait: _Optional[_Union[AppWaitRequest, _Mapping]] = ...) -> None: ...
+
+class AppAnswers(_message.Message):
+    __slots__ = ("answers",)
+    ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    answers: _containers.RepeatedCompositeFieldContainer[AppAnswer]
+    def __init__(self, answers: _Optional[_Iterable[_Union[AppAnswer, _Mapping]]] = ...) -> None: ...
+
+class AppAnswer(_message.Message):
+    __slots__ = ("number", "start", "wait", "error", "too_large")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    TOO_LARGE_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    start: AppStartReply
+    wait: AppSession
+    error: AppCallError
+    too_large: bool
+    def __init__(self, number: _Optional[int] = ..., start: _Optional[_Union[AppStartReply, _Mapping]] = ..., wait: _Optional[_Union[AppSession, _Mapping]] = ..., error: _Optional[_Union[AppCallError, _Mapping]] = ..., too_large: _Optional[bool] = ...) -> None: ...
+
+class AppCallError(_message.Message):
+    __slots__ = ("code", "message", "details")
+    CODE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
+    code: int
+    message: str
+    details: bytes
+    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
+
 class AppSession(_message.Message):
     __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "workflow", "waiting_for", "wakes_ms", "held_by")
     class LabelsEntry(_message.Message):

@@ -7,7 +7,7 @@ import contextlib
 import random
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import grpc
@@ -15,11 +15,12 @@ import grpc
 from ..codecs.limits import LOGGED_BYTES, VALUE_BYTES
 from ..errors import Timeout, Unavailable, UsageError
 from . import apps_pb2, rejections
+from .batching import Batcher
 from .settings import Settings
 
 _SERVICE = apps_pb2.DESCRIPTOR.services_by_name["Applications"]
 _STREAMING = ("Outputs", "Stream", "Logs", "Watch")
-# A node allows 1,024 streams per connection, and each wait holds one.
+# A node allows 1,024 streams per connection, and as many calls on a `Batch` stream. Each wait holds one or the other.
 _CALLS_PER_CHANNEL = 900
 _ATTEMPT_TIMEOUT = 10.0
 # A session with its input and its result.
@@ -44,15 +45,23 @@ class _Channel:
     def __init__(self, channel: Any) -> None:
         self.channel = channel
         self.calls = 0
+        self.batcher: Batcher | None = None
         self._methods: dict[str, Any] = {}
 
     def method(self, name: str) -> Any:
+        if name == "Batch":
+            self.batcher = self.batcher or Batcher(_bind(self.channel.stream_stream, name))
+            return self.batcher
         if name not in self._methods:
-            method = _SERVICE.methods_by_name[name]
             bind = self.channel.unary_stream if name in _STREAMING else self.channel.unary_unary
-            request, reply = getattr(apps_pb2, method.input_type.name), getattr(apps_pb2, method.output_type.name)
-            self._methods[name] = bind(f"/{_SERVICE.full_name}/{name}", request.SerializeToString, reply.FromString)
+            self._methods[name] = _bind(bind, name)
         return self._methods[name]
+
+
+def _bind(bind: Callable[..., Any], name: str) -> Any:
+    method = _SERVICE.methods_by_name[name]
+    request, reply = getattr(apps_pb2, method.input_type.name), getattr(apps_pb2, method.output_type.name)
+    return bind(f"/{_SERVICE.full_name}/{name}", request.SerializeToString, reply.FromString)
 
 
 class Router:
@@ -112,13 +121,15 @@ class Router:
                 self.endpoint = value
 
     def close(self) -> list[Any]:
-        """Rejects further calls and returns the channels to close."""
+        """Rejects further calls and returns the streams and channels to close, in that order."""
         with self._lock:
             self._closed = True
             channels, self._channels = self._channels, {}
         if self._loop is not None and self._loop.is_closed():
             return []
-        return [channel.channel for group in channels.values() for channel in group]
+        connected = [channel for group in channels.values() for channel in group]
+        batchers = [channel.batcher for channel in connected if channel.batcher]
+        return [*batchers, *(channel.channel for channel in connected)]
 
     def _connect(self, endpoint: str) -> _Channel:
         if self.settings.tls is None:
@@ -161,13 +172,18 @@ class Attempts:
         if self._timeout is None:
             self._deadline = time.monotonic() + self.router.settings.timeout
 
+    def ended(self) -> None:
+        """Notes that an attempt has ended without a reply. A long wait shows that the cluster was reachable."""
+        if self._waits and time.monotonic() - self._started > _ATTEMPT_TIMEOUT / 2:
+            self.progressed()
+
     def failed(self, failure: grpc.RpcError) -> float:
         """Returns the seconds to wait before the next attempt, or raises the error for the caller."""
         rejection = rejections.parse(failure)
         if not rejection.transient:
             raise rejection.error() from None
-        if self._waits and time.monotonic() - self._started > _ATTEMPT_TIMEOUT / 2 and not rejection.never_connected:
-            self.progressed()
+        if not rejection.never_connected:
+            self.ended()
         remaining = self._deadline - time.monotonic()
         if self._timeout is not None and (remaining <= 0 or rejection.deadline_exceeded):
             cause = "" if rejection.deadline_exceeded else f"; the last attempt failed: {rejection.message}"

@@ -1,6 +1,7 @@
 //! Applications: the service for clients, the streams to agents, and the leader's scheduler.
 
 mod archive;
+mod batch;
 pub(crate) mod directives;
 pub(crate) mod hosts;
 pub(crate) mod revisions;
@@ -28,7 +29,7 @@ use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{RequestId, SessionId};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
@@ -68,6 +69,12 @@ impl AppsService {
         self.cluster.change(caller, Ok((id, Command::PauseSession { session, reason }))).await.and(Ok(true))
     }
 
+    /// Serves `Wait`, but leaves references to the blob store in the session.
+    async fn wait_without_blobs(&self, request: Request<v1::AppWaitRequest>) -> Result<v1::AppSession, RequestError> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        follow::wait(Arc::clone(&self.cluster), caller, request).await
+    }
+
     async fn commit(
         &self,
         caller: &Caller,
@@ -84,6 +91,7 @@ impl AppsService {
 
 #[tonic::async_trait]
 impl v1::applications_server::Applications for AppsService {
+    type BatchStream = BoxStream<'static, Result<v1::AppAnswers, Status>>;
     type WatchStream = BoxStream<'static, Result<v1::AppSession, Status>>;
     type OutputsStream = BoxStream<'static, Result<v1::AppOutput, Status>>;
     type StreamStream = BoxStream<'static, Result<v1::AppStreamEvent, Status>>;
@@ -231,11 +239,17 @@ impl v1::applications_server::Applications for AppsService {
     }
 
     async fn wait(&self, request: Request<v1::AppWaitRequest>) -> Answer<v1::AppSession> {
-        let (caller, request) = self.cluster.admission.admit(request).await?;
-        let mut session = follow::wait(Arc::clone(&self.cluster), caller, request).await?;
+        let mut session = self.wait_without_blobs(request).await?;
         values::resolve(&self.cluster, session.result.as_mut()).await?;
         drop(values::resolve(&self.cluster, session.input.as_mut()).await);
         Ok(Response::new(session))
+    }
+
+    async fn batch(&self, request: Request<Streaming<v1::AppCalls>>) -> Answer<Self::BatchStream> {
+        let caller = self.cluster.admission.look(&request)?;
+        caller.known().await?;
+        self.cluster.consensus.leading()?;
+        Ok(Response::new(batch::serve(self.clone(), request)))
     }
 
     async fn watch(&self, request: Request<v1::AppGetRequest>) -> Answer<Self::WatchStream> {
