@@ -1,5 +1,5 @@
-//! The keeper's main loop. One thread decides, one reads from the agent, one watches the guard, and one per process
-//! starts it and waits for its exit.
+//! The keeper's main loop. One thread decides, one reads from the agent, one watches the guard, one waits for the
+//! end of the lease, and one per process starts it and waits for its exit.
 //!
 //! Invariants
 //! * no process runs past the end of the lease, except for the moment that it takes to stop it; the guard enforces
@@ -23,6 +23,7 @@ use nix::unistd::{Pid, getppid};
 use rekindle_os::load::Load;
 use rustix::process::{PidfdFlags, pidfd_open};
 
+use crate::alarm::Alarm;
 use crate::deadline::Deadline;
 use crate::frames;
 use crate::groups::{Cgroup, Cgroups};
@@ -36,7 +37,7 @@ use crate::shared_limit::{self, SharedLimit};
 use crate::stopped::Stopped;
 use crate::worker::{self, Spawned, Start};
 
-/// The interval between lease checks. Polling is needed because timers do not notice a suspended machine.
+/// The interval between checks while processes wait to start, and between lease checks on a system without an [`Alarm`].
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between checks whether killed processes are gone.
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -67,6 +68,8 @@ enum Input {
     Spawned(u64, Result<Box<Spawned>, SpawnError>),
     /// The leader of a unit has exited.
     Exited(u64),
+    /// The lease may have ended.
+    Alarm,
 }
 
 /// A worker process and all its descendants.
@@ -105,6 +108,8 @@ struct Keeper {
     idle_delay: Duration,
     /// The end of the lease, on the clock of [`since_boot`].
     lease: Option<Duration>,
+    /// Set to the end of the lease.
+    alarm: Option<Alarm>,
     /// The guard's copy of the lease's end, set while anything runs.
     deadline: Deadline,
     oom_kills: OomKills,
@@ -129,6 +134,8 @@ pub(crate) fn run(agent: OwnedFd, (guard, worker_nice): (i32, i32), groups: Opti
         // Fails only if the keeper's loop has already ended.
         let _ = guard_watch.send(Input::PeerGone);
     });
+    let alarms = inputs.clone();
+    let alarm = Alarm::start(move || alarms.send(Input::Alarm).is_ok());
     let (events, outgoing) = channel();
     std::thread::spawn(move || send_events(&socket, &outgoing));
     let groups = groups.map(Arc::new);
@@ -144,6 +151,7 @@ pub(crate) fn run(agent: OwnedFd, (guard, worker_nice): (i32, i32), groups: Opti
         last_start: Instant::now(),
         idle_delay: IDLE_DELAY,
         lease: None,
+        alarm,
         deadline,
         oom_kills: OomKills::begin(),
         shared_limit: Cgroup::here().and_then(SharedLimit::of),
@@ -199,7 +207,7 @@ impl Keeper {
                     }
                     self.finish_unit(number);
                 }
-                Err(RecvTimeoutError::Timeout) => {}
+                Ok(Input::Alarm) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(Input::PeerGone) | Err(RecvTimeoutError::Disconnected) => return,
             }
             self.check_timers();
@@ -210,6 +218,7 @@ impl Keeper {
 
     /// How long the main loop may sleep.
     fn poll_timeout(&self) -> Duration {
+        let polls_lease = self.lease.is_some() && self.alarm.is_none();
         if self.units.values().any(|unit| unit.killed.is_some()) {
             KILL_POLL_INTERVAL
         } else if self.units.values().any(|unit| unit.deadline.is_some()) {
@@ -218,10 +227,10 @@ impl Keeper {
             shared_limit::POLL_INTERVAL
         } else if self.lacks_launchers() && self.idle_delay == IDLE_DELAY {
             IDLE_DELAY
-        } else if (self.lease.is_some() || !self.waiting.is_empty()) && self.stopped.is_none() {
+        } else if (polls_lease || !self.waiting.is_empty()) && self.stopped.is_none() {
             LEASE_CHECK_INTERVAL
         } else {
-            REAP_INTERVAL
+            REAP_INTERVAL.saturating_sub(self.last_reap.elapsed())
         }
     }
 
@@ -246,6 +255,7 @@ impl Keeper {
             Order::Lease { until_ms } => {
                 let until = Duration::from_millis(until_ms);
                 self.lease = Some(until);
+                self.alarm.take_if(|alarm| alarm.set(until).is_err());
                 if since_boot() < until {
                     self.set_guard_deadline(Some(until));
                     self.resume_all();

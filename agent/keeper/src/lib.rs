@@ -20,6 +20,7 @@
 //! * if all three are killed, the kernel kills each worker's process group, and the `sentinel` its cgroup;
 //! * if any two of them are stopped at once, no worker runs past the lease.
 
+mod alarm;
 pub mod connection;
 mod deadline;
 mod frames;
