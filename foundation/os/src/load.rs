@@ -3,6 +3,8 @@
 //! On an overloaded host a healthy process can be silent for seconds, so timeouts that destroy work are stretched by [`Load::slowdown`].
 
 use std::fmt;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -50,6 +52,8 @@ struct LoadMeter {
     cpus: f64,
     average: f64,
     sampled: Option<Instant>,
+    /// Stays open, because opening it costs more than reading it.
+    loadavg: Option<File>,
 }
 
 impl Default for LoadMeter {
@@ -57,7 +61,12 @@ impl Default for LoadMeter {
         // The run queue length covers the whole host, so count all of its CPUs, regardless of this process's affinity.
         let stat = crate::read_proc("/proc/stat").unwrap_or_default();
         let cpus = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count();
-        LoadMeter { cpus: u32::try_from(cpus.max(1)).map_or(f64::MAX, f64::from), average: 0.0, sampled: None }
+        LoadMeter {
+            cpus: u32::try_from(cpus.max(1)).map_or(f64::MAX, f64::from),
+            average: 0.0,
+            sampled: None,
+            loadavg: None,
+        }
     }
 }
 
@@ -67,9 +76,18 @@ impl LoadMeter {
         let elapsed = self.sampled.map_or(SMOOTHING_PERIOD, |sampled| sampled.elapsed());
         if elapsed >= SAMPLE_INTERVAL {
             self.sampled = Some(Instant::now());
-            self.add(crate::read_proc("/proc/loadavg").ok().and_then(|text| runnable(&text)).unwrap_or(0), elapsed);
+            let runnable = self.sample().unwrap_or(0);
+            self.add(runnable, elapsed);
         }
         self.average()
+    }
+
+    fn sample(&mut self) -> Option<u32> {
+        let file = self.loadavg.take().or_else(|| File::open("/proc/loadavg").ok())?;
+        let mut text = [0; 128];
+        let length = file.read_at(&mut text, 0).ok()?;
+        self.loadavg = Some(file);
+        runnable(str::from_utf8(&text[..length]).ok()?)
     }
 
     fn add(&mut self, runnable: u32, elapsed: Duration) {
@@ -93,8 +111,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_open_file_yields_further_samples() {
+        let mut meter = LoadMeter::default();
+        assert!((0..3).all(|_| meter.sample().is_some()));
+    }
+
+    #[test]
     fn sustained_overload_counts_within_a_lease_and_a_spike_does_not() {
-        let mut meter = LoadMeter { cpus: 2.0, average: 1.0, sampled: None };
+        let mut meter = LoadMeter { cpus: 2.0, average: 1.0, sampled: None, loadavg: None };
         let busy = runnable("0.52 0.58 0.59 41/467 1234\n").expect("a count");
         let mut after = |samples, runnable| {
             (0..samples).for_each(|_| meter.add(runnable, Duration::from_millis(200)));

@@ -25,6 +25,7 @@ use crate::error::Refusal;
 use crate::membership::participation::Participation;
 use crate::membership::peer_info::{PeerInfo, PeerInfoClient};
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::runtime::ticks::tick;
 use crate::state::replica::{Nodes, Replica};
 
 /// After this long without a message from the leader, the node queries its peers.
@@ -49,7 +50,7 @@ impl Discovery {
         let mut has_acked_entries = false;
         loop {
             let strange = tokio::select! {
-                () = sleep(DISCOVERY_INTERVAL) => false,
+                () = tick(DISCOVERY_INTERVAL) => false,
                 () = self.consensus.unknown_peer_seen() => true,
             };
             let before = std::mem::replace(&mut heard, self.consensus.leader_message_count());

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::config::NodeConfig;
 use crate::membership::peer_info::PeerInfoClient;
 use crate::raft::consensus::{Consensus, Leadership, Member};
+use crate::runtime::ticks::tick;
 
 /// The interval between attempts; long enough for an election.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -54,8 +55,12 @@ impl LeaderTransfer {
     pub(crate) async fn when_stuck(self) {
         loop {
             let before = self.consensus.first_uncommitted();
+            if before.is_none() {
+                tick(POLL_INTERVAL).await;
+                continue;
+            }
             sleep(POLL_INTERVAL).await;
-            let is_stuck = || before.is_some() && self.consensus.first_uncommitted() == before;
+            let is_stuck = || self.consensus.first_uncommitted() == before;
             if !is_stuck() || self.consensus.leading().is_err() {
                 continue;
             }

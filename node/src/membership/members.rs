@@ -70,9 +70,16 @@ impl Members {
         // The time since which each learner has kept up with the log.
         let mut keeps_up: BTreeMap<NodeId, Instant> = BTreeMap::new();
         let mut end = 0;
+        let mut applied = self.replica.applied();
+        let mut is_settled = false;
         loop {
+            // A change gives this task work only once its entry is committed.
+            if is_settled && applied.changed().await.is_err() {
+                return;
+            }
             sleep(POLL_INTERVAL.min(self.config.vote_after)).await;
             let progress = self.consensus.progress();
+            is_settled = !progress.changing && progress.members.iter().all(|member| member.voter);
             if self.consensus.leading().is_err() {
                 keeps_up.clear();
                 continue;

@@ -1,6 +1,7 @@
 //! Measures round-trip times between nodes, and warns if the Raft timings do not fit them.
 //!
-//! Probes are no-op calls on dedicated connections. The estimate is the minimum over several calls and over two
+//! Probes are no-op calls on dedicated connections, which are closed in between to avoid keep-alive pings.
+//! The estimate is the minimum over several calls and over two
 //! consecutive measurements, so that a busy or briefly paused machine does not appear distant.
 
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first call opens the connection.
 const CALLS_PER_MEASUREMENT: usize = 4;
+/// A follower needs the estimates only for the warning, so it skips this many measurements after one that gives no cause for it.
+const FOLLOWER_SKIPS: u32 = 5;
 
 /// Measures the round-trip time to each other node.
 pub(crate) struct RoundTrips {
@@ -35,7 +38,9 @@ pub(crate) struct RoundTrips {
 /// Measures the round trip to one node.
 struct Probe {
     endpoint: String,
-    channel: Channel,
+    target: Endpoint,
+    /// The measurements that a follower still skips.
+    skips: u32,
     before: Option<Duration>,
     /// The estimated round-trip time, once known.
     estimate: Option<Duration>,
@@ -54,12 +59,12 @@ impl RoundTrips {
                 // An invalid endpoint is reported by the components that depend on it.
                 let Ok(parsed) = Endpoint::from_shared(format!("http://{endpoint}")) else { continue };
                 probes.entry(id).or_insert_with(|| {
-                    let channel = self.connector.connect(parsed.connect_timeout(REQUEST_TIMEOUT).tcp_nodelay(true));
-                    Probe { endpoint, channel, before: None, estimate: None, warned: false }
+                    let target = parsed.connect_timeout(REQUEST_TIMEOUT).tcp_nodelay(true);
+                    Probe { endpoint, target, skips: 0, before: None, estimate: None, warned: false }
                 });
             }
             let unwarned = probes.iter_mut().filter(|(_, probe)| !probe.warned);
-            join_all(unwarned.map(|(id, probe)| probe.sample(*id, &self.timings))).await;
+            join_all(unwarned.map(|(id, probe)| probe.sample(*id, &self))).await;
             if let Some(round_trip) = majority_round_trip(probes.values().map(|probe| probe.estimate).collect()) {
                 self.consensus.set_majority_round_trip(round_trip);
             }
@@ -69,8 +74,14 @@ impl RoundTrips {
 }
 
 impl Probe {
-    async fn sample(&mut self, id: NodeId, timings: &Timings) {
-        let now = measure(&self.channel).await;
+    async fn sample(&mut self, id: NodeId, node: &RoundTrips) {
+        if self.skips > 0 && node.consensus.leading().is_err() {
+            self.skips -= 1;
+            return;
+        }
+        let timings = &node.timings;
+        let now = measure(&node.connector.connect(self.target.clone())).await;
+        self.skips = if now.is_some_and(|now| advice(now, timings).is_none()) { FOLLOWER_SKIPS } else { 0 };
         if let (Some(before), Some(now)) = (self.before, now)
             && let Some(advice) = advice(now.min(before), timings)
         {

@@ -9,7 +9,7 @@
 //! vote for it, which is when the leader's lease ends. openraft would wait for another full election timeout.
 //!
 //! While the leader is in contact, or this node leads, one sleep replaces several polls, because polling is most of an
-//! idle node's work.
+//! idle node's work. At rest, each heartbeat restarts a follower's sleep, and a leader sleeps until it is deposed.
 //!
 //! Invariant: a node with a stalled disk does not campaign.
 
@@ -20,7 +20,7 @@ use std::time::Duration;
 use openraft::async_runtime::AsyncRuntime;
 use rand::RngExt;
 use rekindle_os::load::Load;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::runtime::NodeRuntime;
@@ -34,6 +34,10 @@ const CHECKS_PER_TIMEOUT: u32 = 12;
 /// Number of polls that one sleep replaces on the leader. Kept below an election timeout, because the node must notice
 /// within that time that it may no longer campaign.
 const LEADER_SLEEP_CHECKS: u32 = 8;
+/// After this many polls, further silence changes no decision, even under the heaviest overload.
+const SETTLED_CHECKS: u32 = 30 * CHECKS_PER_TIMEOUT;
+/// A message after a gap of this length restarts the timer's sleep. With more frequent messages, letting it expire is cheaper.
+const RESTART_GAP: Duration = Duration::from_millis(60);
 /// Number of polls for which a node suspends its candidacy: enough for the others to hold several elections.
 const SUSPENSION_CHECKS: u32 = 16 * CHECKS_PER_TIMEOUT;
 
@@ -55,14 +59,20 @@ pub(super) struct LeaderActivity {
     suspended: Arc<AtomicU32>,
     /// The latest result of [`Contact::poll`].
     in_contact: Arc<AtomicBool>,
+    /// Ends a sleep that replaces several polls.
+    wake: Arc<Notify>,
 }
 
 impl LeaderActivity {
     /// Records a message from the leader.
     pub(super) fn note(&self, committed: u64) {
         self.committed.store(committed, Ordering::Relaxed);
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        let now = Instant::now();
+        let previous = self.last.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
         self.count.fetch_add(1, Ordering::Relaxed);
+        if previous.is_none_or(|previous| now.duration_since(previous) >= RESTART_GAP) {
+            self.wake.notify_waiters();
+        }
     }
 
     fn age(&self) -> Duration {
@@ -87,6 +97,7 @@ impl LeaderActivity {
     /// Keeps this node from campaigning for a while, so that another one wins the election.
     pub(super) fn suspend_candidacy(&self) {
         self.suspended.store(SUSPENSION_CHECKS, Ordering::Relaxed);
+        self.wake.notify_waiters();
     }
 
     /// Whether candidacy is suspended at this check.
@@ -178,7 +189,7 @@ impl Contact {
 pub(super) async fn run_election_timer(
     raft: Raft,
     heard: LeaderActivity,
-    (leadership, hangs): (watch::Receiver<Leadership>, watch::Receiver<bool>),
+    (mut leadership, hangs): (watch::Receiver<Leadership>, watch::Receiver<bool>),
     timings: Timings,
 ) {
     let look = timings.election_min / CHECKS_PER_TIMEOUT;
@@ -186,12 +197,13 @@ pub(super) async fn run_election_timer(
     let timeout_polls = timings.election_max.as_micros() / look.as_micros().max(1);
     let mut contact = Contact::new(u16::try_from(timeout_polls).unwrap_or(u16::MAX).into());
     loop {
+        let woken = heard.wake.notified();
         let suspended = heard.is_suspended();
         let load = crate::runtime::load();
         let may = silence.look(heard.count()) && !silence.is_explained_by(load) && !*hangs.borrow() && !suspended;
         raft.runtime_config().elect(may);
         // The library's tick only starts elections, and would wake an idle node five times per election timeout.
-        let leads = matches!(*leadership.borrow(), Leadership::Leading { .. });
+        let leads = matches!(*leadership.borrow_and_update(), Leadership::Leading { .. });
         raft.runtime_config().tick(may && !leads);
         heard.in_contact.store(contact.poll(silence.checks, heard.committed()), Ordering::Relaxed);
         // Randomized, so that the followers do not all campaign at once.
@@ -206,7 +218,16 @@ pub(super) async fn run_election_timer(
             Leadership::Following(_) | Leadership::Unknown => 1,
         };
         let begun = Instant::now();
-        sleep(look * checks).await;
+        let is_settled = leads && checks > 1 && silence.checks >= SETTLED_CHECKS && !heard.is_in_contact();
+        tokio::select! {
+            biased;
+            () = woken, if checks > 1 => continue,
+            changed = leadership.changed(), if is_settled => match changed {
+                Ok(()) => continue,
+                Err(_) => return,
+            },
+            () = sleep(look * checks), if !is_settled => {}
+        }
         // A sleep that overruns counts as one poll.
         if begun.elapsed() < look * (checks + 2) {
             let age = heard.age().as_micros() / look.as_micros().max(1);
@@ -265,6 +286,6 @@ mod tests {
         let after = |checks| LeaderSilence { heard: 1, checks };
         assert!(!after(CHECKS_PER_TIMEOUT).is_explained_by(Load(2)));
         assert!(after(20 * CHECKS_PER_TIMEOUT).is_explained_by(Load(30)));
-        assert!(!after(30 * CHECKS_PER_TIMEOUT).is_explained_by(Load(1_000)));
+        assert!(!after(SETTLED_CHECKS).is_explained_by(Load(1_000)));
     }
 }

@@ -7,7 +7,8 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+
+use super::ticks::tick;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A node that applies fewer entries than this between two checks counts as idle.
@@ -61,7 +62,7 @@ fn resident_mib() -> u64 {
 pub(crate) async fn trim_at_rest(indexes: impl Fn() -> Indexes) {
     let mut trimmer = Trimmer::new(resident_mib());
     loop {
-        sleep(CHECK_INTERVAL).await;
+        tick(CHECK_INTERVAL).await;
         let before_mib = resident_mib();
         if trimmer.is_due(indexes(), before_mib) {
             let begun = Instant::now();

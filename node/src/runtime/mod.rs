@@ -7,6 +7,7 @@ pub mod mutants;
 pub(crate) mod priority;
 pub(crate) mod simulation;
 pub(crate) mod threads;
+pub(crate) mod ticks;
 
 use rekindle_os::load::Load;
 

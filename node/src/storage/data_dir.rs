@@ -6,18 +6,15 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use rekindle_files::Links;
 use rekindle_statemachine::ids::NodeId;
-use tokio::time::sleep;
 
 use crate::error::StartError;
-use crate::runtime::threads::offload;
 use crate::storage::free_space::Limits;
 use crate::storage::rocks::{Create, OpenError, RocksDisk};
-use crate::storage::{Disk, Durability, Op, Table};
+use crate::storage::{Disk, Durability, Op, Table, removal};
 
 const IDENTITY: &str = "IDENTITY";
 /// The size limit of the identity file, many times its real size.
@@ -26,8 +23,6 @@ const DATABASE: &str = "db";
 /// No node starts in a directory that has this file.
 const RETIRED: &str = "RETIRED";
 const FORMAT: &str = "rekindle data 1";
-/// The interval between checks that the directory still exists.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The cluster name and node id that a directory belongs to; `None` if it was never used.
 pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartError> {
@@ -182,11 +177,5 @@ fn write_identity(folder: &Path, own: &str) -> io::Result<()> {
 /// Completes when the data directory has been deleted. Open files can still be written and synced after that, but are
 /// lost when the process exits.
 pub(crate) async fn removed(folder: &Path) {
-    loop {
-        sleep(POLL_INTERVAL).await;
-        let identity = folder.join(IDENTITY);
-        if matches!(offload(move || identity.try_exists()).await, Ok(Ok(false))) {
-            return;
-        }
-    }
+    removal::removed(folder, IDENTITY).await;
 }

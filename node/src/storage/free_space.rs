@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use rekindle_files::{Volume, volume};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use super::reserve::Reserve;
 use crate::runtime::threads::offload;
+use crate::runtime::ticks::tick;
 
 /// The interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -130,7 +130,7 @@ pub(crate) async fn watch(
             Ok(Err(error)) => tracing::debug!(%error, "cannot determine the free disk space"),
             Err(_) => return,
         }
-        sleep(if is_ample { AMPLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        tick(if is_ample { AMPLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 

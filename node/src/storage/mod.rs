@@ -11,6 +11,7 @@
 pub(crate) mod corruption;
 pub(crate) mod data_dir;
 pub(crate) mod free_space;
+mod removal;
 pub(crate) mod reserve;
 pub(crate) mod rocks;
 mod sync_mark;
