@@ -279,6 +279,23 @@ impl Consensus {
         }))
     }
 
+    /// Like `submit`, but shares a [group commit](group_commit) with concurrent requests; the replies arrive together.
+    pub(crate) async fn commit_grouped(
+        &self,
+        commands: Vec<(Option<RequestId>, Command)>,
+    ) -> Result<Vec<Reply>, RequestError> {
+        let start = std::time::Instant::now();
+        self.takes_work()?;
+        self.await_clock_for(&commands).await?;
+        let (entries, _hold) = self.encoder.encode(commands)?;
+        let answers = self.groups.submit(entries).await?.await;
+        let reply = |answer: Result<Committed, RequestError>| {
+            self.replica.metrics().committed(start);
+            answer.map(|committed| committed.reply)
+        };
+        answers.into_iter().map(reply).collect()
+    }
+
     /// Like `submit`, but first waits in the admission queue for at most `queue_timeout`; the replies arrive together.
     /// The admission permit is held until they arrive or the future is dropped, so the caller must poll it.
     pub(crate) async fn submit_queued(

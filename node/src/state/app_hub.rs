@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{ConnectionId, Service};
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
 use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::{Notify, oneshot, watch};
@@ -23,7 +25,7 @@ use super::history_buffer::HistoryBuffer;
 #[derive(Default)]
 pub(crate) struct AppHub {
     hosts: Mutex<BTreeMap<Host, Arc<Mailbox>>>,
-    watchers: Mutex<BTreeMap<Generation, watch::Sender<()>>>,
+    watchers: Mutex<BTreeMap<(Generation, Interest), watch::Sender<()>>>,
     /// Notified when the scheduler may have work.
     pub(crate) work: Notify,
     pub(crate) history: HistoryBuffer,
@@ -92,10 +94,18 @@ impl Mailbox {
     }
 }
 
+/// The changes of a session that wake a subscriber.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Interest {
+    All,
+    /// Those that leave it finished or paused.
+    Halt,
+}
+
 /// A subscription to the changes of one session. Dropping it unsubscribes.
 pub(crate) struct Subscription {
     hub: Arc<AppHub>,
-    session: Generation,
+    topic: (Generation, Interest),
     changes: watch::Receiver<()>,
 }
 
@@ -111,8 +121,8 @@ impl Drop for Subscription {
         let mut watchers = lock(&self.hub.watchers);
         // Unsubscribe under the lock, so that if the last two subscribers leave concurrently, one of them removes the entry.
         self.changes = watch::channel(()).1;
-        if watchers.get(&self.session).is_some_and(watch::Sender::is_closed) {
-            watchers.remove(&self.session);
+        if watchers.get(&self.topic).is_some_and(watch::Sender::is_closed) {
+            watchers.remove(&self.topic);
         }
     }
 }
@@ -123,7 +133,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl AppHub {
     /// Delivers an entry's effects. Called under the state lock, so that readers never see a finished session without its history records.
-    pub(super) fn deliver(&self, index: u64, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
+    pub(super) fn deliver(&self, index: u64, apps: &Apps, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
         for effect in effects {
             match effect {
                 AppEffect::Direct { host, session } => {
@@ -136,7 +146,12 @@ impl AppHub {
                     // A deleted revision may have had its bundle in the blob store.
                     self.stores.deletions.send_replace(());
                 }
-                AppEffect::Changed(session) => self.touch(session),
+                AppEffect::Changed(session) => {
+                    self.touch(session);
+                    if apps.session(session).is_none_or(|it| it.lifecycle.phase == Phase::Paused) {
+                        self.wake((session, Interest::Halt));
+                    }
+                }
                 AppEffect::Measured { .. } | AppEffect::Event(_) => {}
                 AppEffect::History(write) => {
                     match &write {
@@ -161,14 +176,19 @@ impl AppHub {
     }
 
     pub(crate) fn touch(&self, session: Generation) {
-        if let Some(watcher) = lock(&self.watchers).get(&session) {
+        self.wake((session, Interest::All));
+    }
+
+    fn wake(&self, topic: (Generation, Interest)) {
+        if let Some(watcher) = lock(&self.watchers).get(&topic) {
             watcher.send_replace(());
         }
     }
 
-    pub(crate) fn subscribe(self: &Arc<Self>, session: Generation) -> Subscription {
-        let changes = lock(&self.watchers).entry(session).or_default().subscribe();
-        Subscription { hub: Arc::clone(self), session, changes }
+    pub(crate) fn subscribe(self: &Arc<Self>, session: Generation, interest: Interest) -> Subscription {
+        let topic = (session, interest);
+        let changes = lock(&self.watchers).entry(topic).or_default().subscribe();
+        Subscription { hub: Arc::clone(self), topic, changes }
     }
 
     /// Asks an agent to replay a copy of a session against `spec`. `None` if the agent has no stream.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 use std::time::Instant;
 
-use rekindle_statemachine::apps::command::AppEffect;
+use rekindle_statemachine::apps::command::{AppCommand, AppEffect};
 use rekindle_statemachine::apps::model::AppClock;
 use rekindle_statemachine::command::{AgentReport, Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
@@ -158,6 +158,7 @@ impl Replica {
         let mut state = self.exclusive();
         let start = Instant::now();
         let recovery = open_recovery(&state, entry).filter(|_| self.metrics.counts_recoveries());
+        let due = state.app_index().next_due();
         let applied = state.apply(index, entry);
         self.metrics.applied(start);
         if let Some((session, number)) = recovery
@@ -175,8 +176,10 @@ impl Replica {
         let has_work = state.apps().unfinished() > 0 || state.apps().remnants().next().is_some();
         if !applied.app_effects.is_empty() || has_work {
             self.metrics.measured(&applied.app_effects);
-            self.apps.deliver(index, applied.app_effects, |summary| self.metrics.app_finished(summary));
-            self.apps.work.notify_one();
+            if !is_progress(entry, &applied.app_effects) || !state.app_index().is_idle_until(due) {
+                self.apps.work.notify_one();
+            }
+            self.apps.deliver(index, state.apps(), applied.app_effects, |summary| self.metrics.app_finished(summary));
         }
         if !applied.emitted.is_empty() || !app_events.is_empty() {
             self.metrics.emitted(&applied.emitted);
@@ -244,6 +247,12 @@ impl Replica {
             }
         }
     }
+}
+
+/// Whether the entry is a report after which its session continues where it runs.
+fn is_progress(entry: &Entry, effects: &[AppEffect]) -> bool {
+    matches!(entry.command, Command::App(AppCommand::Report(_)))
+        && effects.iter().all(|effect| matches!(effect, AppEffect::Changed(_) | AppEffect::Measured { .. }))
 }
 
 /// The recovery that an entry may complete.

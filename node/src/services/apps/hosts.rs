@@ -252,10 +252,9 @@ async fn propose(consensus: Consensus, commands: Vec<AppCommand>) -> Option<Vec<
     };
     let names: Vec<_> = commands.iter().map(name).collect();
     let commands = commands.into_iter().map(|command| (None, Command::App(command))).collect();
-    let mut replies = consensus.submit(commands).await.ok()?;
+    let replies = consensus.commit_grouped(commands).await.ok()?;
     let mut answers = Vec::new();
-    for name in names {
-        let reply = replies.next().await?.ok()?;
+    for (name, reply) in names.into_iter().zip(replies) {
         let Some((session, epoch, sequence)) = name else { continue };
         answers.push(match reply {
             Reply::Rejected(_) => ToAgent::Revoke { session, epoch: Some(epoch) },

@@ -133,6 +133,12 @@ impl AppIndex {
         self.due.first().map(|(at, _)| *at).into_iter().chain(self.buckets.next_due()).min()
     }
 
+    /// Whether no session waits to be admitted, placed or granted a permit, and [`AppIndex::next_due`] is `due`.
+    pub fn is_idle_until(&self, due: Option<EntryTime>) -> bool {
+        let has_backlog = !(self.queues.is_empty() && self.ready.is_empty() && self.unplaced.is_empty());
+        !has_backlog && self.sizing.is_empty() && self.buckets.next_due().is_none() && self.next_due() == due
+    }
+
     /// Sessions that can be admitted or granted a permit now, in the order in which they have to be woken. `max` applies to each app's
     /// queue separately, and to all step limits together.
     pub fn admissible(&self, apps: &Apps, now: EntryTime, max: usize) -> Vec<Generation> {

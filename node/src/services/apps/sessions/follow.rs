@@ -24,7 +24,7 @@ use crate::services::apps::workers::status;
 use crate::services::authorization::Caller;
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
-use crate::state::app_hub::Subscription;
+use crate::state::app_hub::{Interest, Subscription};
 
 pub(crate) struct Follower {
     cluster: Arc<ClusterService>,
@@ -57,8 +57,13 @@ impl Follower {
 
     pub(super) fn of(cluster: Arc<ClusterService>, caller: Caller, id: SessionId, generation: Generation) -> Self {
         let leadership = cluster.consensus.leadership();
-        let changes = cluster.replica.apps().subscribe(generation);
+        let changes = cluster.replica.apps().subscribe(generation, Interest::All);
         Follower { cluster, caller, id, generation, changes, leadership }
+    }
+
+    /// From now on, only the session's end or pause counts as a change.
+    fn until_halt(self) -> Self {
+        Follower { changes: self.cluster.replica.apps().subscribe(self.generation, Interest::Halt), ..self }
     }
 
     pub(crate) async fn look(&self) -> Result<Found, RequestError> {
@@ -114,12 +119,12 @@ pub(crate) async fn wait(
     caller: Caller,
     request: v1::AppWaitRequest,
 ) -> Result<v1::AppSession, RequestError> {
-    let mut follower = Follower::new(cluster, caller, request.id, false).await?;
+    let mut follower = Follower::new(cluster, caller, request.id, false).await?.until_halt();
     loop {
         let found = follower.look().await?;
         if matches!(&found, Found::Finished(record) if record.0.id != follower.id) {
             // The caller's signal may be among those that the next session has taken over.
-            follower = Follower::new(follower.cluster, follower.caller, follower.id.0, false).await?;
+            follower = Follower::new(follower.cluster, follower.caller, follower.id.0, false).await?.until_halt();
             continue;
         }
         if found.unfinished().is_none_or(|session| request.or_paused && session.lifecycle.phase == Phase::Paused) {
