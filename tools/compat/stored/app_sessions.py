@@ -39,6 +39,8 @@ _EFFECTS = {
 def prepare(cluster: Scratch) -> None:
     """Makes the binary under test the only source of the Python SDK. Call it before a process starts."""
     cluster.environment.pop("PYTHONPATH", None)
+    # Otherwise each worker compiles the unpacked SDK again.
+    cluster.environment.pop("PYTHONDONTWRITEBYTECODE", None)
     cluster.environment["REKINDLE_PYTHON"] = _PYTHON
 
 
