@@ -15,13 +15,19 @@ def spellings(url):
     return [url, quote(url, safe=""), json.dumps(url).replace("/", "\\/"), url.rpartition("/")[2]]
 
 
+def nested_spellings(url):
+    escaped = url.replace("/", "\\/")
+    in_json = [url.replace("/", "\\u002F"), json.dumps(escaped).replace("/", "\\/")]
+    return [escaped, *in_json, quote(escaped, safe=""), quote(url, safe="%"), quote(quote(quote(url, safe="")))]
+
+
 def refuse(url):
     raise ConnectionError(f"cannot register {url}")
 
 
 @app.workflow
 async def echo(ctx, url: str):
-    return url
+    return [url, *nested_spellings(url)]
 
 
 @app.workflow
