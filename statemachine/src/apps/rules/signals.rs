@@ -61,6 +61,11 @@ fn is_in_protocol(spec: &RevisionSpec, role: &Participant, label: &str) -> bool 
     })
 }
 
+/// Whether the role's code receives a signal of this name, which is then no message of the protocol.
+pub(crate) fn is_for_code(spec: &RevisionSpec, role: &Participant, name: &str) -> bool {
+    !spec.is_external(&role.name) && !is_in_protocol(spec, role, name)
+}
+
 fn receiver(session: &AppSession, spec: &RevisionSpec, delivery: &Delivery) -> Result<RoleId, Refusal> {
     let (network, name) = (session.network(spec), &delivery.name);
     if !delivery.role.is_empty() {
@@ -90,7 +95,7 @@ pub(crate) fn send(context: &mut ApplyContext<'_>, id: &SessionId, delivery: &De
     let (spec, Delivery { name, payload, question, request, .. }) = (context.state.spec_of(session), delivery);
     let role = receiver(session, spec, delivery)?;
     let machine = &session.network(spec).roles[role.index()];
-    if spec.is_external(&machine.name) || is_in_protocol(spec, machine, name) {
+    if !is_for_code(spec, machine, name) {
         if request.is_some() {
             return Err(Refusal::Invalid(format!(
                 "`{name}` would be a message of the protocol, which has no reply\nhint: send it as a signal"

@@ -138,16 +138,16 @@ pub(crate) fn finish(
     reason: String,
     result: Option<Payload>,
 ) {
-    finish_as(context, (generation, None), status, reason, result);
+    finish_as(context, (generation, None), (status, reason), result, |_| {});
 }
 
-/// With `new_id`, the session's own id becomes free.
+/// With `new_id`, the session's own id becomes free. `then` runs while its revision still exists.
 pub(super) fn finish_as(
     context: &mut ApplyContext<'_>,
     (generation, new_id): (Generation, Option<SessionId>),
-    status: Status,
-    reason: String,
+    (status, reason): (Status, String),
     result: Option<Payload>,
+    then: impl FnOnce(&mut ApplyContext<'_>),
 ) {
     let Some(session) = context.state.sessions.remove(&Reverse(generation)) else { return };
     let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(&session)) else { return };
@@ -183,6 +183,7 @@ pub(super) fn finish_as(
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
     direct_delegates(&session, context.effects);
     context.effects.push(AppEffect::Changed(generation));
+    then(context);
     session.revisions().into_iter().flatten().for_each(|id| revisions::collect(context, id));
     let (id, reason, result) = (summary.id, summary.reason, details.result.unwrap_or_default());
     children::finished(context, &session, ChildOutcome { id, status, reason, result });

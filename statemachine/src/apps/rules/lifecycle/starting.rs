@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
@@ -67,26 +68,32 @@ impl Saved {
 }
 
 pub(crate) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
-    start_from(context, start, None, false)
+    start_from(context, start, None, None)
 }
 
-/// Applies a start that was accepted earlier, so a full queue does not refuse it.
-pub(super) fn repeat(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
-    start_from(context, start, None, true)
+/// A revision, and the spec of one of its workflows.
+pub(super) type Target = (RevisionId, Arc<RevisionSpec>);
+
+/// Applies a start that was accepted earlier, so neither a full queue nor a later deploy refuses it.
+pub(super) fn repeat(context: &mut ApplyContext<'_>, start: &Start, target: &Target) -> Result<AppReply, Refusal> {
+    start_from(context, start, None, Some(target))
 }
 
 fn start_from(
     context: &mut ApplyContext<'_>,
     start: &Start,
     saved: Option<&Saved>,
-    is_accepted: bool,
+    accepted_for: Option<&Target>,
 ) -> Result<AppReply, Refusal> {
     check(start)?;
     flow::check(start)?;
     if let Some(reply) = flow::debounce(context, start) {
         return Ok(reply);
     }
-    let resolved = context.state.resolve(&start.app);
+    let resolved = match accepted_for {
+        Some((id, spec)) => Ok((*id, spec)),
+        None => context.state.resolve(&start.app),
+    };
     let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
     let is_reused = start.reuses_finished && context.state.history.in_state(&start.id).is_some();
     match owner(context, &start.id, &name) {
@@ -117,7 +124,7 @@ fn start_from(
     let generation = Generation(context.entry);
     let mut session = new_session(start, generation, (id, spec), context.now);
     session.stable_keys = context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.stable_keys);
-    if !is_accepted {
+    if accepted_for.is_none() {
         check_capacity(context, &session, spec)?;
     }
     session.apps.clone_from(&start.apps);
@@ -250,7 +257,7 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         apps: saved.apps.clone(),
         ..Start::default()
     };
-    let reply = start_from(context, &start, Some(saved), false)?;
+    let reply = start_from(context, &start, Some(saved), None)?;
     if saved.starts_fork {
         revocations::register(context, Generation(context.entry));
     }

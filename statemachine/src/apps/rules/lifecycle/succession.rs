@@ -3,11 +3,14 @@
 //! The finished session moves to the id `ID@GENERATION`, so that clients can still read its outputs and replies. The oldest signal starts
 //! the next session and is not passed on again, so a workflow that ignores its signals runs once for each.
 
+use std::sync::Arc;
+
 use super::scheduling::{finish, finish_as};
-use super::starting;
+use super::starting::{self, Target};
 use crate::apps::model::session::with_suffix;
-use crate::apps::model::{Delivery, Payload, Signal, Start, Status};
+use crate::apps::model::{AppSession, Delivery, Payload, Signal, Start, Status};
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::signals::is_for_code;
 use crate::encoding::bytes;
 use crate::ids::Generation;
 
@@ -18,19 +21,34 @@ pub(crate) fn finish_and_continue(
     (status, reason): (Status, String),
     result: Option<Payload>,
 ) {
-    let Some((start, signals)) = next_start(context, generation) else {
+    let Some((start, target, signals)) = next_start(context, generation) else {
         return finish(context, generation, status, reason, result);
     };
     let now = context.now;
-    drop(context.change(generation, |session, _, _| {
+    let deliveries = context.change(generation, |session, spec, _| {
         session.signals.buffered.retain(|it| signals.binary_search_by_key(&it.number, |passed| passed.number).is_err());
         let text = format!("the next session `{}` gets the {} unread signals", start.id, signals.len());
         session.log_line(signals[0].role, "info", text, now);
-    }));
-    finish_as(context, (generation, Some(with_suffix(&start.id, generation))), status, reason, result);
-    for Signal { label: name, payload, .. } in signals {
-        let signal = Some(Box::new(Delivery { name, payload, ..Delivery::default() }));
-        if let Err(refusal) = starting::repeat(context, &Start { signal, ..start.clone() }) {
+        let delivery = |Signal { role, label: name, payload, .. }| {
+            let role = session.network(spec).role_name(role).to_owned();
+            Delivery { role, name, payload, ..Delivery::default() }
+        };
+        signals.into_iter().map(delivery).collect::<Vec<_>>()
+    });
+    let mut former = with_suffix(&start.id, generation);
+    while context.state.find(&former).is_some() {
+        former = with_suffix(&former, generation);
+    }
+    finish_as(context, (generation, Some(former)), (status, reason), result, |context| {
+        pass_on(context, &start, &target, deliveries.unwrap_or_default());
+    });
+}
+
+fn pass_on(context: &mut ApplyContext<'_>, start: &Start, target: &Target, signals: Vec<Delivery>) {
+    let now = context.now;
+    for signal in signals {
+        let signal = Some(Box::new(signal));
+        if let Err(refusal) = starting::repeat(context, &Start { signal, ..start.clone() }, target) {
             let text = format!("a signal that the previous session left is dropped: {refusal}");
             drop(context.change(Generation(context.entry), |next, spec, _| {
                 next.log_line(spec.result_role_in(next.network(spec)), "warning", text, now);
@@ -39,8 +57,8 @@ pub(crate) fn finish_and_continue(
     }
 }
 
-/// `None` if no signal is left, or if the workflow can no longer start.
-fn next_start(context: &ApplyContext<'_>, generation: Generation) -> Option<(Start, Vec<Signal>)> {
+/// `None` if no signal is left. The next session runs the latest revision if that can take the signals, or else this session's.
+fn next_start(context: &ApplyContext<'_>, generation: Generation) -> Option<(Start, Target, Vec<Signal>)> {
     let session = context.state.session(generation)?;
     let successor = session.signals.successor.as_ref()?;
     let signals = Some(successor.signals(&session.signals.buffered)).filter(|signals| !signals.is_empty())?;
@@ -48,8 +66,27 @@ fn next_start(context: &ApplyContext<'_>, generation: Generation) -> Option<(Sta
     // One start may lead to several sessions, which must not share idempotency keys.
     let seed = blake3::Hasher::new().update(&start.seed).update(&context.entry.to_be_bytes()).finalize();
     start.seed = seed.as_bytes().first_chunk().copied().unwrap_or_default();
+    let target = latest_for(context, session, &start, &signals).unwrap_or_else(|| {
+        start.network = session.network.clone().map(|network| (session.revision, network));
+        (session.revision, Arc::clone(context.state.spec_of(session)))
+    });
+    Some((start, target, signals))
+}
+
+/// `None` if the workflow or a receiver is gone, or if the start's sizes were compiled for another revision.
+fn latest_for(context: &ApplyContext<'_>, session: &AppSession, start: &Start, signals: &[Signal]) -> Option<Target> {
     let (latest, spec) = context.state.resolve(&start.app).ok()?;
-    let has_protocol = start.network.as_ref().map_or(spec.needs_sizes.is_empty(), |(revision, _)| *revision == latest);
-    let is_free = context.state.find(&with_suffix(&start.id, generation)).is_none();
-    (has_protocol && is_free).then_some((start, signals))
+    let network = match &start.network {
+        Some((revision, network)) => (*revision == latest).then_some(network)?,
+        None => spec.needs_sizes.is_empty().then_some(&spec.network)?,
+    };
+    let own = context.state.spec_of(session);
+    let before = session.network(own);
+    let has_receiver = |signal: &Signal| {
+        let was_for_code =
+            before.roles.get(signal.role.index()).is_some_and(|role| is_for_code(own, role, &signal.label));
+        let role = network.role(before.role_name(signal.role));
+        role.is_some_and(|role| is_for_code(spec, &network.roles[role.index()], &signal.label) == was_for_code)
+    };
+    signals.iter().all(has_receiver).then(|| (latest, Arc::clone(spec)))
 }
