@@ -29,7 +29,7 @@ struct Straggler {
 
 impl Remnants {
     pub(super) fn add_straggler(&mut self, id: (ProcessId, InstanceId), session: Generation, deadline: EntryTime) {
-        self.stragglers.entry(id).or_insert(Straggler { session, deadline: Some(deadline) });
+        self.stragglers.insert(id, Straggler { session, deadline: Some(deadline) });
     }
 
     /// Returns its session.

@@ -40,7 +40,7 @@ pub(super) fn accept(host: &mut Host, (process, instance): (ProcessId, InstanceI
     let mut deadline = placed.abort_deadline.unwrap_or(now);
     if let Some(hosted) = host.sessions.get_mut(&placed.session) {
         // A voting copy numbers its requests differently from the session.
-        hosted.session.hold_permits(placed.role, |request| placed.seat.is_some() || requests.contains(&request));
+        hosted.session.hold_permits(placed.role, |request| placed.seat.is_some() || requests.contains(&request), now);
         deadline = EntryTime(now.0.saturating_add(hosted.spec.abort_timeout_ms));
     }
     host.remnants.add_straggler((process, instance), placed.session, deadline);

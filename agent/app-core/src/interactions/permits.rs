@@ -37,8 +37,8 @@ pub(crate) struct Permits {
     seen: (u64, BTreeSet<u64>),
     unused: Vec<Grant>,
     used: Vec<UsedGrant>,
-    /// The grants of interrupted attempts whose code still runs.
-    held: Vec<Grant>,
+    /// The grants of interrupted attempts whose code still runs, each with the time at which it was given up.
+    held: Vec<(UsedGrant, EntryTime)>,
 }
 
 #[derive(Debug)]
@@ -107,7 +107,9 @@ impl Permits {
             self.used.push(UsedGrant { grant, request: step.request, start_allowance_ms });
             return true;
         }
-        if requests.total < MAX_REQUESTS {
+        // After a rollback, a held grant may have the same key. The leader would ignore the request as a repetition.
+        let is_held = self.held.iter().any(|(it, _)| it.grant.role == role && it.grant.attempt == step.attempt.key);
+        if !is_held && requests.total < MAX_REQUESTS {
             let of_key = requests.by_limit.entry(limit.clone()).or_default();
             if *of_key < MAX_REQUESTS_PER_KEY {
                 (*of_key, requests.total) = (*of_key + 1, requests.total + 1);
@@ -154,15 +156,31 @@ impl Permits {
     }
 
     /// Keeps the grants of these requests beyond the end of their attempts.
-    pub(crate) fn hold(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool) {
+    pub(crate) fn hold(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool, now: EntryTime) {
         let running = self.used.extract_if(.., |used| used.grant.role == role && is_running(used.request));
-        self.held.extend(running.map(|used| used.grant));
+        self.held.extend(running.map(|used| (used, now)));
     }
 
-    pub(crate) fn release_held(&mut self, reporter: &mut Reporter) {
-        for Grant { role, number, .. } in self.held.drain(..) {
-            reporter.push_now(Record::Permit { role, change: PermitChange::Release { number } });
-        }
+    pub(crate) fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Releases the held grants whose code has ended, and returns when the next one expires. In a session that continues, one expires
+    /// after `abort_timeout`, because the session may need that permit to get past a call that hangs.
+    pub(crate) fn settle_held(&mut self, is_running: bool, env: &Env, reporter: &mut Reporter) -> Option<EntryTime> {
+        let expiry =
+            |since: EntryTime| env.stop.is_none().then(|| EntryTime(since.0.saturating_add(env.spec.abort_timeout_ms)));
+        self.held.retain_mut(|(used, since)| {
+            let Grant { role, number, .. } = used.grant;
+            let is_kept = is_running && expiry(*since).is_none_or(|at| env.now < at);
+            if !is_kept {
+                reporter.push_now(Record::Permit { role, change: PermitChange::Release { number } });
+            } else if used.start_allowance_ms.take().is_some() {
+                reporter.push_now(Record::Permit { role, change: PermitChange::Start { number } });
+            }
+            is_kept
+        });
+        self.held.first().and_then(|(_, since)| expiry(*since))
     }
 
     /// Releases the grants that no attempt is about to use.

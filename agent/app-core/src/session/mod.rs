@@ -274,8 +274,8 @@ impl Session {
     }
 
     /// Keeps the permits of a role's attempts for as long as the session has stragglers.
-    pub(crate) fn hold_permits(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool) {
-        self.stores.permits.hold(role, is_running);
+    pub(crate) fn hold_permits(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool, now: EntryTime) {
+        self.stores.permits.hold(role, is_running, now);
     }
 
     /// Whether its running steps are to be told that the session is stopping.
@@ -458,6 +458,8 @@ impl Session {
     pub(crate) fn advance(&mut self, now: EntryTime, out: &mut Vec<Output>) -> Option<EntryTime> {
         self.env.now = now;
         self.settle_dependencies();
+        // This comes before the roles, which may be waiting to request such a permit again.
+        let expiry = if self.residence.is_closed() { None } else { self.settle_held_permits() };
         if self.residence.is_running() {
             // The second pass covers the instances that the first one launches.
             for _ in 0..=usize::from(self.residence.departure.is_some()) {
@@ -493,7 +495,15 @@ impl Session {
         let next_start = is_open.then(|| self.settle_permits()).flatten();
         out.extend(self.stores.reporter.take_streams().into_iter().map(Output::Stream));
         out.extend(self.stores.reporter.next(self.env.generation, now).map(Output::Report));
-        self.deadline().into_iter().chain(next_start).min()
+        self.deadline().into_iter().chain(next_start).chain(expiry).min()
+    }
+
+    /// Returns when to call it again.
+    fn settle_held_permits(&mut self) -> Option<EntryTime> {
+        let Stores { permits, reporter, .. } = &mut self.stores;
+        let expiry = permits.settle_held(self.residence.has_stragglers, &self.env, reporter);
+        self.residence.holds_permits = permits.has_held();
+        expiry
     }
 
     /// Returns when to call it again.
@@ -504,9 +514,6 @@ impl Session {
             Some((&role.instance, matches!(role.lifecycle, Lifecycle::Draining(_) | Lifecycle::Aborting(_))))
         };
         let now = self.env.now;
-        if !self.residence.has_stragglers {
-            permits.release_held(reporter);
-        }
         let next_start = permits.settle(instance_of, now, reporter);
         let keeps =
             |it: &Grant| self.slots.get_mut(it.role.index()).is_some_and(|slot| slot.keeps_permit(&it.attempt, now));

@@ -28,6 +28,8 @@ pub(crate) struct Residence {
     pub(super) is_draining: bool,
     /// Whether the code of an interrupted step still runs.
     pub(crate) has_stragglers: bool,
+    /// Whether such code has a permit.
+    pub(super) holds_permits: bool,
 }
 
 #[derive(Debug, Default)]
@@ -148,7 +150,7 @@ impl Residence {
     /// A session with a long journal stays longer, because resuming it costs a replay.
     pub(super) fn eviction_time(&self, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<EntryTime> {
         // Only this agent can tell when the key and the permits become free.
-        if self.has_stragglers && env.stop.is_some() {
+        if self.has_stragglers && (env.stop.is_some() || self.holds_permits) {
             return None;
         }
         let events: usize = slots.iter().map(|slot| slot.track.len()).sum();

@@ -44,20 +44,23 @@ class Attempts:
         self.is_stopping = False
         self.running: set[Attempt] = set()
         """Open or not, their code has not ended."""
-        self._is_reported = False
+        self._reported: set[Attempt] = set()
 
-    def report_running(self) -> None:
+    def report_running(self, only: Attempt | None = None) -> None:
         """Makes the agent keep the session's key and the permits of the running attempts until their code has ended."""
-        if self.running and (run := next(iter(self.running)).call.run).is_extended:
-            self._is_reported = True
-            requests = sorted(attempt.request for attempt in self.running)
+        running = self.running if only is None else self.running & {only}
+        if running and (run := next(iter(running)).call.run).is_extended:
+            self._reported |= running
+            requests = sorted(attempt.request for attempt in running)
             run.link.write(f'{{"type":"straggling","requests":{requests}}}', always=True)
 
     def note_end(self, attempt: Attempt) -> None:
         """Notes that an attempt's code has ended."""
         self.running.discard(attempt)
-        if self._is_reported and not self.running:
-            self._is_reported = False
+        if attempt not in self._reported:
+            return
+        self._reported.remove(attempt)
+        if not self._reported:
             attempt.call.run.link.write('{"type":"straggling","requests":[]}', always=True)
 
 
@@ -279,6 +282,8 @@ class Attempt:
             self.task.cancel()
         if self.call.grace is not None:
             self._attempts.report_running()
+        elif self.call.limit_field:
+            self._attempts.report_running(self)
         if not self._looks_up:
             self._straggler = self._straggle(has_failed=True)
         self._fail(error, is_cut_short=True, may_retry=may_retry)

@@ -64,7 +64,65 @@ def test_unread_signals_start_the_next_sessions_and_the_earlier_results_stay(cli
         handle = client.start("edges.once", str(tmp_path), id="once", signal=("event", event), reuse="finished")
     (tmp_path / "release").touch()
     assert handle.result(TIMEOUT) == 3
-    assert [client.session(it.id).result(TIMEOUT) for it in client.list(app="edges.once")] == [3, 2, 1]
+    sessions = [it for it in client.list(app="edges.once") if it.id.startswith("once")]
+    assert [client.session(it.id).result(TIMEOUT) for it in sessions] == [3, 2, 1]
+
+
+def test_an_id_runs_once_unless_the_call_reuses_it(client, tmp_path):
+    for event in (1, 2):
+        handle = client.start("edges.once", str(tmp_path), id="only-once", signal=("event", event))
+    (tmp_path / "release").touch()
+    assert handle.result(TIMEOUT) == 1
+    assert "before it received 1 of its signals" in repr(list(handle.logs()))
+
+
+RETIRING = """
+import rekindle
+
+app = rekindle.App("retiring")
+
+@app.workflow
+async def {}(ctx):
+    event = await ctx.signal("event", int)
+    if event == 1:
+        await ctx.signal("go")
+    return event
+"""
+
+
+@pytest.mark.parametrize("change", ["rename", "delete"])
+def test_unread_signals_outlast_their_workflow(cluster, client, tmp_path, change):
+    (source := tmp_path / "retiring.py").write_text(RETIRING.format("entity"))
+    cluster.deploy(source)
+    for event in (1, 2, 3):
+        handle = client.start("retiring.entity", id=change, signal=("event", event), reuse="finished")
+    source.write_text(RETIRING.format("renamed"))
+    cluster.deploy(source) if change == "rename" else cluster.cli("app", "delete", "retiring")
+    handle.send("go")
+    assert handle.result(TIMEOUT) == 3
+
+
+def test_a_thread_keeps_its_permit_after_a_timeout(client, tmp_path):
+    (later := tmp_path / "later").mkdir()
+    (later / "release").touch()
+    old = client.start("edges.hasty", str(tmp_path))
+    try:
+        until(lambda: old.status().questions)
+        new = client.start("edges.load", str(later))
+        for _ in range(3):
+            client.start("edges.nested", None).result(TIMEOUT)
+        assert not (later / "began").exists()
+    finally:
+        (tmp_path / "release").touch()
+    assert new.result(TIMEOUT) is None
+
+
+@pytest.mark.parametrize("workflow", ["persistent", "relapsing"])
+def test_a_thread_that_hangs_does_not_keep_the_permit_from_its_own_session(client, tmp_path, workflow):
+    try:
+        assert client.start(f"edges.{workflow}", str(tmp_path)).result(TIMEOUT) == 2
+    finally:
+        (tmp_path / "release").touch()
 
 
 @pytest.mark.parametrize("end", ["cancelled", "failed"])

@@ -1,6 +1,7 @@
 """Workflows that return, are cancelled or get called back at awkward moments."""
 
 import asyncio
+import contextlib
 import hmac
 import time
 from dataclasses import dataclass, field
@@ -67,6 +68,32 @@ async def load(ctx: rekindle.Context, directory: str) -> None:
 async def endless(ctx: rekindle.Context, directory: str | None) -> None:
     if directory is not None:
         await ctx.step("hold", hold, directory)
+
+
+async def time_out(ctx: rekindle.Context, directory: str) -> None:
+    with contextlib.suppress(TimeoutError):
+        await ctx.step("hold", hold, directory, limit="table", timeout=0.05)
+
+
+@app.workflow(abort_timeout="1h", evict_after="1ms")
+async def hasty(ctx: rekindle.Context, directory: str) -> None:
+    await time_out(ctx, directory)
+    await ctx.signal("never")
+
+
+@app.workflow(abort_timeout="1s")
+async def persistent(ctx: rekindle.Context, directory: str) -> int:
+    await time_out(ctx, directory)
+    return await ctx.step("again", len, "ok", limit="table")
+
+
+@app.workflow(abort_timeout="1s", deterministic=False)
+async def relapsing(ctx: rekindle.Context, directory: str) -> int:
+    if (crashed := Path(directory, "crashed")).exists():
+        return await ctx.step("hold", len, "ok", limit="table")
+    await time_out(ctx, directory)
+    crashed.touch()
+    raise RuntimeError("roll back")
 
 
 @app.workflow(cancel_grace="1h")
