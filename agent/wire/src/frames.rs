@@ -466,6 +466,9 @@ pub struct CallInfo {
     /// The step does nothing, and only marks a place in the journal. The agent may answer it without `run`.
     #[serde(skip_serializing_if = "is_default")]
     pub marker: bool,
+    /// The journal may be from an SDK that did not record this call. The agent skips it if a replay cannot continue otherwise.
+    #[serde(skip_serializing_if = "is_default")]
+    pub optional: bool,
     /// The call in a form that an instance can settle without the role. One that exceeds [`INTENT_BYTES`] is ignored.
     #[serde(skip_serializing_if = "is_default")]
     pub intent: String,

@@ -220,6 +220,17 @@ impl StepLog {
         self.reuse((track, instance), reporter, calls, &step, (outcome, None));
     }
 
+    /// Gives the first optional step an empty result, which is not recorded. Returns whether there was one.
+    pub(crate) fn skip_optional(&self, track: &mut Track, instance: &mut Instance) -> bool {
+        let is_optional = |step: &Step| step.call.as_ref().is_some_and(|call| call.optional && call.readonly);
+        let at = instance.steps.tagged(StepTag::Waiting).find(|(_, step)| is_optional(step)).map(|(at, _)| at);
+        let Some(step) = at.filter(|_| instance.is_idle()).map(|at| instance.steps.remove(at)) else { return false };
+        let (attempt, value, error) = (step.attempt.clone(), Payload::default(), String::new());
+        let outcome = StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: track.progress.now };
+        self.answer(track, instance, &step, outcome);
+        true
+    }
+
     /// Answers a step with a known outcome, without running it.
     fn reuse(
         &mut self,

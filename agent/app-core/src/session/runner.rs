@@ -422,7 +422,9 @@ impl Runner<'_> {
             {
                 self.instance.outbox.write_ahead(queued, ToWorker::Due { stop: false });
             }
-        } else if matches!(self.instance.actions.front(), Some(Action::Done { .. })) || self.is_stuck_in_replay() {
+        } else if matches!(self.instance.actions.front(), Some(Action::Done { .. }))
+            || (self.is_stuck_in_replay() && !self.steps.skip_optional(self.track, self.instance))
+        {
             return Err(self.divergence(network));
         }
         Ok(repeated)

@@ -156,8 +156,8 @@ async def run(
     call.describe(preview or Preview(), argument)
     keywords = {**options, "retry": retry, "unknown": call.look_up if lookup and options.get("unknown") else None}
     # A model with tools of its own may have effects, which `"idempotent": False` declares.
-    if keywords.pop("readonly", False) and options.get("idempotent"):
-        keywords[flow.READONLY] = True
+    if (readonly := keywords.pop("readonly", False)) and options.get("idempotent"):
+        keywords[flow.READONLY] = readonly
     try:
         with waiting():
             result = await ctx.step(name, call.attempt, argument, **keywords)

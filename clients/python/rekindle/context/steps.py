@@ -111,6 +111,7 @@ class Steps(Base):
         call.limit_field, call.is_untracked = limit_field, is_untracked
         if readonly:
             call.readonly = call.idempotent = True
+            call.is_optional = str(readonly) == flow.OPTIONAL
         elif run.checkpoint.precedes_effects:
             run.note_effect(name)
         call.place = places.caller() or places.definition(fn) or f"role `{self.role}`"

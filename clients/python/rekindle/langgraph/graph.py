@@ -82,6 +82,12 @@ def _node_names(graph: CompiledStateGraph[Any, Any, Any, Any]) -> set[str]:
     return set(graph.nodes).union(*map(_node_names, inner))
 
 
+def _has_ttl(graph: CompiledStateGraph[Any, Any, Any, Any]) -> bool:
+    own = [graph.cache_policy, *(node.cache_policy for node in graph.nodes.values())]
+    inner = (node.bound for node in graph.nodes.values() if isinstance(node.bound, CompiledStateGraph))
+    return any(policy is not None and policy.ttl is not None for policy in own) or any(map(_has_ttl, inner))
+
+
 class _DurableNode(PregelNode):
     retry_policy: Any = policies.OutsideRoles()
     timeout: Any = policies.OutsideRoles()
@@ -94,7 +100,7 @@ class _DurableGraph(CompiledStateGraph[Any, Any, Any, Any]):
     @property
     def cache(self) -> Any:
         cache = vars(self)["cache"]
-        return cache if cache is None or role_context() is None else policies.RecordedCache(cache)
+        return cache if cache is None or role_context() is None else policies.RecordedCache(cache, _has_ttl(self))
 
     @cache.setter
     def cache(self, cache: Any) -> None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from langchain_core.runnables import RunnableConfig
 from langgraph._internal._config import patch_configurable
@@ -16,6 +18,7 @@ from langgraph.errors import GraphBubbleUp
 from langgraph.pregel._retry import _arun_with_timeout, _resolve_timeout, _should_retry_on
 from langgraph.types import RetryPolicy
 
+from .. import flow
 from ..ai import steps
 from ..errors import OutcomeUnknown, UsageError, terminal_error
 from ..worker.replay.scope import current_run
@@ -81,12 +84,28 @@ async def within_timeouts(body: Body, config: RunnableConfig) -> Any:
     return await asyncio.wait_for(running, config[CONF].get(STEP_TIMEOUT))
 
 
+class _OldEntries:
+    """What the nodes in a journal of release 0.3 have put into one cache. That release recorded no hits."""
+
+    def __init__(self) -> None:
+        self.writes: dict[Any, Any] = {}
+        self.checkpoints: dict[Any, int] = {}
+        """The role's count of checkpoints when each was written."""
+
+
+_old_entries: WeakKeyDictionary[object, WeakKeyDictionary[object, _OldEntries]] = WeakKeyDictionary()
+"""By the run of a role, and then by cache."""
+
+_OPTIONAL: steps.Options = {**steps.READ, "readonly": flow.OPTIONAL}
+
+
 class RecordedCache(BaseCache[Any]):
     """Reaches a cache through steps, so that a replay has the same hits and misses."""
 
-    def __init__(self, cache: BaseCache[Any]) -> None:
+    def __init__(self, cache: BaseCache[Any], has_ttl: bool) -> None:
         super().__init__(serde=cache.serde)
         self._cache = cache
+        self._has_ttl = has_ttl
 
     async def aget(self, keys: Sequence[Any]) -> dict[Any, Any]:
         if role_context() is None:
@@ -97,24 +116,51 @@ class RecordedCache(BaseCache[Any]):
     async def _look_up(self, key: Any) -> Any:
         async def get() -> tuple[str, Any]:
             writes = (await self._cache.aget([key])).get(key)
-            return "returned", values.encode(None if writes is None else list(writes))
+            return "cached", values.encode(None if writes is None else list(writes))
 
-        # Release 0.3 has only the node's own step in this place. Under the same name, its record counts as a hit.
+        run, old = current_run.get(), self._old()
+        assert run is not None
+        # The entry may have expired, and an instance that starts at a later checkpoint would not know it.
+        if not self._has_ttl and old.checkpoints.get(key) == run.progress.checkpoint_calls:
+            return copy.deepcopy(old.writes[key])
+        # In this place, release 0.3 has nothing for a hit, and the node's own step for a miss.
         node = key[0][-1]
-        outcome, record = await steps.run(node, get, steps.READ, "cache lookup")
-        if outcome != "returned":
+        result = await steps.run(node, get, _OPTIONAL, "cache lookup")
+        if result is None:
+            return copy.deepcopy(old.writes[key]) if key in old.writes else self.get([key]).get(key)
+        outcome, writes = result[0], values.decode(result[1])
+        if outcome == "cached":
+            return writes
+        # If the cache disagrees, this may have been a hit, and the record is that of a later call.
+        if outcome != "returned" or steps.digest(list(self.get([key]).get(key, writes))) != steps.digest(writes):
             raise UsageError(f"node `{node}` has a `cache_policy`, but the session was recorded without its lookup")
-        return values.decode(record)
+        old.writes[key], old.checkpoints[key] = copy.deepcopy(writes), run.progress.checkpoint_calls
+        return writes
+
+    def _old(self) -> _OldEntries:
+        return _old_entries.setdefault(current_run.get(), WeakKeyDictionary()).setdefault(self._cache, _OldEntries())
 
     async def aset(self, pairs: Mapping[Any, Any]) -> None:
-        await self._write("cache.set", lambda: self._cache.aset(pairs))
+        if not await self._write("cache.set", lambda: self._cache.aset(pairs)):
+            self._old().writes.update((key, copy.deepcopy(list(writes))) for key, (writes, _) in pairs.items())
 
     async def aclear(self, namespaces: Sequence[Any] | None = None) -> None:
         await self._write("cache.clear", lambda: self._cache.aclear(namespaces))
+        if role_context() is not None:
+            old = self._old()
+            for key in [key for key in old.writes if namespaces is None or key[0] in namespaces]:
+                del old.writes[key]
+                old.checkpoints.pop(key, None)
 
-    async def _write(self, name: str, write: steps.Body) -> None:
+    async def _write(self, name: str, write: steps.Body) -> bool:
+        """Returns False if a replay has skipped it."""
+
+        async def confirm() -> bool:
+            await write()
+            return True
+
         # A rollback need not report a change to a cache.
-        await (write() if role_context() is None else steps.run(name, write, steps.READ))
+        return bool(await (confirm() if role_context() is None else steps.run(name, confirm, _OPTIONAL)))
 
     def get(self, keys: Sequence[Any]) -> dict[Any, Any]:
         return self._cache.get(keys)

@@ -8,13 +8,14 @@ from typing import Annotated, TypedDict
 import pytest
 from features_langgraph import THREAD, Database, calling, chain
 from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage
+from langgraph.cache.memory import InMemoryCache
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import END, START, MessagesState, StateGraph
-from langgraph.types import Command, RetryPolicy, Send, interrupt
+from langgraph.types import CachePolicy, Command, RetryPolicy, Send, interrupt
 from support import workflow
 
 import rekindle
-from rekindle.langgraph import durable
+from rekindle.langgraph import durable, policies
 from rekindle.testing import run, simulate
 from rekindle.testing.plan import Crash
 
@@ -48,6 +49,39 @@ def test_branches_run_in_parallel_and_routers_are_recorded(sessions):
     for event in range(len(first.events["main"]) + 1):
         assert sessions.result(sessions.again(first, Crash("main", event))) == sessions.result(first)
     assert len(calls) == 3 and sessions.result(first)["log"][-1] == "tuple"
+
+
+@pytest.mark.parametrize("entries", ["lost", "kept", "shared", "expired"])
+def test_a_journal_without_cache_lookups_replays(sessions, monkeypatch, entries):
+    """Release 0.3 let LangGraph use the cache directly. Its hits came from the session itself, or from a shared cache."""
+    calls, cache = [], InMemoryCache()
+
+    async def costly(state):
+        calls.append(state["log"][0])
+        return {"log": [state["log"][0].upper()]}
+
+    policy = CachePolicy(ttl=-1 if entries == "expired" else None)
+    builder = StateGraph(State).add_node(costly, cache_policy=policy).add_edge(START, "costly")
+    graph = durable(builder.compile(cache=cache))
+    # The first run and the one that crashes are those of the release.
+    wrappers = [lambda it, _: it, lambda it, _: it, policies.RecordedCache]
+
+    async def ask():
+        return [(await graph.ainvoke({"log": [text]}))["log"][-1] for text in "aab"]
+
+    async def body(ctx):
+        monkeypatch.setattr(policies, "RecordedCache", wrappers.pop(0))
+        if entries == "lost" or (entries == "kept" and wrappers):
+            cache.clear()
+        answers = await ask()
+        await ctx.step("after", len, "")
+        return answers
+
+    asyncio.run(ask())
+    first = sessions.run(workflow(body))
+    calls.clear()
+    assert sessions.result(sessions.again(first, Crash("main", len(first.events["main"])))) == ["A", "A", "B"]
+    assert (calls, wrappers) == ([], [])
 
 
 def test_interrupts_of_parallel_nodes_and_of_one_node_each_get_their_answer():

@@ -35,6 +35,8 @@ class Call:
         """Its arguments are not watched for changes."""
         self.is_marker = False
         """It does nothing, and only marks a place in the journal."""
+        self.is_optional = False
+        """An earlier release did not record it, so a replay may skip it."""
         self.origin: str | None = None
         """The key of the call before a rollback that this one continues."""
         self.was_interrupted = False

@@ -185,6 +185,8 @@ class Step:
     def _ledger_fields(self) -> str:
         call, run = self.call, self.call.run
         fields = ',"readonly":true' if call.readonly else ""
+        if call.is_optional:
+            fields += ',"optional":true'
         if call.is_marker:
             fields += ',"marker":true'
         if run.tasks.is_unordered:
