@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any
@@ -17,6 +18,7 @@ from rekindle import Context
 # Release 0.3.0 has neither these options nor read-only steps.
 _HAS_LEDGER = "on_orphan" in inspect.signature(rekindle.App).parameters
 _LATE_DELAY = 0.5
+_RELEASE_POLL_INTERVAL = 0.05
 _MODES: dict[str, dict[str, Any]] = {
     "replay": {},
     "replay-pipelined": {"commit": "pipelined"},
@@ -42,6 +44,21 @@ async def _crash_once(world: World, id: int) -> None:
             world.note("late step", id)
 
 
+async def _halt(world: World, id: int, moment: str) -> None:
+    """Waits for the kill of the agent or, at `seen`, until the agent can commit nothing more."""
+    marker = f"{world.path}.struck"
+    if os.path.exists(marker):
+        return
+    world.note("halt", id)
+    try:
+        if moment != "seen":
+            await asyncio.get_running_loop().create_future()
+        while not os.path.exists(marker):
+            await asyncio.sleep(_RELEASE_POLL_INTERVAL)
+    finally:
+        world.note("leave", id)
+
+
 @dataclass(frozen=True)
 class Call:
     """A request to the external system. Its methods are the functions of steps."""
@@ -50,6 +67,9 @@ class Call:
     world: World
     id: int
     crash: str | None
+    halt: str | None
+    is_traced: bool
+    is_read: bool
 
     async def buy(self) -> str:
         """Has an effect."""
@@ -61,6 +81,8 @@ class Call:
 
     async def look_up(self) -> str:
         """Finds an effect by its idempotency key."""
+        if self.is_traced:
+            self.world.note("lookup", self.id)
         for receipt in self.world.values("effect", self.id):
             if receipt.endswith(rekindle.idempotency_key()):
                 return str(receipt)
@@ -68,18 +90,24 @@ class Call:
 
     async def _perform(self, function: str) -> str:
         receipt = f"{self.request}|{function}|{rekindle.idempotency_key()}"
-        if self.crash == "before":
-            await _crash_once(self.world, self.id)
+        if self.is_traced and self.is_read:
+            receipt += f"-{os.getpid()}"
+        await self._reach("before")
         self.world.note("effect", self.id, receipt)
-        if self.crash == "after":
-            await _crash_once(self.world, self.id)
+        await self._reach("after")
+        await self._reach("seen")
         return receipt
 
     async def undo(self, receipt: str) -> None:
         """Compensates an effect."""
         self.world.note("undo", self.id, receipt)
-        if self.crash == "undo":
+        await self._reach("undo")
+
+    async def _reach(self, moment: str) -> None:
+        if self.crash == moment:
             await _crash_once(self.world, self.id)
+        if self.halt == moment:
+            await _halt(self.world, self.id, moment)
 
 
 async def undo(receipt: str, call: Call) -> None:
@@ -97,7 +125,13 @@ class Task:
 
     async def run_all(self, actions: list[Op]) -> list[Any]:
         """Returns the value of each action."""
-        return [await self._run(action) for action in actions]
+        values = []
+        for action in actions:
+            values.append(await self._run(action))
+            # A child has a copy of its parent's action.
+            if action.get("halt") == "done" and not self.world.session:
+                await _halt(self.world, action["id"], "done")
+        return values
 
     async def _run(self, action: Op) -> Any:
         ctx, world, id = self.ctx, self.world, action["id"]
@@ -150,7 +184,9 @@ class Task:
 
     async def _step(self, action: Op, url: str) -> str:
         id, recovery, is_bound = action["id"], action["recovery"], action.get("bound")
-        call = Call(f"{id}|{action['argument']}|{self._basis_of(action)}|{url}", self.world, id, action.get("crash"))
+        request = f"{id}|{action['argument']}|{self._basis_of(action)}|{url}"
+        is_read = action["kind"] == "read"
+        call = Call(request, self.world, id, action.get("crash"), action.get("halt"), "traced" in action, is_read)
         owner = call if is_bound else Call
         function: Callable[..., Awaitable[str]] = getattr(owner, action["function"])
         arguments = [] if is_bound else [call]
@@ -160,13 +196,15 @@ class Task:
         if action.get("reversible"):
             options["compensate"] = call.undo if is_bound else undo
         try:
-            if action["kind"] == "read" and _HAS_LEDGER:
+            if is_read and _HAS_LEDGER:
                 receipt: str = await rekindle.step(name=action["name"], readonly=True)(function)(*arguments)
             else:
                 receipt = await self.ctx.step(action["name"], function, *arguments, **options)
         except rekindle.OutcomeUnknown:
             self.world.note("unknown", id, f"{call.request}|{action['function']}|")
             return "unknown"
+        if call.is_traced:
+            self.world.note("seen", id)
         self.basis = receipt.rpartition("|")[2]
         return receipt
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import functools
+import itertools
 import json
 import logging
 import math
@@ -22,13 +24,15 @@ import rekindle
 from . import interpreters, programs
 from .driver import Run
 from .kills import FAULTS, Killer
-from .oracle import plans
+from .oracle import plans, points
+from .oracle.blackouts import Blackouts
 from .oracle.client import Trial
 from .oracle.outages import Outages
+from .oracle.sweeps import LOSSES, Sweep
 
 _PROGRESS_INTERVAL = 30
 
-Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial]
+Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial | Sweep]
 """Makes the run of a seed, given the file for its events."""
 
 
@@ -39,8 +43,9 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--programs", type=int, default=1000, help="how many consecutive seeds to run")
     parser.add_argument("--seeds", type=int, nargs="+", help="run these seeds in turn instead, until `--programs` have run")
     parser.add_argument("--seconds", type=float, default=math.inf, help="start no program after this time")
-    parser.add_argument("--concurrency", type=int, help="programs that run at once (default: 400, or 100 plans)")
+    parser.add_argument("--concurrency", type=int, help="programs that run at once (default: 400, 100 plans or 10 sweeps)")
     parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
+    parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
     parser.add_argument("--nodes", type=int, default=3, help="the size of the oracle's cluster")
     parser.add_argument("--timeout", type=float, default=300, help="seconds after which a program counts as hanging")
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
@@ -54,10 +59,19 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if options.attached and options.language != "python":
         parser.error("--attached needs --language python")
+    if options.every_point:
+        if not options.oracle or options.attached or options.language != "python":
+            parser.error("--every-point needs --oracle and --language python, and excludes --attached")
+        options.seeds = options.seeds or list(itertools.islice(points.pipelined_seeds(options.seed), options.programs))
+        if others := [seed for seed in options.seeds if not plans.generate(seed).is_pipelined]:
+            parser.error(f"--every-point needs pipelined plans, which the seeds {others} do not give")
+        options.concurrency = options.concurrency or 10
     return options
 
 
-async def _search(options: argparse.Namespace, endpoints: list[str], killer: Killer, prepare: Prepare) -> bool:
+async def _search(
+    options: argparse.Namespace, endpoints: list[str], killer: Killer, prepare: Prepare, blackouts: Blackouts | None = None
+) -> bool:
     """Runs the programs, and prints those that fail. Returns whether all passed."""
     numbers, started = iter(range(options.programs)), time.monotonic()
     verdicts: Counter[bool] = Counter()
@@ -87,15 +101,20 @@ async def _search(options: argparse.Namespace, endpoints: list[str], killer: Kil
         return f"{done} programs in {seconds:.0f} s ({done / seconds:.1f}/s), {verdicts[False]} failed"
 
     async with rekindle.AsyncClient(endpoints, timeout=options.timeout) as client:
-        kills = asyncio.create_task(killer.run())
+        kills = asyncio.create_task((blackouts or killer).run())
         lanes = asyncio.gather(*(lane(client) for _ in range(options.concurrency or (100 if options.oracle else 400))))
         while (await asyncio.wait([lanes], timeout=_PROGRESS_INTERVAL))[1]:
             print(progress(), flush=True)
+            if kills.done():
+                kills.result()
         kills.cancel()
         await lanes
     totals["worker faults" if killer.faults else "worker kills"] = len(killer.killed)
     print(progress() + "".join(f", {rule}: {count}" for rule, count in rules.most_common()))
     _print_counts(totals)
+    if blackouts and not totals[LOSSES]:
+        print("no run lost an outcome that its role had seen, so pipelined commit was not tested")
+        return False
     return not verdicts[False]
 
 
@@ -130,12 +149,14 @@ def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: 
     with interpreters.serve_killable(binary, app, directory, sdk, options.nodes, lease) as (cluster, deploy):
         killer = Killer(directory, max_wait=20, faults=options.faults if options.attached else [])
         outages = Outages(cluster, deploy, killer)
+        blackouts = Blackouts(cluster, killer) if options.every_point else None
 
-        def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Trial:
-            return Trial(client, outages, plans.generate(seed), path)
+        def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Trial | Sweep:
+            trial, plan = functools.partial(Trial, client, outages), plans.generate(seed)
+            return Sweep(trial, blackouts, plan, path) if blackouts else trial(plan, path)
 
-        has_passed = asyncio.run(_search(options, cluster.endpoints, killer, prepare))
-    _print_counts(outages.counts)
+        has_passed = asyncio.run(_search(options, cluster.endpoints, killer, prepare, blackouts))
+    _print_counts(Counter({"agent kills": blackouts.count}) if blackouts else outages.counts)
     return has_passed
 
 

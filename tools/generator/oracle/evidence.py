@@ -5,6 +5,8 @@
 | `effect`, `undo` | a step or its compensation acts. Only the events of a child have a session | the receipt |
 | `unknown` | a role gets `OutcomeUnknown` | the receipt without a key |
 | `noise`, `raise`, `crash`, `wait` | a role chooses a variant, fails as planned, or is about to ask | |
+| `halt`, `leave` | a run begins or ends its wait for a kill of the agent | |
+| `seen`, `lookup` | a role gets the receipt of a traced step, or its lookup begins | |
 | `resume`, and the name of an operation | the client is about to do that | |
 """
 

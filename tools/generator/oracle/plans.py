@@ -12,6 +12,8 @@ HOUR_MS = 3_600_000
 CALLS = ("step", "read", "child", "callback")
 """The kinds of action that leave a receipt in the ledger."""
 
+Moment = Literal["before", "after", "seen", "undo", "done"]
+
 _NESTED = {"step": 10, "read": 2, "child": 1, "race": 2}
 _TOP = _NESTED | {"gather": 2, "callback": 2, "question": 1, "approval": 1, "publish": 2, "label": 1, "output": 1}
 _OPERATIONS = ("cancel", "rewind", "fork", "resize", "upgrade", "pause", "evict", "agent", "leader", "delete")
@@ -35,6 +37,8 @@ class Action:
         dependent: Its request contains the key of the last receipt that its task got from a step.
         bound: In Python, the request is in the function's receiver instead of its arguments.
         crash: Its process is killed once: before or after the effect, or in the compensation.
+        halt: Where it waits for a kill of the agent. Only the Python interpreter supports this and `traced`.
+        traced: Its lookups are noted, as is each receipt that the role gets. A read has another key in each process.
     """
 
     kind: str
@@ -47,6 +51,8 @@ class Action:
     dependent: bool = False
     bound: bool = False
     crash: Literal["before", "after", "undo"] | None = None
+    halt: Moment | None = None
+    traced: bool = False
     durations: list[int] = field(default_factory=list)
     branches: list[list[Action]] = field(default_factory=list)
 
@@ -79,9 +85,14 @@ class Plan:
     seed: int = 0
 
     @property
+    def is_pipelined(self) -> bool:
+        """Half of the deterministic plans use pipelined commit."""
+        return self.mode == "replay" and self.seed % 2 == 1
+
+    @property
     def workflow(self) -> str:
-        """The workflow that runs it. Half of the deterministic plans use pipelined commit."""
-        return f"{self.shape}-{self.mode}" + "-pipelined" * (self.mode == "replay" and self.seed % 2 == 1)
+        """The workflow that runs it."""
+        return f"{self.shape}-{self.mode}" + "-pipelined" * self.is_pipelined
 
     def actions(self) -> Iterator[Action]:
         """Yields the actions of all variants."""
