@@ -44,6 +44,13 @@ def test_kills_of_workers_agents_and_leaders_are_transparent(language):
     assert run(language, seeds, "--oracle") == 0
 
 
+# The mode fails unless a run loses an outcome that its role has seen.
+@pytest.mark.slow
+def test_a_kill_of_the_agent_at_every_point_of_pipelined_plans_is_transparent(capsys):
+    assert run("python", (231, 373, 405), "--oracle", "--every-point", "--nodes", "1") == 0
+    assert "31 points" in capsys.readouterr().out
+
+
 # A worker confirms the end of a cut connection, so the run does not wait for its long lease.
 @pytest.mark.slow
 def test_an_attached_worker_that_acts_after_it_is_cut_off_is_transparent(capsys):
