@@ -117,7 +117,7 @@ def test_a_thread_keeps_its_permit_after_a_timeout(client, tmp_path):
     assert new.result(TIMEOUT) is None
 
 
-@pytest.mark.parametrize("workflow", ["persistent", "relapsing"])
+@pytest.mark.parametrize("workflow", ["persistent", pytest.param("relapsing", marks=pytest.mark.slow)])
 def test_a_thread_that_hangs_does_not_keep_the_permit_from_its_own_session(client, tmp_path, workflow):
     try:
         assert client.start(f"edges.{workflow}", str(tmp_path)).result(TIMEOUT) == 2
