@@ -58,7 +58,8 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     let (error, cause, charged, allowed) = match &failure {
         Failure::Exception { error, .. } => (error.clone(), format!("role `{name}` raised {error}"), true, u32::MAX),
         Failure::Process { cause, charged } => {
-            let allowed = if env.spec.is_attached() { env.spec.max_restarts / ATTACHED_DEATH_WEIGHT } else { u32::MAX };
+            let is_weighted = *charged && env.spec.is_attached();
+            let allowed = if is_weighted { env.spec.max_restarts / ATTACHED_DEATH_WEIGHT } else { u32::MAX };
             (format!("the worker {cause}"), format!("the worker of role `{name}` {cause}"), *charged, allowed)
         }
         // The same code would repeat the violation, so one retry is enough.

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 import signal
+import subprocess
 import sys
 import threading
 import warnings
@@ -110,3 +111,30 @@ def test_a_worker_with_only_a_token_and_the_ca_follows_its_agent(tmp_path):
             assert client.start(echo, b"again").result(TIMEOUT) == b"again"
         with pytest.raises(rekindle.Unauthenticated):
             app.run(echo, token="wrong", **options)
+
+
+UNLUCKY = """
+import os, sys
+import rekindle
+
+app = rekindle.App("served-unlucky")
+
+@app.workflow
+async def flow(ctx):
+    with open("runs", "a") as runs:
+        runs.write(".")
+    if (run := os.path.getsize("runs")) < 3:
+        raise RuntimeError("not yet")
+    return run if run > 3 else os._exit(9)
+
+with app.serve(endpoints=sys.argv[1:]) as client:
+    print(client.start(flow, id="unlucky").result(or_paused=True))
+"""
+
+
+@pytest.mark.slow
+def test_one_death_of_its_worker_does_not_pause_a_role_that_has_raised(cluster, tmp_path):
+    (tmp_path / "unlucky.py").write_text(UNLUCKY)
+    command = [sys.executable, "unlucky.py", *cluster.endpoints]
+    runs = [subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT) for _ in range(2)]
+    assert [(it.returncode, it.stdout) for it in runs] == [(9, ""), (0, "4\n")], runs[1].stderr
