@@ -68,7 +68,7 @@ impl Session {
         let table = spec.recovery_table_for(&network);
         let roles = network.role_ids().zip(&network.roles).zip(journals);
         let slots = roles.map(|((id, machine), mut journal)| {
-            let past = (std::mem::take(&mut journal.begun), journal.failures);
+            let past = (std::mem::take(&mut journal.begun).into_iter().collect(), journal.failures);
             let interval_ms = spec.settings(&machine.name).and_then(|settings| settings.checkpoint_interval_ms);
             let mut track = Track::new(id, machine, journal, started);
             (track.policy, track.is_exposed) = (spec.policy(&machine.name), table.records_intents(id));

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Payload, Status};
 use crate::ids::{EntryTime, SessionId};
+use crate::shared::{Listed, Listing};
 
 /// The key of the timer behind an `after` branch starts with this.
 pub const DEADLINE_KEY: &str = "@after/";
@@ -29,7 +30,7 @@ pub struct Journal {
     /// The events since the checkpoint.
     pub events: Vec<Event>,
     /// Step attempts that have begun and have no outcome.
-    pub begun: Vec<Attempt>,
+    pub begun: Listing<Attempt>,
     /// Messages to this role that it receives after its checkpoint and that their senders do not send again.
     pub stored: Vec<StoredMessage>,
     pub failures: Failures,
@@ -210,6 +211,18 @@ pub struct Attempt {
     pub name: String,
     /// Counts from 1.
     pub number: u32,
+}
+
+impl Listed for Attempt {
+    type Tag = ();
+
+    fn key(&self) -> &str {
+        &self.key
+    }
+
+    fn tags(&self) -> impl Iterator<Item = ()> {
+        std::iter::empty()
+    }
 }
 
 impl Attempt {

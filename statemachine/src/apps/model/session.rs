@@ -27,6 +27,8 @@ use crate::shared::Shared;
 
 /// The estimated memory of an empty session. Estimates are replicated, so this does not follow the size of the type.
 const SESSION_BYTES: usize = 560;
+/// The same for a role with an empty journal.
+const ROLE_BYTES: usize = 136;
 /// The estimated memory of one role of a network.
 const PARTICIPANT_BYTES: usize = 1 << 10;
 
@@ -118,7 +120,7 @@ impl AppSession {
 
     /// Recomputes [`AppSession::bytes`]. Between calls it only grows.
     pub(crate) fn measure(&mut self) {
-        let roles = self.roles.iter().map(|role| size_of::<RoleState>() + role.journal.bytes());
+        let roles = self.roles.iter().map(|role| ROLE_BYTES + role.journal.bytes());
         let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
         let signals = self.signals.buffered.iter().map(|signal| signal.payload.size());
         let network = self.network.as_ref().map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);

@@ -73,7 +73,7 @@ impl Saved {
         let mut rollback = self.line(spec, &trace, &bounds, (rewind, now))?;
         let cut_journal = |cut: &Cut| {
             let journal = journals[cut.role.index()];
-            (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.clone())
+            (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.iter().cloned().collect())
         };
         let links = trace.links(&rollback.cuts);
         self.rollbacks().displace(&mut rollback, "", (journals.len(), &links), cut_journal);

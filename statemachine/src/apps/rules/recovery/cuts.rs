@@ -102,7 +102,7 @@ fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Even
     }
     let role = &mut session.roles[cut.role.index()];
     let removed = role.journal.events.split_off(role.journal.index_of(cut.to));
-    let open = std::mem::take(&mut role.journal.begun);
+    let open = std::mem::take(&mut role.journal.begun).into_iter().collect();
     if role.question.take().is_some() || !removed.is_empty() {
         withdraw_answers(&mut session.signals.buffered, cut);
         withdraw_waits(session, cut.role);

@@ -35,7 +35,7 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
     let role = &mut session.roles[id.index()];
     match event {
         Event::Step(outcome) => {
-            role.journal.begun.retain(|attempt| attempt.key != outcome.attempt.key);
+            role.journal.begun.remove_key(&outcome.attempt.key, |_| true);
             session.steps = session.steps.max(outcome.order);
             let call = session
                 .rollbacks
