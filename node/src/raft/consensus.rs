@@ -33,10 +33,11 @@ use self::reads::Reads;
 use self::submission::{Committed, Submission};
 use super::election_timer::LeaderActivity;
 use super::history::HistoryStore;
+use super::history::lookups::Hold;
 use super::peers::unknown_peers::PeerReports;
 use super::peers::validation::MessageValidator;
 use super::store::log_store::LogStore;
-use super::types::{Raft, endpoints};
+use super::types::{EntryBytes, Raft, endpoints};
 use crate::admission::fair_queue::FairQueue;
 use crate::runtime::mutants::Mutant;
 pub(crate) use crate::state::leadership::{Leadership, Member, Progress};
@@ -248,11 +249,16 @@ impl Consensus {
         }
     }
 
-    async fn await_clock_for(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
+    /// Encodes commands once this node may propose them.
+    async fn prepare(
+        &self,
+        commands: Vec<(Option<RequestId>, Command)>,
+    ) -> Result<(Vec<EntryBytes>, Option<Hold>), RequestError> {
+        self.takes_work()?;
         if commands.iter().any(|(_, command)| matches!(command, Command::App(_))) {
             self.await_clock().await?;
         }
-        Ok(())
+        self.encoder.encode(commands)
     }
 
     /// Commits one command.
@@ -267,9 +273,7 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<impl Stream<Item = Result<Reply, RequestError>> + Send + Unpin + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
-        self.takes_work()?;
-        self.await_clock_for(&commands).await?;
-        let (entries, hold) = self.encoder.encode(commands)?;
+        let (entries, hold) = self.prepare(commands).await?;
         let answers = Submission::begin(self.raft.clone(), entries).await?.answers();
         Ok(answers.map(move |answer| {
             // The stream keeps the lookups valid for as long as it lives.
@@ -285,9 +289,7 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<Vec<Reply>, RequestError> {
         let start = std::time::Instant::now();
-        self.takes_work()?;
-        self.await_clock_for(&commands).await?;
-        let (entries, _hold) = self.encoder.encode(commands)?;
+        let (entries, _hold) = self.prepare(commands).await?;
         let answers = self.groups.submit(entries).await?.await;
         let reply = |answer: Result<Committed, RequestError>| {
             self.replica.metrics().committed(start);
@@ -305,9 +307,7 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<impl Future<Output = Vec<Result<Committed, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
-        self.takes_work()?;
-        self.await_clock_for(&commands).await?;
-        let (entries, hold) = self.encoder.encode(commands)?;
+        let (entries, hold) = self.prepare(commands).await?;
         let bytes = entries.iter().map(|entry| entry.0.len()).sum();
         let permit =
             timeout(queue_timeout, self.fair_queue.next(caller, entries.len().div_ceil(COMMANDS_PER_WEIGHT), bytes))
