@@ -70,7 +70,10 @@ fn goes_on(site: &Site, position: u64) {
     });
     assert_eq!(session["phase"], "completed", "{session}");
     let begins = fs::read_to_string(site.path("begins")).expect("A writes it");
-    assert_eq!(begins.trim_start_matches("0\n"), format!("{}\n", position / 2), "two events a round");
+    // Large states are uploaded after the start. If that of B is late, its failed launch restarts A too.
+    let mut begins: Vec<&str> = begins.trim_start_matches("0\n").lines().collect();
+    begins.dedup();
+    assert_eq!(begins, [(position / 2).to_string()], "two events a round");
 }
 
 /// The stderr of a command that must fail.
