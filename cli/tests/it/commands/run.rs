@@ -32,6 +32,11 @@ impl Crawl {
         command
     }
 
+    /// For tests that need a finished run, whatever its length.
+    fn brief(&self, index: &str, flags: &[&str]) -> std::process::Output {
+        finish(self.command(index, flags).env("MAX_PAGES", "8"))
+    }
+
     fn index(&self, name: &str) -> Vec<u8> {
         std::fs::read(self.folder.path().join(name)).expect("the crawl leaves an index")
     }
@@ -56,7 +61,7 @@ fn names(value: &Value) -> Vec<&str> {
 fn the_output_of_a_run_provides_weights_for_an_analysis() {
     let crawl = Crawl::new();
     let run = crawl.folder.path().join("run.json");
-    std::fs::write(&run, finish(&mut crawl.command("index.json", &["-o", "json"])).stdout).expect("writable");
+    std::fs::write(&run, crawl.brief("index.json", &["-o", "json"]).stdout).expect("writable");
     let mut analyze = rekindle(["protocol", "analyze", "-o", "json"]);
     let analysis = finish(analyze.arg(example("crawler/crawler.toml")).arg("--weights").arg(run));
     assert!(analysis.status.success(), "{}", String::from_utf8_lossy(&analysis.stderr));
@@ -136,7 +141,7 @@ fn text_output_reports_the_crash_and_its_recovery() {
 #[test]
 fn a_crash_that_never_triggers_is_reported() {
     let crawl = Crawl::new();
-    let output = finish(&mut crawl.command("index.json", &["--crash", "F1@100000"]));
+    let output = crawl.brief("index.json", &["--crash", "F1@100000"]);
     let talk = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && talk.contains("did not happen") && talk.contains("F1"), "{talk}");
 }
@@ -201,7 +206,7 @@ fn a_given_data_directory_is_kept() {
     let data = crawl.folder.path().join("data");
     let flags = ["--data-dir", data.to_str().expect("UTF-8"), "-o", "json"];
     for index in ["first.json", "second.json"] {
-        let output = finish(&mut crawl.command(index, &flags));
+        let output = crawl.brief(index, &flags);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
     assert!(Path::new(&data).join("node-1").is_dir());
@@ -234,9 +239,9 @@ fn reusing_the_name_of_an_ended_session_is_refused_with_its_outcome() {
     let crawl = Crawl::new();
     let data = crawl.folder.path().join("data");
     let flags = ["--session", "nightly", "--data-dir", data.to_str().expect("UTF-8")];
-    let first = finish(&mut crawl.command("first.json", &flags));
+    let first = crawl.brief("first.json", &flags);
     assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stderr));
-    let second = finish(&mut crawl.command("second.json", &flags));
+    let second = crawl.brief("second.json", &flags);
     let talk = String::from_utf8_lossy(&second.stderr);
     assert_eq!(second.status.code(), Some(1), "{talk}");
     assert!(talk.contains("session `nightly` has completed") && talk.contains("--session"), "{talk}");
