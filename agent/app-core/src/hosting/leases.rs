@@ -82,6 +82,9 @@ fn give_back(host: &mut Host, id: InstanceId, now: EntryTime) -> Option<()> {
     if hosted.session.is_trial() {
         hosted.session.residence.release(Release::Paused { reason, retry: None });
     } else if may_leave {
+        let parked = hosted.spread.parked.iter();
+        let restarts = parked.filter_map(|(id, it)| Some((host.instances.get(id)?.role, it.restart()?.clone())));
+        host.attached.restarts.keep(placed.session, hosted.epoch, restarts.collect());
         hosted.session.residence.release(Release::Moved);
     } else if host.attached.reported.insert(id) {
         hosted.session.log(placed.role, "warning", reason, now);
@@ -116,7 +119,7 @@ pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: 
 
 /// Counts a death against each busy instance. Returns the earlier suspects among them, if they are all of one session.
 fn blame(host: &mut Host, instances: &BTreeSet<InstanceId>) -> BTreeSet<InstanceId> {
-    let (mut blamed, mut sessions) = (BTreeSet::new(), BTreeSet::new());
+    let (mut blamed, mut sessions, mut busy) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (id, placed) in instances.iter().filter_map(|id| host.instances.get_key_value(id)) {
         let Some(session) = host.sessions.get(&placed.session).map(|hosted| &hosted.session) else { continue };
         if session.is_blocked(placed.role) {
@@ -126,7 +129,8 @@ fn blame(host: &mut Host, instances: &BTreeSet<InstanceId>) -> BTreeSet<Instance
             blamed.insert(*id);
             sessions.insert(placed.session);
         }
-        host.attached.suspects.note_death(placed.session, session, placed.role);
+        busy.push((placed.session, session, placed.role));
     }
+    host.attached.suspects.note_death(&busy);
     if sessions.len() == 1 { blamed } else { BTreeSet::new() }
 }

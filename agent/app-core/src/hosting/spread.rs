@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rekindle_statemachine::apps::directive::ToLeader;
 use rekindle_statemachine::apps::spread::{Delegation, DelegationId, Seat, Stage};
 use rekindle_statemachine::ids::{EntryTime, Generation};
-use rekindle_wire::frames::{InstanceId, ToWorker};
+use rekindle_wire::frames::{InstanceId, Restart, ToWorker};
 
 use super::Effect;
 use super::handover::Survivor;
@@ -40,6 +40,16 @@ pub(super) struct ParkedInstance {
     pub(super) since: EntryTime,
     pub(super) marks: Vec<Mark>,
     pub(super) frames: Vec<(ToWorker, Bytes)>,
+}
+
+impl ParkedInstance {
+    /// Why its role restarts.
+    pub(super) fn restart(&self) -> Option<&Restart> {
+        self.frames.iter().find_map(|(header, _)| match header {
+            ToWorker::Start { recovery, .. } => recovery.as_deref(),
+            _ => None,
+        })
+    }
 }
 
 pub(super) enum Location {

@@ -379,6 +379,13 @@ impl Session {
         stability::is_at_checkpoint(&self.slots[id.index()], &self.stores.calls)
     }
 
+    /// Gives the role's first instance a reason from the previous assignment.
+    pub(crate) fn explain_start(&mut self, id: RoleId, restart: Restart) {
+        if let Some(role) = self.slots.get_mut(id.index()).and_then(|slot| slot.role.as_mut()) {
+            role.restart.get_or_insert(restart);
+        }
+    }
+
     /// Like [`Session::evacuate`], but at the deadline even a nondeterministic role leaves. Call it until the instance has left.
     pub(crate) fn vacate(&mut self, id: RoleId, restart: Restart, deadline: EntryTime, now: EntryTime) {
         let would_roll_back = !self.is_at_checkpoint(id);

@@ -1,5 +1,7 @@
 //! The simulation with attached workers, which nothing can kill: they are cut off or frozen, and act afterwards.
 
+use std::collections::BTreeSet;
+
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -151,15 +153,22 @@ fn a_restart_before_the_end_of_a_lease_is_caught() {
 }
 
 /// A worker dies as soon as it gets the poisoned session, before its other sessions have made progress.
-#[test]
-fn only_the_session_that_kills_its_workers_pauses() {
+/// What 20 seconds on one attached worker came to.
+struct Ordeal {
+    paused: Vec<String>,
+    deaths: usize,
+    /// The sessions in the last worker.
+    hosted: BTreeSet<String>,
+}
+
+/// The worker dies when `is_fatal` holds for its sessions and the deaths so far. Sessions named `slow…` never finish their work.
+fn ordeal(names: &[String], is_fatal: impl Fn(&BTreeSet<String>, usize) -> bool) -> Ordeal {
     let mut cluster = Cluster::with(spec());
     let mut agents = [Agent::<Processes>::new(cluster.register("east", 1))];
-    let names = ["first", "poison", "last"];
     for name in names {
         cluster.start(Start { host: Some(agents[0].host.clone()), ..world::start(name) }).expect("started");
     }
-    let mut deaths = 0;
+    let (mut deaths, mut hosted) = (0, BTreeSet::new());
     for _ in 0..1_000 {
         cluster.now.0 += 20;
         send_directives(&mut cluster, &mut agents);
@@ -174,14 +183,18 @@ fn only_the_session_that_kills_its_workers_pauses() {
         agent.report(&mut cluster);
         let (&id, process) = agent.workers.iter_mut().next().expect("a worker");
         while process.read(&mut Outside::default()) {}
-        let is_poisoned = |it: &Instance| it.identity.as_ref().is_some_and(|(session, ..)| session == "poison");
-        if process.instances.values().any(is_poisoned) {
+        let session = |it: &Instance| it.identity.as_ref().map(|(session, ..)| session.clone());
+        hosted = process.instances.values().filter_map(session).collect();
+        if is_fatal(&hosted, deaths) {
             deaths += 1;
             agent.workers.clear();
             let cause = CUT_OFF.to_owned();
             agent.engine.disconnect_worker(id, Disconnection { cause, lease_ends: cluster.now, is_fault: false });
         } else {
             for (&instance, model) in &mut process.instances {
+                if session(model).is_some_and(|name| name.starts_with("slow")) {
+                    continue;
+                }
                 model.idle();
                 for (header, body) in model.out.drain(..) {
                     agent.engine.accept(id, Frame { instance, header, body }, cluster.now);
@@ -189,6 +202,22 @@ fn only_the_session_that_kills_its_workers_pauses() {
             }
         }
     }
-    let is_paused = names.map(|name| cluster.get(name).expect("it exists").0.status == Status::Paused);
-    assert_eq!((is_paused, deaths), ([false, true, false], 4));
+    let is_paused = |name: &&String| cluster.get(name).expect("it exists").0.status == Status::Paused;
+    Ordeal { paused: names.iter().filter(is_paused).cloned().collect(), deaths, hosted }
+}
+
+#[test]
+fn only_the_session_that_kills_its_workers_pauses() {
+    for (sessions, deaths) in [(3, 4), (16, 5), (64, 6)] {
+        let names: Vec<_> = (0..sessions).map(|number| format!("quick-{number}")).collect();
+        let found = ordeal(&names, |hosted, _| hosted.contains("quick-1"));
+        assert_eq!((found.paused, found.deaths), (vec!["quick-1".to_owned()], deaths));
+    }
+}
+
+#[test]
+fn many_innocent_suspects_restart_within_a_few_turns() {
+    let names: Vec<_> = (0..64).map(|number| format!("slow-{number}")).collect();
+    let found = ordeal(&names, |hosted, deaths| hosted.len() == names.len() && deaths < 2);
+    assert_eq!((found.paused.len(), found.deaths, found.hosted.len()), (0, 2, names.len()));
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the instances of a disconnected worker count as running until it confirms their end or its lease expires. Its frames are ignored.
 
+mod restarts;
 mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,7 @@ use rekindle_statemachine::apps::attachment::WorkerGrant;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::InstanceId;
 
+use self::restarts::PendingRestarts;
 pub(super) use self::suspects::Suspects;
 use super::ProcessId;
 
@@ -21,6 +23,7 @@ pub(super) struct Attached {
     /// Those of them whose wait has been logged.
     pub(super) reported: BTreeSet<InstanceId>,
     pub(super) suspects: Suspects,
+    pub(super) restarts: PendingRestarts,
     pub(super) check_at: Option<EntryTime>,
 }
 

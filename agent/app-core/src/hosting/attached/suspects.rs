@@ -1,4 +1,7 @@
-//! Finds the session that kills attached workers. Suspects cannot get processes of their own, so they restart one at a time instead.
+//! Finds the session that kills attached workers. Suspects cannot get processes of their own, so they take turns instead.
+//!
+//! A fraction of one death's suspects runs at a time. The innocent ones thus need a few turns, however many they are, and each further
+//! death narrows the search until the culprit runs alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +12,8 @@ use crate::session::Session;
 
 /// A role is a suspect after it was busy in this many dying workers without progress in between.
 const SUSPECT_DEATHS: u32 = 2;
+/// The suspects of one death need this many turns.
+const ROUNDS: usize = 4;
 /// How long a suspect that makes no progress delays the next one. Each further death quadruples it.
 const FIRST_TURN_MS: u64 = 2_000;
 const MAX_TURN_MS: u64 = 600_000;
@@ -19,8 +24,8 @@ const MAX_RECORDS: usize = 65_536;
 pub(in crate::hosting) struct Suspects {
     /// The records outlive assignments, because a session leaves the agent while its only worker restarts.
     deaths: BTreeMap<(Generation, RoleId), Deaths>,
-    /// By app: the suspect that started last, and the end of its turn.
-    turns: BTreeMap<String, (Generation, EntryTime)>,
+    /// By app.
+    turns: BTreeMap<String, Turns>,
 }
 
 #[derive(Debug)]
@@ -28,28 +33,58 @@ struct Deaths {
     count: u32,
     /// The role's highest position at the last one.
     position: u64,
+    /// How many suspected sessions may run at once while this one does.
+    concurrency: usize,
+}
+
+#[derive(Debug, Default)]
+struct Turns {
+    /// The end of each running suspect's turn, by its concurrency and session.
+    holders: BTreeMap<(usize, Generation), EntryTime>,
+    pruned_at: Option<EntryTime>,
 }
 
 impl Suspects {
-    fn count(&self, id: Generation, session: &Session, role: RoleId) -> u32 {
-        self.deaths.get(&(id, role)).filter(|it| it.position >= session.max_position(role)).map_or(0, |it| it.count)
+    fn record(&self, id: Generation, session: &Session, role: RoleId) -> Option<&Deaths> {
+        self.deaths.get(&(id, role)).filter(|it| it.position >= session.max_position(role))
+    }
+
+    fn suspicion(&self, id: Generation, session: &Session, role: RoleId) -> Option<&Deaths> {
+        self.record(id, session, role).filter(|it| it.count >= SUSPECT_DEATHS)
     }
 
     pub(in crate::hosting) fn is_suspect(&self, id: Generation, session: &Session, role: RoleId) -> bool {
-        self.count(id, session, role) >= SUSPECT_DEATHS
+        self.suspicion(id, session, role).is_some()
     }
 
-    pub(in crate::hosting) fn note_death(&mut self, id: Generation, session: &Session, role: RoleId) {
-        let deaths = Deaths { count: self.count(id, session, role) + 1, position: session.max_position(role) };
-        if self.deaths.len() >= MAX_RECORDS {
-            self.deaths.pop_first();
+    /// Counts the death of a worker against the roles that were busy in it.
+    pub(in crate::hosting) fn note_death(&mut self, busy: &[(Generation, &Session, RoleId)]) {
+        let mut counts = BTreeMap::new();
+        for &(id, session, role) in busy {
+            let count = self.record(id, session, role).map_or(0, |it| it.count) + 1;
+            counts.entry(id).and_modify(|highest| *highest = count.max(*highest)).or_insert(count);
         }
-        self.deaths.insert((id, role), deaths);
-        self.turns.retain(|_, (holder, _)| *holder != id);
+        // Earlier suspects are divided among themselves, so that new ones do not widen the search again.
+        let earlier = counts.values().filter(|count| **count > SUSPECT_DEATHS).count();
+        let new = counts.values().filter(|count| **count == SUSPECT_DEATHS).count();
+        for &(id, session, role) in busy {
+            let deaths = Deaths {
+                count: self.record(id, session, role).map_or(0, |it| it.count) + 1,
+                position: session.max_position(role),
+                concurrency: if counts[&id] > SUSPECT_DEATHS { earlier } else { new }.div_ceil(ROUNDS),
+            };
+            if self.deaths.len() >= MAX_RECORDS {
+                self.deaths.pop_first();
+            }
+            self.deaths.insert((id, role), deaths);
+        }
+        for turns in self.turns.values_mut() {
+            turns.holders.retain(|(_, holder), _| !counts.contains_key(holder));
+        }
     }
 
-    /// Whether an instance of the role may start now. A suspect then takes its app's turn. The advancing sessions have inputs left, so they
-    /// do not count as waiting.
+    /// Whether an instance of the role may start now. A suspect then takes one of its app's turns. The advancing sessions have inputs left,
+    /// so they do not count as waiting.
     pub(in crate::hosting) fn admit<'a>(
         &mut self,
         app: &str,
@@ -58,17 +93,27 @@ impl Suspects {
         advancing: &BTreeSet<Generation>,
         now: EntryTime,
     ) -> bool {
-        let count = sessions(id).map_or(0, |session| self.count(id, session, role));
-        let Some(further) = count.checked_sub(SUSPECT_DEATHS) else { return true };
-        if let Some(&(holder, ends)) = self.turns.get(app)
-            && let Some(session) = sessions(holder).filter(|_| holder != id && now < ends)
-            && session.network().role_ids().any(|role| self.is_suspect(holder, session, role))
-            && (advancing.contains(&holder) || session.network().role_ids().any(|role| !session.is_blocked(role)))
-        {
-            return false;
+        let Some(session) = sessions(id) else { return true };
+        let Some(&Deaths { count, .. }) = self.suspicion(id, session, role) else { return true };
+        let suspicions = session.network().role_ids().filter_map(|role| self.suspicion(id, session, role));
+        let concurrency = suspicions.map(|it| it.concurrency).min().unwrap_or(1);
+        let (app, mut turns) = self.turns.remove_entry(app).unwrap_or_else(|| (app.to_owned(), Turns::default()));
+        if turns.pruned_at.replace(now) != Some(now) {
+            turns.holders.retain(|&(_, holder), ends| {
+                sessions(holder).filter(|_| now < *ends).is_some_and(|session| {
+                    let roles = || session.network().role_ids();
+                    roles().any(|role| self.is_suspect(holder, session, role))
+                        && (advancing.contains(&holder) || roles().any(|role| !session.is_blocked(role)))
+                })
+            });
         }
-        let turn_ms = FIRST_TURN_MS.saturating_mul(4_u64.saturating_pow(further)).min(MAX_TURN_MS);
-        self.turns.insert(app.to_owned(), (id, EntryTime(now.0 + turn_ms)));
-        true
+        let limit = turns.holders.keys().next().map_or(concurrency, |(lowest, _)| concurrency.min(*lowest));
+        let is_admitted = turns.holders.len() < limit || turns.holders.contains_key(&(concurrency, id));
+        if is_admitted {
+            let turn_ms = FIRST_TURN_MS.saturating_mul(4_u64.saturating_pow(count - SUSPECT_DEATHS)).min(MAX_TURN_MS);
+            turns.holders.insert((concurrency, id), EntryTime(now.0 + turn_ms));
+        }
+        self.turns.insert(app, turns);
+        is_admitted
     }
 }

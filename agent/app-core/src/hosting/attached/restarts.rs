@@ -1,0 +1,29 @@
+//! Remembers why roles were restarting when their sessions left for want of a worker, so that their recovery hooks still run.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::ids::{Epoch, Generation};
+use rekindle_wire::frames::Restart;
+
+/// The oldest sessions are dropped beyond this.
+const MAX_SESSIONS: usize = 65_536;
+
+#[derive(Debug, Default)]
+pub(in crate::hosting) struct PendingRestarts(BTreeMap<Generation, (Epoch, Vec<(RoleId, Restart)>)>);
+
+impl PendingRestarts {
+    pub(in crate::hosting) fn keep(&mut self, id: Generation, epoch: Epoch, restarts: Vec<(RoleId, Restart)>) {
+        if !restarts.is_empty() {
+            self.0.insert(id, (epoch, restarts));
+        }
+        if self.0.len() > MAX_SESSIONS {
+            self.0.pop_first();
+        }
+    }
+
+    /// Empty if another agent has had the session in between.
+    pub(in crate::hosting) fn take(&mut self, id: Generation, epoch: Epoch) -> Vec<(RoleId, Restart)> {
+        self.0.remove(&id).filter(|(left, _)| left.0 + 1 == epoch.0).map(|(_, restarts)| restarts).unwrap_or_default()
+    }
+}
