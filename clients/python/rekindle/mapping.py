@@ -286,6 +286,9 @@ async def _record_crash(items: list[Any], model: Any) -> None:
     A result counts as progress, so the search for an item that kills its process does not use up `max_restarts`.
     """
     attempt = current_attempt.get()
+    if attempt is not None and attempt.call.run.resources.lease is not None:
+        # The items of an attached worker share its process, so a crash is evidence against none of them.
+        raise NotExecuted
     if attempt is None or not attempt.call.was_interrupted:
         # The previous attempt has timed out.
         raise NotExecuted

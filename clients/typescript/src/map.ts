@@ -219,6 +219,8 @@ class Worker {
 
 /** A result counts as progress, so the search for an item that kills its process does not use up `maxRestarts`. */
 function recordCrash(): null {
+  // The items of an attached worker share its process, so a crash is evidence against none of them.
+  if (scope.getStore()?.instance.environment.isFenced !== undefined) throw new NotExecuted();
   if (scope.getStore()?.attempt?.followsCrash) return null;
   // The previous attempt has timed out.
   throw new NotExecuted();
