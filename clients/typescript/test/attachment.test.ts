@@ -24,7 +24,7 @@ test("a connection ends by itself when its lease is not renewed", async () => {
     socket.once("data", () => frameWriter<object>(socket)(0n, { type: "attached", connection: "c", lease_ms: 50 }));
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const dial = { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, ca: undefined, attach: {} };
+  const dial = { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, ca: undefined, attach: {}, mayExit: false };
   const thread = new SocketThread();
   const { code } = await new Attachment(appOf(async () => 0), {}, thread, dial).closed.promise;
   await thread.stop();

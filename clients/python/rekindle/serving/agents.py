@@ -42,6 +42,10 @@ class AgentLink:
         """Is set while the worker is attached."""
         self.refusal: ClientError | None = None
         self.problem = ""
+        self.blocked_since = math.inf
+        """Since when the roles' loop has kept the worker from reconnecting."""
+        self.was_stopped = False
+        """The agent would have killed a worker of its own."""
         self._name = name
         self._registry = registry
         self._roles = roles
@@ -75,7 +79,9 @@ class AgentLink:
     def _can_work(self) -> bool:
         # An embedded cluster takes a closed socket for the end of its steps, and would start them a second time.
         has_unfenced_steps = any(lease.running_steps and not lease.seconds for lease in self._unconfirmed.values())
-        return not has_unfenced_steps and self._roles.stall() is None
+        stall = self._roles.stall()
+        self.blocked_since = min(self.blocked_since, now()) if stall and stall.entries else math.inf
+        return not has_unfenced_steps and stall is None
 
     def _attend(self, address: str) -> Header:
         """Serves one connection, and returns why it ended. A node relays to an agent that is unreachable from here."""
@@ -155,6 +161,7 @@ class AgentLink:
     def _note(self, farewell: Header) -> None:
         code, message = farewell.get("code", ""), farewell.get("message", "")
         self.refusal = _REFUSALS[code](message) if code in _REFUSALS else None
+        self.was_stopped = code == "stopped"
         if code == "unregistered":
             self._registry.is_outdated.set()
         if self._stop_at == math.inf and message != self.problem:

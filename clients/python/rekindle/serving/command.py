@@ -48,12 +48,16 @@ def serve(target: str, module: str | None, variable: str | None, grace: str, **o
 def _serve_until_interrupted(app: App, **options: Any) -> None:
     while True:
         try:
-            with app.serve(**options):
+            serving = app.serve(**options)
+            with serving:
                 gc.freeze()
                 _logger.info("serving app `%s`, version `%s`", app.name, options["version"] or "default")
-                while True:
+                while not serving.is_blocked or sys.gettrace() is not None:
                     # Python handles a signal that another thread has received only when this one wakes.
                     time.sleep(0.5)
+                _logger.error("exiting, because the event loop stays blocked; move blocking calls to a thread")
+                # A shutdown would wait for that loop.
+                os._exit(1)
         except Unavailable as error:
             if not (options["endpoints"] or os.environ.get("REKINDLE_ENDPOINTS")):
                 raise

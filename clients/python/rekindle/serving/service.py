@@ -31,6 +31,11 @@ class Serving:
         self._options = options
         self._worker: Worker | None = None
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether code that blocks the roles' event loop keeps the worker disconnected. Only a new process ends that."""
+        return self._worker is not None and self._worker.is_blocked()
+
     def __enter__(self) -> Client:
         with self._starting(None) as worker:
             from ..client.sync import Client

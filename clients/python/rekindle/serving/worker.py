@@ -25,6 +25,7 @@ from .roles import RoleThread
 _MIN_INTERVAL = 0.02
 _LOCATE_INTERVAL = 2.0
 _SLOW_STOP_SECONDS = 1.0
+_BLOCKED_SECONDS = 5.0
 _MAX_GRACE_SECONDS = 365 * 86400.0
 _logger = logging.getLogger("rekindle")
 
@@ -64,6 +65,12 @@ class Worker:
         self._news.set()
         if self._registry is not None:
             self._registry.close()
+
+    def is_blocked(self) -> bool:
+        """Whether the roles' loop stays blocked, although an agent has stopped the worker or none is left."""
+        links = self._links.copy().values()
+        is_attached = any(link.lease is not None for link in links)
+        return any(now() > it.blocked_since + _BLOCKED_SECONDS and (it.was_stopped or not is_attached) for it in links)
 
     def _run(self, options: Options, revision: Revision) -> None:
         failure: BaseException = Unavailable("the worker was stopped before it had attached")

@@ -10,7 +10,7 @@ export async function runWorker(app: App, args: string[]): Promise<void> {
   const text = { type: "string" } as const;
   const { values } = parseArgs({ args, options: { version: text, grace: text, role: { ...text, multiple: true } } });
   const { version, grace, role: roles } = values as { version?: string; grace?: string; role?: string[] };
-  const serving = await serve(app, { version, grace, roles });
+  const serving = await serve(app, { version, grace, roles }, true);
   const signalled = new Promise((resolve) => process.once("SIGTERM", resolve).once("SIGINT", resolve));
   console.error(`serving app ${app.name}`);
   await signalled;

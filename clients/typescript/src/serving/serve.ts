@@ -57,7 +57,7 @@ export class Serving extends Client {
 }
 
 /** @internal */
-export async function serve(app: App, options: ServeOptions = {}): Promise<Serving> {
+export async function serve(app: App, options: ServeOptions = {}, ownsProcess = false): Promise<Serving> {
   const { state, version, roles = [], grace = "25s", endpoints, timeout, token, tokenFile, secretFile, tlsDir, ...rest } = options;
   const [misspelt] = Object.keys(rest);
   if (misspelt !== undefined) throw new UsageError(`\`serve\` and \`run\` have no option \`${misspelt}\``);
@@ -71,7 +71,7 @@ export async function serve(app: App, options: ServeOptions = {}): Promise<Servi
     await embedded?.binary.stop();
   };
   try {
-    service = new Service(app, request, resolveSettings(access), { state, returnsEveryResult: roles.length > 0 });
+    service = new Service(app, request, resolveSettings(access), { state, returnsEveryResult: roles.length > 0 }, ownsProcess);
     await service.start();
     return new Serving(access, stop);
   } catch (error) {

@@ -1,5 +1,6 @@
 /** Registers an app, and keeps one connection to each agent that hosts it. */
 
+import { url as debuggerUrl } from "node:inspector";
 import { hostname } from "node:os";
 import { setTimeout } from "node:timers/promises";
 
@@ -54,6 +55,7 @@ export class Service {
     private readonly request: RequestOf<"RegisterWorker">,
     private readonly settings: Settings,
     private readonly environment: Environment,
+    private readonly ownsProcess: boolean,
   ) {
     this.#router = new Router(settings);
   }
@@ -121,7 +123,8 @@ export class Service {
     const failures: string[] = [];
     for (const address of new Set([agent.route, this.#addresses.get(agent.name), ...this.settings.endpoints])) {
       if (!address || this.#isStopping) continue;
-      const dial = { address, ca: this.settings.tls?.ca.toString(), attach: this.#attachFrame(agent) };
+      const mayExit = this.ownsProcess && debuggerUrl() === undefined;
+      const dial = { address, ca: this.settings.tls?.ca.toString(), attach: this.#attachFrame(agent), mayExit };
       const attachment = new Attachment(this.app, this.environment, this.#thread, dial);
       this.#attachments.add(attachment);
       const connection = await attachment.accepted.promise;

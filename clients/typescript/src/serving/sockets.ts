@@ -6,6 +6,7 @@ import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 
 import { frameWriter, readFrames } from "../worker/transport/connection.js";
 import type { ToWorker, Write } from "../worker/transport/frames.js";
+import { exitIfBlocked } from "./blockage.js";
 import { Lease, monotonicMs } from "./lease.js";
 
 const CONNECT_TIMEOUT_MS = 2000;
@@ -22,6 +23,8 @@ export interface Dial {
   ca: string | undefined;
   attach: object;
   lease: SharedArrayBuffer;
+  /** Whether to end the process if its event loop stays blocked. */
+  mayExit: boolean;
 }
 
 /** Without a code, the agent has not answered. */
@@ -37,6 +40,7 @@ export type Received = [id: bigint, header: ToWorker | Attached | Closed, conten
 
 /** When the main thread last ran its timers. */
 const heartbeat = workerData as BigInt64Array;
+const leased = new Set<Line>();
 
 class Line {
   readonly #socket: Socket;
@@ -86,6 +90,7 @@ class Line {
     clearTimeout(this.#timer);
     if (leaseMs === 0) return;
     this.#leaseMs = leaseMs;
+    leased.add(this);
     this.#extend(0);
     this.#timer = setInterval(() => this.#renew(), leaseMs / RENEWALS_PER_LEASE);
   }
@@ -123,6 +128,7 @@ class Line {
     clearTimeout(this.#timer);
     this.#socket.destroy();
     this.#pass([0n, { type: "close", code, message }]);
+    if (leased.delete(this) && this.dial.mayExit && (code === "stopped" || leased.size === 0)) exitIfBlocked(heartbeat);
   }
 }
 

@@ -1,0 +1,22 @@
+/** Ends a worker that owns its process and stays blocked, because it could never reconnect. Runs in the thread of the sockets. */
+
+import { writeSync } from "node:fs";
+import { Session } from "node:inspector";
+
+const BLOCKED_MS = 5000;
+const EXIT_TIMEOUT_MS = 1000;
+
+/** @param heartbeat When the main thread last ran its timers. */
+export function exitIfBlocked(heartbeat: BigInt64Array): void {
+  const last = Atomics.load(heartbeat, 0);
+  setTimeout(() => Atomics.load(heartbeat, 0) === last && exit(), BLOCKED_MS);
+}
+
+function exit(): void {
+  writeSync(2, "error: exiting, because the event loop stays blocked; move blocking calls to a thread\n");
+  // The inspector cannot interrupt native code, and the first process of a container ignores its own SIGKILL.
+  const session = new Session() as Session & { connectToMainThread(): void };
+  session.connectToMainThread();
+  session.post("Runtime.evaluate", { expression: "process.exit(1)" });
+  setTimeout(() => process.kill(process.pid, "SIGKILL"), EXIT_TIMEOUT_MS);
+}
