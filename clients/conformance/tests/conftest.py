@@ -2,11 +2,10 @@
 
 import contextlib
 import functools
-import os
 from pathlib import Path
 
 import pytest
-from suites import APPS, LANGUAGES, Session
+from suites import APPS, IS_ATTACHED, LANGUAGES, Session
 
 from tools.cluster import Dev, Supervisor, until
 
@@ -29,7 +28,7 @@ def attach(cluster, workers, logs, file):
 def cluster(tmp_path_factory):
     """Deploys each file only once. `admin` is its client."""
     with Dev(APPS / "scenarios.py") as cluster, cluster.client() as cluster.admin, contextlib.ExitStack() as workers:
-        if os.environ.get("CONFORMANCE_ATTACHED"):
+        if IS_ATTACHED:
             cluster.deploy = functools.partial(attach, cluster, workers, tmp_path_factory.mktemp("workers"))
         cluster.deploy = functools.cache(cluster.deploy)
         yield cluster

@@ -1,5 +1,6 @@
 """The apps of each language, and the sessions that play their scenarios."""
 
+import os
 import urllib.request
 from pathlib import Path
 
@@ -7,6 +8,8 @@ from tools.cluster import TIMEOUT, binary, until
 
 APPS = Path(__file__).resolve().parents[1] / "apps"
 BINARY = binary()
+# All roles of an app then share one process.
+IS_ATTACHED = bool(os.environ.get("CONFORMANCE_ATTACHED"))
 
 # The file that `rekindle deploy` takes for the app SUITE-LANGUAGE. `{}` stands for the suite.
 LANGUAGES = {

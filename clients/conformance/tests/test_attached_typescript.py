@@ -9,7 +9,7 @@ import pytest
 from suites import APPS, BINARY, reaches, result
 
 import rekindle
-from tools.cluster import ROOT, TIMEOUT, Cluster, environment, until
+from tools.cluster import ROOT, TIMEOUT, Cluster, Supervisor, environment, until
 
 pytestmark = pytest.mark.slow
 LEASE_TTL_MS = 3000
@@ -125,6 +125,14 @@ def test_a_wrong_token_or_option_is_refused(workers):
         worker = workers.launch("node", APPS / "served.mjs", json.dumps(options), **workers.access("another"))
         assert worker.wait(TIMEOUT) == 1
         assert complaint in workers.read("log")
+
+
+def test_a_worker_command_that_stays_blocked_exits_and_its_successor_continues(tmp_path):
+    log, job = tmp_path / "log", {"scenario": "blocks", "directory": str(tmp_path), "crash": "none"}
+    with Cluster(tmp_path, nodes=1) as cluster, Supervisor(cluster, log, APPS / "faults.ts"), cluster.client() as client:
+        until(lambda: "serving app" in log.read_text())
+        assert result(client.start("faults-typescript", job)) == "STEP_TIMEOUT"
+    assert log.read_text().count("the event loop stays blocked") == 1
 
 
 def release(directory, old="", new=""):

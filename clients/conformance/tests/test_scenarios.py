@@ -4,7 +4,7 @@ import itertools
 import uuid
 
 import pytest
-from suites import reaches, result
+from suites import IS_ATTACHED, reaches, result
 
 import rekindle
 from tools.cluster import TIMEOUT, until
@@ -25,7 +25,9 @@ def test_messages_arrive_unchanged(session):
 def test_each_crashed_role_replays_alone(session, crash):
     handle = session.start("messages", crash, VALUES)
     assert result(handle) == VALUES
-    assert restarted(handle) == session.crashes() == ["left", "main", "right"]
+    assert session.crashes() == ["left", "main", "right"]
+    roles_per_crash = 3 if IS_ATTACHED and crash == "kill" and session.app != "scenarios-rust" else 1
+    assert restarted(handle) == sorted(session.crashes() * roles_per_crash)
 
 
 def test_bytes_travel_as_bytes_beyond_the_initial_credit(session, crash):

@@ -6,7 +6,7 @@ import subprocess
 import urllib.error
 
 import pytest
-from suites import APPS, BINARY, post, result
+from suites import IS_ATTACHED, APPS, BINARY, post, result
 
 import rekindle
 from tools.cluster import TIMEOUT, until
@@ -208,6 +208,11 @@ def test_a_map_writes_each_result_in_order_and_sets_bad_items_aside(cluster, tmp
         {"index": 1, "item": -1, "error": "its worker crashed 3 times"},
         {"index": 3, "item": 0, "error": "RangeError: zero"},
     ]
+    if IS_ATTACHED:
+        with pytest.raises(rekindle.SessionPaused, match="exited or lost its connection"):
+            result(handle)
+        handle = cluster.admin.start(f"{app}.invert", {"numbers": [1, 0, 2, 0, 3], "path": str(path)})
+        dead_letters[0] = dead_letters[1] | {"index": 1}
     assert result(handle) == {"succeeded": 3, "results": [], "deadLetters": dead_letters}
     assert path.read_text().splitlines() == ["number,text", *(f'{n},"is {12 // n}, ""roughly"""' for n in (1, 2, 3))]
     assert handle.query() == {"done": 5, "total": 5, "dead_letters": 2}

@@ -13,7 +13,7 @@ import pytest
 import uvloop
 
 import rekindle
-from tools.cluster import TIMEOUT, Cluster, until
+from tools.cluster import TIMEOUT, Cluster, Supervisor, until
 
 
 def process_settings():
@@ -138,3 +138,95 @@ def test_one_death_of_its_worker_does_not_pause_a_role_that_has_raised(cluster, 
     command = [sys.executable, "unlucky.py", *cluster.endpoints]
     runs = [subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT) for _ in range(2)]
     assert [(it.returncode, it.stdout) for it in runs] == [(9, ""), (0, "4\n")], runs[1].stderr
+
+
+BLOCKED = """
+import time
+import rekindle
+
+app = rekindle.App("served-blocked")
+
+
+async def block():
+    time.sleep(3600)
+
+
+@app.workflow
+async def flow(ctx):
+    try:
+        await ctx.step("block", block, timeout=1)
+    except rekindle.StepTimeout:
+        return "timed out"
+"""
+
+
+@pytest.mark.slow
+def test_a_worker_command_that_stays_blocked_exits_and_its_successor_continues(cluster, tmp_path):
+    (tmp_path / "blocked.py").write_text(BLOCKED)
+    log = tmp_path / "log"
+    with Supervisor(cluster, log, tmp_path / "blocked.py"), cluster.client() as client:
+        until(lambda: "serving app" in log.read_text())
+        assert client.start("served-blocked").result(TIMEOUT, or_paused=True) == "timed out"
+    assert log.read_text().count("the event loop stays blocked") == 1
+
+
+NEIGHBOURS = """
+import os, pathlib, sys, time
+import rekindle
+
+app = rekindle.App("served-neighbours")
+
+
+@app.map(workers=2)
+def double(item):
+    started = pathlib.Path(str(os.getpid()))
+    if sys.argv[1] == "fixed":
+        return 2 * item
+    if item == 1:
+        started.touch()
+        time.sleep(3600)
+    while not started.exists():
+        time.sleep(0.01)
+    os._exit(9)
+
+
+print(app.run(double, [1, 2], id="neighbours").results)
+"""
+
+
+@pytest.mark.slow
+def test_an_item_is_no_dead_letter_because_its_neighbour_kills_the_process(tmp_path):
+    (tmp_path / "neighbours.py").write_text(NEIGHBOURS)
+    commands = [[sys.executable, "neighbours.py", state] for state in 3 * ["broken"] + ["fixed"]]
+    runs = [subprocess.run(it, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT) for it in commands]
+    assert [(it.returncode, it.stdout) for it in runs] == 3 * [(9, "")] + [(0, "[2, 4]\n")], runs[-1].stderr
+
+
+RECOVERING = """
+import os, sys
+import rekindle
+
+app = rekindle.App("served-recovering")
+
+
+@app.workflow
+async def flow(ctx):
+    if sys.argv[1] == "broken":
+        os._exit(9)
+    return ctx.recovery and ctx.recovery.reason
+
+
+print(app.run(flow, id="recovering", endpoints=sys.argv[2:]))
+"""
+
+
+@pytest.mark.slow
+def test_a_role_learns_of_its_crash_although_its_session_had_to_wait_for_a_worker(cluster, tmp_path):
+    def run(state):
+        command = [sys.executable, "recovering.py", state, *cluster.endpoints]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
+
+    (tmp_path / "recovering.py").write_text(RECOVERING)
+    assert run("broken").returncode == 9
+    until(lambda: cluster.json("session", "show", "recovering")["status"] == "queued")
+    assert run("fixed").stdout == "crash\n"
