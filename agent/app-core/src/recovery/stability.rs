@@ -24,11 +24,19 @@ const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
 /// Throttles the computation of the line: every this many events add a millisecond to the delay before the next one.
 const EVENTS_PER_MS: usize = 200;
 
-/// Whether other roles' checkpoints have to wait for those of this one.
-fn is_anchor(slot: &Slot, has_room: bool) -> bool {
-    let (track, has_returned) = (&slot.track, slot.role.as_ref().is_some_and(Role::has_returned));
-    // A role that can replay needs no checkpoints, so it must not keep the other roles' checkpoints from being committed.
-    track.is_nondeterministic() || (track.policy == Policy::ReplayOrRollBack && has_room && !has_returned)
+/// For each role, whether other roles' checkpoints have to wait for its own.
+///
+/// A role that rolls back only if its replay differs needs no checkpoints, so it holds the others back only while their journals are
+/// short. It can be replayed after its return too, but never saves again, so then it also yields to checkpoints that are indispensable.
+fn anchors(slots: &[Slot], env: &Env, channels: &Channels) -> Vec<bool> {
+    let has_room = slots.iter().all(|slot| slot.track.len() < limits::JOURNAL_EVENTS / 8)
+        && channels.retained_bytes() < limits::RETAINED_BYTES / 4;
+    let needs_checkpoints = !env.borders.is_empty() || slots.iter().any(|slot| slot.track.is_nondeterministic());
+    let is_anchor = |Slot { track, role, .. }: &Slot| {
+        let yields = !has_room || (needs_checkpoints && role.as_ref().is_some_and(Role::has_returned));
+        track.is_nondeterministic() || (track.policy == Policy::ReplayOrRollBack && !yields)
+    };
+    slots.iter().map(is_anchor).collect()
 }
 
 /// Whether a checkpoint is a return that leaves the role's journal in place. Senders then have to keep their messages to the role.
@@ -78,11 +86,10 @@ pub(crate) fn commit(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_urge
     }
     let events: usize = slots.iter().map(|slot| slot.track.len()).sum();
     let has_waited = is_urgent || schedule.waits_since.is_some_and(|since| now.0 >= since.0 + RECEIVER_WAIT_MS);
-    let has_room = slots.iter().all(|slot| slot.track.len() < limits::JOURNAL_EVENTS / 8)
-        && stores.channels.retained_bytes() < limits::RETAINED_BYTES / 4;
-    let (chosen, behind) = choose(slots, env, &stores.channels, has_room, has_waited);
+    let anchors = anchors(slots, env, &stores.channels);
+    let (chosen, behind) = choose(slots, env, &stores.channels, &anchors, has_waited);
     let is_left_out = |(slot, chosen): (&Slot, &Option<Checkpoint>)| {
-        is_anchor(slot, has_room) && chosen.is_none() && !slot.track.tentative().is_empty()
+        anchors[slot.track.role.index()] && chosen.is_none() && !slot.track.tentative().is_empty()
     };
     let schedule = &mut stores.checkpointer.schedule;
     schedule.is_catching_up = slots.iter().zip(&chosen).any(is_left_out);
@@ -98,14 +105,14 @@ fn choose(
     slots: &[Slot],
     env: &Env,
     channels: &Channels,
-    has_room: bool,
+    anchors: &[bool],
     has_waited: bool,
 ) -> (Vec<Option<Checkpoint>>, Vec<RoleId>) {
     let mut allowed: Vec<&[Checkpoint]> = slots.iter().map(|slot| slot.track.tentative()).collect();
     let (mut trace, mut behind): (Option<Trace<'_>>, _) = (None, Vec::new());
     while allowed.iter().any(|own| !own.is_empty()) {
         let trace = trace.get_or_insert_with(|| rollback::trace(slots, &env.network, channels));
-        let points = slots.iter().zip(&allowed).map(|(it, own)| points(&it.track, is_anchor(it, has_room), own));
+        let points = slots.iter().zip(&allowed).map(|(it, own)| points(&it.track, anchors[it.track.role.index()], own));
         let line = trace.line(&points.collect::<Vec<_>>());
         let latest = |(own, end): (&&'_ [Checkpoint], &u64)| own.iter().rposition(|it| it.progress.position <= *end);
         let chosen: Vec<_> = allowed.iter().zip(&line).map(|it| latest(it).map(|at| &it.0[at])).collect();

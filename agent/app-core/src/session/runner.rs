@@ -207,7 +207,7 @@ impl Runner<'_> {
             self.stores.checkpointer.keep_tentative(self.track, Checkpoint { progress, state });
             self.stores.calls.note_choice();
         }
-        // The checkpoints of other roles no longer wait for this one.
+        // The checkpoints of other roles may no longer wait for this one.
         self.stores.checkpointer.schedule.has_news |= self.stores.checkpointer.has_stable_line;
         let abandoned = std::mem::take(&mut self.instance.sleeps);
         timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter, &self.stores.calls);

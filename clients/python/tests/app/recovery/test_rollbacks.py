@@ -210,3 +210,37 @@ def test_a_divergence_does_not_repeat_the_outputs_that_were_released(cluster, cl
     handle = client.start("diverging")
     handle.result(TIMEOUT)
     assert list(handle.outputs("a")) == ["same", "same", "first", "second"]
+
+
+RETURNED = """
+import os
+import rekindle
+
+PROTOCOL = "global protocol P(role b, role a) { rec L { choice at a { m(N) from a to b; continue L; } or { end() from a to b; } } }"
+app = rekindle.App("returned", protocol=rekindle.Protocol(PROTOCOL), evict_after=0.1)
+
+@app.role("b", checkpoint_every=1)
+async def b(ctx):
+    seen = ctx.restored or []
+    while (message := await ctx.receive("a")).label == "m":
+        seen.append(message.payload)
+        await ctx.checkpoint(seen)
+    await ctx.signal("go")
+    return seen
+
+@app.role("a", on_divergence="rollback")
+async def a(ctx, marker):
+    await ctx.send("b", "m", os.path.exists(marker))
+    await ctx.send("b", "end")
+"""
+
+
+def test_a_role_that_has_returned_can_still_diverge(cluster, client, tmp_path):
+    (code := tmp_path / "code").mkdir()
+    (code / "returned.py").write_text(RETURNED)
+    cluster.deploy(code / "returned.py")
+    handle = client.start("returned", str(marker := tmp_path / "changed"))
+    until(lambda: handle.status().status == "waiting")
+    marker.touch()
+    handle.send("go")
+    assert handle.result(TIMEOUT, or_paused=True) == [True]
