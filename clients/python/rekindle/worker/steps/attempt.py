@@ -321,7 +321,8 @@ class Attempt:
         self.call.run.link.warn(f"{error}, but could not be cancelled: the event loop was blocked")
         if not self._looks_up:
             self._phase = "overdue"
-            if self.call.answer.done() or not self._decide(error)[1]:
+            # If nobody awaits the timeout, a success is recorded: only this process could compensate one that is not.
+            if not self.call.answer.done() and not self._decide(error)[1]:
                 self._give_up(error)
 
     def _succeed(self, value: Any) -> None:

@@ -1,5 +1,6 @@
 """Steps whose outcome is in doubt: lookups that fail, and attempts that outlast their timeout."""
 
+import asyncio
 import threading
 import time
 
@@ -90,3 +91,20 @@ def test_a_coroutine_that_blocks_past_its_timeout_times_out(solo):
             await ctx.step("fetch", fetch, timeout=0.01)
 
     run(solo(role))
+
+
+def test_a_late_success_is_recorded_if_nobody_awaits_the_timeout(solo):
+    booked, undone = threading.Event(), []
+
+    async def book():
+        time.sleep(0.05)
+        booked.set()
+
+    async def role(ctx):
+        loser = asyncio.ensure_future(ctx.step("book", book, timeout=0.01, compensate=undone.append))
+        await asyncio.sleep(0)
+        loser.cancel()
+        assert await ctx.step("wait", lambda: booked.wait(30))
+
+    run(solo(role))
+    assert undone == []
