@@ -145,7 +145,7 @@ impl Engine {
         let roles = vec![Placement::default(); session.network().roles.len()];
         let (copies, spread) = (BTreeMap::new(), Spread::new(keeps_transcripts));
         let hosted = HostedSession { session, epoch, revision, spec, roles, copies, spread, deadline: None };
-        self.host.sessions.insert(generation, hosted);
+        self.host.sessions.insert(generation, Box::new(hosted));
         remote::follow_layout(&mut self.host, (generation, epoch), version, layout, now);
         if inherits {
             remote::ask_sites(&mut self.host, generation);

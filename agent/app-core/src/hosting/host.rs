@@ -34,7 +34,8 @@ const DEFAULT_MAX_FAMILY_PROCESSES: usize = 8;
 pub(super) struct Host {
     /// The agent's name, for reports.
     pub(super) agent: String,
-    pub(super) sessions: BTreeMap<Generation, HostedSession>,
+    /// Boxed, because ascending keys leave the tree's nodes half empty.
+    pub(super) sessions: BTreeMap<Generation, Box<HostedSession>>,
     pub(super) instances: BTreeMap<InstanceId, PlacedInstance>,
     pub(super) last_instance: u64,
     pub(super) pools: Pools,

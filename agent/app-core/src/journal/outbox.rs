@@ -24,6 +24,10 @@ impl Outbox {
         self.frames.push_back((ticket, header, body));
     }
 
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.frames.shrink_to_fit();
+    }
+
     /// The number of frames that wait to be written.
     pub(crate) fn queued(&self) -> usize {
         self.frames.len()

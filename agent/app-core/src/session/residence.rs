@@ -134,6 +134,11 @@ impl Residence {
             let reason = format!("deadlock: every role waits; {}", waits.map(describe).collect::<Vec<_>>().join("; "));
             self.release(Release::Paused { reason: truncated(reason), retry: None });
         } else {
+            // The empty queues would be an eighth of a waiting session's memory.
+            for role in slots.iter_mut().filter_map(|slot| slot.role.as_mut()) {
+                role.instance.actions.shrink_to_fit();
+                role.instance.outbox.shrink_to_fit();
+            }
             self.waiting_since.get_or_insert(env.now);
             if self.eviction_time(slots, env, &stores.calls).is_some_and(|at| at <= env.now) {
                 self.release(Release::Evicted { seen: stores.inbox.version });
