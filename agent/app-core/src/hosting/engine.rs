@@ -133,8 +133,8 @@ impl Engine {
         let keeps_transcripts = assignment.level.has(Feature::Extensions) && spec.survives_its_home();
         let inherits = keeps_transcripts && assignment.loss.is_some();
         let mut session = Session::new(assignment, Arc::clone(&spec), now, self.lag_ms);
-        for (role, restart) in self.host.attached.restarts.take(generation, epoch) {
-            session.explain_start(role, restart);
+        for restart in self.host.attached.restarts.take(generation, epoch) {
+            session.continue_restart(restart);
         }
         if self.has_blob_store {
             session.use_blob_store();

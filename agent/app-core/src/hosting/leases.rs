@@ -83,7 +83,9 @@ fn give_back(host: &mut Host, id: InstanceId, now: EntryTime) -> Option<()> {
         hosted.session.residence.release(Release::Paused { reason, retry: None });
     } else if may_leave {
         let parked = hosted.spread.parked.iter();
-        let restarts = parked.filter_map(|(id, it)| Some((host.instances.get(id)?.role, it.restart()?.clone())));
+        let restarts = parked.filter_map(|(id, it)| {
+            Some(hosted.session.pending_restart(host.instances.get(id)?.role, it.restart()?.clone()))
+        });
         host.attached.restarts.keep(placed.session, hosted.epoch, restarts.collect());
         hosted.session.residence.release(Release::Moved);
     } else if host.attached.reported.insert(id) {
@@ -98,7 +100,7 @@ fn give_back(host: &mut Host, id: InstanceId, now: EntryTime) -> Option<()> {
 /// Restarts the instances of a disconnected worker, because it has confirmed their end or its lease has expired.
 pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: EntryTime) -> Option<()> {
     host.attached.is_disconnected(process).then_some(())?;
-    let Worker { stage: Stage::Disconnected(disconnection), .. } = host.attached.workers.remove(&process)? else {
+    let Worker { stage: Stage::Disconnected(disconnection), grant } = host.attached.workers.remove(&process)? else {
         return None;
     };
     host.dirty.extend(host.remnants.note_exit(process));
@@ -107,7 +109,7 @@ pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: 
     let charged = match &verdict {
         Some(verdict) if verdict.is_step_timeout || verdict.culprit.is_some() => verdict.culprit.into_iter().collect(),
         _ if is_confirmed && !disconnection.is_fault => BTreeSet::new(),
-        _ => blame(host, &instances),
+        _ => blame(host, &grant.service.app, &instances),
     };
     let cause = verdict.map_or(disconnection.cause, |verdict| verdict.cause);
     for id in instances {
@@ -118,7 +120,7 @@ pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: 
 }
 
 /// Counts a death against each busy instance. Returns the earlier suspects among them, if they are all of one session.
-fn blame(host: &mut Host, instances: &BTreeSet<InstanceId>) -> BTreeSet<InstanceId> {
+fn blame(host: &mut Host, app: &str, instances: &BTreeSet<InstanceId>) -> BTreeSet<InstanceId> {
     let (mut blamed, mut sessions, mut busy) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (id, placed) in instances.iter().filter_map(|id| host.instances.get_key_value(id)) {
         let Some(session) = host.sessions.get(&placed.session).map(|hosted| &hosted.session) else { continue };
@@ -131,6 +133,6 @@ fn blame(host: &mut Host, instances: &BTreeSet<InstanceId>) -> BTreeSet<Instance
         }
         busy.push((placed.session, session, placed.role));
     }
-    host.attached.suspects.note_death(&busy);
+    host.attached.suspects.note_death(app, &busy);
     if sessions.len() == 1 { blamed } else { BTreeSet::new() }
 }

@@ -156,13 +156,13 @@ fn handle_stall(host: &mut Host, process: ProcessId, watch: &Watch, now: EntryTi
         let spec = |id| Some(&host.sessions.get(&host.instances.get(id)?.session)?.spec);
         let limit_ms = busy.iter().filter_map(|id| spec(id)?.stall_timeout_ms).min()?;
         let limit = Duration::from_millis(limit_ms);
-        let cause = format!("was killed because its event loop was blocked for {limit:?} (`stall_timeout`)");
+        let cause = format!("its event loop was blocked for {limit:?} (`stall_timeout`)");
         (watch.stalled_ms >= limit_ms).then_some(Verdict { cause, culprit, is_step_timeout: false })
     });
     let is_unread =
         host.attached.workers.contains_key(&process) && watch.stack.is_none() && watch.stalled_ms >= UNREAD_PROBE_MS;
     let verdict = verdict.or_else(|| {
-        let cause = format!("was disconnected because it did not respond for {} s", UNREAD_PROBE_MS / 1_000);
+        let cause = format!("it did not respond for {} s", UNREAD_PROBE_MS / 1_000);
         is_unread.then_some(Verdict { cause, culprit: None, is_step_timeout: false })
     });
     let logged_after_ms = if watch.stack.is_some() { LOGGED_STALL_MS } else { SILENT_STALL_MS };
@@ -171,7 +171,9 @@ fn handle_stall(host: &mut Host, process: ProcessId, watch: &Watch, now: EntryTi
             log_stall(host, id, culprit.is_some(), watch.stack.as_deref(), now);
         }
     }
-    if let Some(verdict) = verdict {
+    if let Some(mut verdict) = verdict {
+        let fate = if host.attached.workers.contains_key(&process) { "disconnected" } else { "killed" };
+        verdict.cause = format!("was {fate} because {}", verdict.cause);
         host.stalls.verdicts.insert(process, verdict);
         host.pools.kill(process);
     }
@@ -197,8 +199,7 @@ fn enforce_step_timeouts(
     let placed = suspects.iter().filter_map(|id| host.instances.get(id)).filter(|placed| placed.seat.is_none());
     let names: Vec<String> =
         placed.filter_map(|it| host.sessions.get_mut(&it.session)?.session.time_out_steps(it.role, due)).collect();
-    let cause =
-        format!("was killed because its event loop was blocked beyond the timeout of step `{}`", names.first()?);
+    let cause = format!("its event loop was blocked beyond the timeout of step `{}`", names.first()?);
     Some(Verdict { cause, culprit: None, is_step_timeout: true })
 }
 

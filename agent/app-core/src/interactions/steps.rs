@@ -25,7 +25,7 @@ pub(crate) struct StepLog {
     /// Attempts whose beginning is recorded and whose outcome is not.
     begun: Listing<OpenAttempt>,
     /// The keys of attempts whose process was killed because they outlasted their timeouts.
-    timed_out: Vec<String>,
+    pub(crate) timed_out: Vec<String>,
     /// The ticket that covers the record of the last outcome that has to be durable before the role sees it.
     recorded: Ticket,
     pub(crate) reruns: Reruns,

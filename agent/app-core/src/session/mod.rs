@@ -57,6 +57,14 @@ pub(crate) struct Session {
     trial: Option<Box<Trial>>,
 }
 
+/// What a role's next instance has to know about the end of the last one, and the journal does not hold.
+#[derive(Debug)]
+pub(crate) struct PendingRestart {
+    role: RoleId,
+    restart: Restart,
+    timed_out: Vec<String>,
+}
+
 impl Session {
     pub(crate) fn new(assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime, lag_ms: u64) -> Self {
         let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
@@ -379,10 +387,15 @@ impl Session {
         stability::is_at_checkpoint(&self.slots[id.index()], &self.stores.calls)
     }
 
-    /// Gives the role's first instance a reason from the previous assignment.
-    pub(crate) fn explain_start(&mut self, id: RoleId, restart: Restart) {
-        if let Some(role) = self.slots.get_mut(id.index()).and_then(|slot| slot.role.as_mut()) {
-            role.restart.get_or_insert(restart);
+    pub(crate) fn pending_restart(&self, role: RoleId, restart: Restart) -> PendingRestart {
+        let timed_out = self.slots[role.index()].role.iter().flat_map(|it| it.steps.timed_out.clone()).collect();
+        PendingRestart { role, restart, timed_out }
+    }
+
+    pub(crate) fn continue_restart(&mut self, pending: PendingRestart) {
+        if let Some(role) = self.slots.get_mut(pending.role.index()).and_then(|slot| slot.role.as_mut()) {
+            role.restart.get_or_insert(pending.restart);
+            role.steps.timed_out = pending.timed_out;
         }
     }
 

@@ -153,7 +153,7 @@ fn a_restart_before_the_end_of_a_lease_is_caught() {
 }
 
 /// A worker dies as soon as it gets the poisoned session, before its other sessions have made progress.
-/// What 20 seconds on one attached worker came to.
+/// What 80 seconds on one attached worker came to.
 struct Ordeal {
     paused: Vec<String>,
     deaths: usize,
@@ -162,14 +162,14 @@ struct Ordeal {
 }
 
 /// The worker dies when `is_fatal` holds for its sessions and the deaths so far. Sessions named `slow…` never finish their work.
-fn ordeal(names: &[String], is_fatal: impl Fn(&BTreeSet<String>, usize) -> bool) -> Ordeal {
+fn ordeal(names: &[String], mut is_fatal: impl FnMut(&BTreeSet<String>, usize) -> bool) -> Ordeal {
     let mut cluster = Cluster::with(spec());
     let mut agents = [Agent::<Processes>::new(cluster.register("east", 1))];
     for name in names {
         cluster.start(Start { host: Some(agents[0].host.clone()), ..world::start(name) }).expect("started");
     }
     let (mut deaths, mut hosted) = (0, BTreeSet::new());
-    for _ in 0..1_000 {
+    for _ in 0..4_000 {
         cluster.now.0 += 20;
         send_directives(&mut cluster, &mut agents);
         let [agent] = &mut agents;
@@ -220,4 +220,22 @@ fn many_innocent_suspects_restart_within_a_few_turns() {
     let names: Vec<_> = (0..64).map(|number| format!("slow-{number}")).collect();
     let found = ordeal(&names, |hosted, deaths| hosted.len() == names.len() && deaths < 2);
     assert_eq!((found.paused.len(), found.deaths, found.hosted.len()), (0, 2, names.len()));
+}
+
+#[test]
+fn suspects_are_cleared_when_workers_die_without_them() {
+    let (names, mut ms): (Vec<_>, _) = ((0..8).map(|number| format!("slow-{number}")).collect(), 0);
+    // After the fourth death, at 30 s, two sessions at a time get turns of 32 s. Four thus miss both later deaths.
+    let found = ordeal(&names, |hosted, deaths| {
+        ms += 20;
+        (hosted.len() == names.len() && deaths < 4) || ms == 45_000 || ms == 60_000
+    });
+    assert_eq!((found.paused.len(), found.deaths), (0, 6));
+    assert!(found.hosted.len() >= 4, "{:?}", found.hosted);
+}
+
+#[test]
+fn many_sessions_that_kill_their_workers_all_pause() {
+    let names: Vec<_> = (0..32).map(|number| format!("quick-{number}")).collect();
+    assert_eq!(ordeal(&names, |hosted, _| !hosted.is_empty()).paused, names);
 }

@@ -1,19 +1,19 @@
-//! Remembers why roles were restarting when their sessions left for want of a worker, so that their recovery hooks still run.
+//! Remembers why roles were restarting when their sessions left for want of a worker.
 
 use std::collections::BTreeMap;
 
-use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{Epoch, Generation};
-use rekindle_wire::frames::Restart;
+
+use crate::session::PendingRestart;
 
 /// The oldest sessions are dropped beyond this.
 const MAX_SESSIONS: usize = 65_536;
 
 #[derive(Debug, Default)]
-pub(in crate::hosting) struct PendingRestarts(BTreeMap<Generation, (Epoch, Vec<(RoleId, Restart)>)>);
+pub(in crate::hosting) struct PendingRestarts(BTreeMap<Generation, (Epoch, Vec<PendingRestart>)>);
 
 impl PendingRestarts {
-    pub(in crate::hosting) fn keep(&mut self, id: Generation, epoch: Epoch, restarts: Vec<(RoleId, Restart)>) {
+    pub(in crate::hosting) fn keep(&mut self, id: Generation, epoch: Epoch, restarts: Vec<PendingRestart>) {
         if !restarts.is_empty() {
             self.0.insert(id, (epoch, restarts));
         }
@@ -23,7 +23,7 @@ impl PendingRestarts {
     }
 
     /// Empty if another agent has had the session in between.
-    pub(in crate::hosting) fn take(&mut self, id: Generation, epoch: Epoch) -> Vec<(RoleId, Restart)> {
+    pub(in crate::hosting) fn take(&mut self, id: Generation, epoch: Epoch) -> Vec<PendingRestart> {
         self.0.remove(&id).filter(|(left, _)| left.0 + 1 == epoch.0).map(|(_, restarts)| restarts).unwrap_or_default()
     }
 }

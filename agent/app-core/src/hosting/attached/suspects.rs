@@ -17,6 +17,12 @@ const ROUNDS: usize = 4;
 /// How long a suspect that makes no progress delays the next one. Each further death quadruples it.
 const FIRST_TURN_MS: u64 = 2_000;
 const MAX_TURN_MS: u64 = 600_000;
+/// A suspect is cleared once so many workers have died without it, and it has waited so long beside live ones. Otherwise the suspects of
+/// later deaths could keep it waiting for ever. Culprits that kill at once leave little such time, so they do not clear each other.
+const ALIBI_DEATHS: u64 = 2;
+const ALIBI_MS: u64 = 10_000;
+/// A waiting suspect asks more often than this, unless there is no worker.
+const MAX_RETRY_MS: u64 = 500;
 /// The records of the oldest sessions are dropped beyond this.
 const MAX_RECORDS: usize = 65_536;
 
@@ -35,6 +41,15 @@ struct Deaths {
     position: u64,
     /// How many suspected sessions may run at once while this one does.
     concurrency: usize,
+    wait: Option<Wait>,
+}
+
+#[derive(Debug)]
+struct Wait {
+    /// The app's deaths before it began.
+    earlier_deaths: u64,
+    live_ms: u64,
+    refused_at: EntryTime,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +57,7 @@ struct Turns {
     /// The end of each running suspect's turn, by its concurrency and session.
     holders: BTreeMap<(usize, Generation), EntryTime>,
     pruned_at: Option<EntryTime>,
+    deaths: u64,
 }
 
 impl Suspects {
@@ -58,7 +74,7 @@ impl Suspects {
     }
 
     /// Counts the death of a worker against the roles that were busy in it.
-    pub(in crate::hosting) fn note_death(&mut self, busy: &[(Generation, &Session, RoleId)]) {
+    pub(in crate::hosting) fn note_death(&mut self, app: &str, busy: &[(Generation, &Session, RoleId)]) {
         let mut counts = BTreeMap::new();
         for &(id, session, role) in busy {
             let count = self.record(id, session, role).map_or(0, |it| it.count) + 1;
@@ -72,13 +88,15 @@ impl Suspects {
                 count: self.record(id, session, role).map_or(0, |it| it.count) + 1,
                 position: session.max_position(role),
                 concurrency: if counts[&id] > SUSPECT_DEATHS { earlier } else { new }.div_ceil(ROUNDS),
+                wait: None,
             };
             if self.deaths.len() >= MAX_RECORDS {
                 self.deaths.pop_first();
             }
             self.deaths.insert((id, role), deaths);
         }
-        for turns in self.turns.values_mut() {
+        if let Some(turns) = self.turns.get_mut(app) {
+            turns.deaths += 1;
             turns.holders.retain(|(_, holder), _| !counts.contains_key(holder));
         }
     }
@@ -109,11 +127,26 @@ impl Suspects {
         }
         let limit = turns.holders.keys().next().map_or(concurrency, |(lowest, _)| concurrency.min(*lowest));
         let is_admitted = turns.holders.len() < limit || turns.holders.contains_key(&(concurrency, id));
+        let turn_ms = FIRST_TURN_MS.saturating_mul(4_u64.saturating_pow(count - SUSPECT_DEATHS)).min(MAX_TURN_MS);
         if is_admitted {
-            let turn_ms = FIRST_TURN_MS.saturating_mul(4_u64.saturating_pow(count - SUSPECT_DEATHS)).min(MAX_TURN_MS);
             turns.holders.insert((concurrency, id), EntryTime(now.0 + turn_ms));
         }
+        let deaths = turns.deaths;
         self.turns.insert(app, turns);
-        is_admitted
+        is_admitted || self.clear_by_alibi((id, role), deaths, now)
+    }
+
+    /// Notes that a suspect was refused a turn. Returns whether that has cleared its session.
+    fn clear_by_alibi(&mut self, (id, role): (Generation, RoleId), deaths: u64, now: EntryTime) -> bool {
+        let Some(record) = self.deaths.get_mut(&(id, role)) else { return true };
+        let wait = record.wait.get_or_insert(Wait { earlier_deaths: deaths, live_ms: 0, refused_at: now });
+        wait.live_ms += now.0.saturating_sub(wait.refused_at.0).min(MAX_RETRY_MS);
+        wait.refused_at = now;
+        let has_alibi = deaths >= wait.earlier_deaths + ALIBI_DEATHS && wait.live_ms >= ALIBI_MS;
+        if has_alibi {
+            // Roles that were cleared at different times would take turns waiting for each other.
+            self.deaths.extract_if((id, RoleId(0))..(Generation(id.0 + 1), RoleId(0)), |_, _| true).for_each(drop);
+        }
+        has_alibi
     }
 }
