@@ -264,7 +264,8 @@ class Attempt:
             self._set_timer(left, self._time_out)
             return
         error = self.call.timeout_error()
-        is_retried = not self.call.answer.done() and self._decide(error)[1]
+        # Even if the role has abandoned the call, it may await it again after a rollback.
+        is_retried = self._decide(error)[1]
         if self.task is None and not self._looks_up:
             following = "the next attempt waits for it" if is_retried else "it may yet take effect"
             self.call.run.link.warn(f"{error}, but its thread still runs; {following}")
@@ -321,8 +322,7 @@ class Attempt:
         self.call.run.link.warn(f"{error}, but could not be cancelled: the event loop was blocked")
         if not self._looks_up:
             self._phase = "overdue"
-            # If nobody awaits the timeout, a success is recorded: only this process could compensate one that is not.
-            if not self.call.answer.done() and not self._decide(error)[1]:
+            if not self._decide(error)[1]:
                 self._give_up(error)
 
     def _succeed(self, value: Any) -> None:

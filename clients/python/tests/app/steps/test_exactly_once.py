@@ -93,15 +93,18 @@ def test_a_coroutine_that_blocks_past_its_timeout_times_out(solo):
     run(solo(role))
 
 
-def test_a_late_success_is_recorded_if_nobody_awaits_the_timeout(solo):
+@pytest.mark.parametrize("is_threaded", [False, True])
+def test_a_late_success_is_recorded_if_only_a_later_incarnation_would_retry(solo, timed_out, is_threaded):
     booked, undone = threading.Event(), []
 
-    async def book():
+    async def block():
         time.sleep(0.05)
         booked.set()
 
+    book = (lambda: timed_out.wait(120) and booked.set()) if is_threaded else block
+
     async def role(ctx):
-        loser = asyncio.ensure_future(ctx.step("book", book, timeout=0.01, compensate=undone.append))
+        loser = asyncio.ensure_future(ctx.step("book", book, timeout=0.01, retry=3, compensate=undone.append))
         await asyncio.sleep(0)
         loser.cancel()
         assert await ctx.step("wait", lambda: booked.wait(30))
