@@ -11,6 +11,7 @@ SOURCES = [
     ("| W4, from SIGKILL", "After the leader is killed"),
     ("| W1, one at a time",),
     ("| W2, each message",),
+    ("| W5, CPU",),
 ]
 
 
