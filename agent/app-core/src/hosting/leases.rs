@@ -122,9 +122,16 @@ pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: 
 /// Counts a death against each busy instance. Returns the earlier suspects among them, if they are all of one session.
 fn blame(host: &mut Host, app: &str, instances: &BTreeSet<InstanceId>) -> BTreeSet<InstanceId> {
     let (mut blamed, mut sessions, mut busy) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let placements = instances.iter().filter_map(|id| host.instances.get(id));
+    let in_step: BTreeSet<_> = placements
+        .filter(|it| host.sessions.get(&it.session).is_some_and(|hosted| hosted.session.runs_a_step(it.role)))
+        .map(|it| it.session)
+        .collect();
     for (id, placed) in instances.iter().filter_map(|id| host.instances.get_key_value(id)) {
         let Some(session) = host.sessions.get(&placed.session).map(|hosted| &hosted.session) else { continue };
-        if session.is_blocked(placed.role) {
+        // A role that only waits may not have said so yet, and would never make progress. A step of its session is the likelier cause.
+        let is_bystander = in_step.contains(&placed.session) && !session.runs_a_step(placed.role);
+        if is_bystander || session.is_blocked(placed.role) {
             continue;
         }
         if host.attached.suspects.is_suspect(placed.session, session, placed.role) {
