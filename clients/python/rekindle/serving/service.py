@@ -33,7 +33,7 @@ class Serving:
 
     @property
     def is_blocked(self) -> bool:
-        """Whether code that blocks the roles' event loop keeps the worker disconnected. Only a new process ends that."""
+        """Whether code that blocks the roles' event loop keeps the worker disconnected."""
         return self._worker is not None and self._worker.is_blocked()
 
     def __enter__(self) -> Client:
