@@ -30,6 +30,7 @@ const EVENTS_PER_MS: usize = 200;
 /// short. It can be replayed after its return too, but never saves again, so then it also yields to checkpoints that are indispensable.
 fn anchors(slots: &[Slot], env: &Env, channels: &Channels) -> Vec<bool> {
     let has_room = slots.iter().all(|slot| slot.track.len() < limits::JOURNAL_EVENTS / 8)
+        && slots.iter().map(|slot| slot.track.bytes()).sum::<usize>() < limits::JOURNAL_BYTES / 8
         && channels.retained_bytes() < limits::RETAINED_BYTES / 4;
     let needs_checkpoints = !env.borders.is_empty() || slots.iter().any(|slot| slot.track.is_nondeterministic());
     let is_anchor = |Slot { track, role, .. }: &Slot| {
