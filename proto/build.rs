@@ -1,7 +1,7 @@
 //! Compiles the protocol buffers in pure Rust: no `protoc` is needed.
 
 use std::error::Error;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const FILES: [&str; 6] = [
     "proto/rekindle/v1/apps.proto",
@@ -39,8 +39,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_source_info(true).include_imports(true).open_files(FILES)?;
-    let described = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
-    std::fs::write(described, compiler.encode_file_descriptor_set())?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
     let mut builder = tonic_prost_build::configure().codec_path("crate::codec::Codec");
     for path in LARGE_VARIANTS {
         builder = builder.boxed(path);
@@ -49,5 +49,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         builder = builder.bytes(path);
     }
     builder.compile_fds(compiler.file_descriptor_set())?;
-    Ok(())
+    Ok(use_native_async(&out.join("rekindle.v1.rs"))?)
+}
+
+/// Lets services implement their traits with plain `async fn`.
+///
+/// The lifetime bounds that `async_trait` adds disable the compiler's cache, so it would prove in each handler again that the whole
+/// state machine is `Send`.
+fn use_native_async(generated: &Path) -> std::io::Result<()> {
+    let code = std::fs::read_to_string(generated)?;
+    std::fs::write(generated, code.replace("#[async_trait]", "#[trait_variant::make(Send)]"))
 }

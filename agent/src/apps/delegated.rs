@@ -205,7 +205,6 @@ impl WorkerService {
     }
 }
 
-#[tonic::async_trait]
 impl RemoteWorkers for WorkerService {
     type RunStream = BoxStream<'static, Result<WorkerOutput, Status>>;
     type InheritStream = Self::RunStream;

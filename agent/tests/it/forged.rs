@@ -69,7 +69,6 @@ async fn a_forged_message_is_rejected_and_the_session_continues() {
 /// Acknowledges every message, and claims to hold all the others too.
 struct UnauthenticatedPeer;
 
-#[tonic::async_trait]
 impl Channels for UnauthenticatedPeer {
     type HandOverStream = futures::stream::Empty<Result<v1::Envelope, Status>>;
 

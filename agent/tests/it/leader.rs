@@ -185,7 +185,6 @@ impl Drop for Leader {
 
 struct Service(Arc<State>);
 
-#[tonic::async_trait]
 impl Agents for Service {
     type AttachStream = Pin<Box<dyn Stream<Item = Result<v1::NodeMessage, Status>> + Send>>;
 

@@ -100,7 +100,6 @@ impl RaftService {
     }
 }
 
-#[tonic::async_trait]
 impl raft_server::Raft for RaftService {
     type AppendEntriesStream = BoxStream<'static, Result<RaftMessage, Status>>;
 

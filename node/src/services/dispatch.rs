@@ -28,7 +28,6 @@ const BATCH: usize = 64;
 /// Maximum number of batches in flight per stream.
 const MAX_BATCHES_IN_FLIGHT: usize = 16;
 
-#[tonic::async_trait]
 impl v1::cluster_server::Cluster for ClusterService {
     type ExecuteStream = BoxStream<'static, Result<v1::CommandReply, Status>>;
     type WatchSessionStream = BoxStream<'static, Result<v1::SessionEvent, Status>>;

@@ -116,7 +116,6 @@ impl PendingAck {
     }
 }
 
-#[tonic::async_trait]
 impl Channels for ChannelService {
     type HandOverStream = stream::Iter<std::vec::IntoIter<Result<v1::Envelope, Status>>>;
 

@@ -49,7 +49,6 @@ pub(crate) struct AppHostsService {
     pub(crate) cluster: Arc<ClusterService>,
 }
 
-#[tonic::async_trait]
 impl v1::app_hosts_server::AppHosts for AppHostsService {
     type HostStream = BoxStream<'static, Result<BatchPiece, Status>>;
     type ValuesStream = Self::HostStream;

@@ -89,7 +89,6 @@ impl AppsService {
     }
 }
 
-#[tonic::async_trait]
 impl v1::applications_server::Applications for AppsService {
     type BatchStream = BoxStream<'static, Result<v1::AppAnswers, Status>>;
     type WatchStream = BoxStream<'static, Result<v1::AppSession, Status>>;

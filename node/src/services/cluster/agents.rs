@@ -75,7 +75,6 @@ struct Opened {
     later: AgentReceiver,
 }
 
-#[tonic::async_trait]
 impl agents_server::Agents for AgentsService {
     type AttachStream = BoxStream<'static, Message>;
 

@@ -28,7 +28,6 @@ pub(crate) struct IdentityService {
     pub(crate) highest_level: Level,
 }
 
-#[tonic::async_trait]
 impl v1::identity_server::Identity for IdentityService {
     async fn introduce(&self, _: Request<v1::IntroduceRequest>) -> Result<Response<v1::Introduction>, Status> {
         Ok(Response::new(self.introduction().await?))
