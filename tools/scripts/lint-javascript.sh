@@ -4,6 +4,8 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
+command -v eslint >/dev/null 2>&1 || tools/scripts/install-packages.sh eslint
+
 emitted=$(mktemp -d)
 trap 'rm -rf "$emitted"' EXIT
 # A Node from another source does not look for Debian's modules.

@@ -1,12 +1,11 @@
 #!/bin/sh
-# Installs what the TypeScript SDK's tests and linters need and is missing: Node, tsc, eslint and Node's type definitions.
+# Installs what the TypeScript SDK's tests need and is missing: Node, tsc and Node's type definitions.
 set -eu
 cd "$(dirname "$0")/../.."
 
 missing=""
 command -v node >/dev/null 2>&1 || missing="$missing nodejs"
 command -v tsc >/dev/null 2>&1 || missing="$missing node-typescript"
-command -v eslint >/dev/null 2>&1 || missing="$missing eslint"
 # shellcheck disable=SC2086
 [ -z "$missing" ] || tools/scripts/install-packages.sh $missing
 

@@ -11,13 +11,17 @@ if ! python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>
     tools/scripts/install-packages.sh python3 python3-venv
 fi
 
-inputs=$({ python3 -VV; cat requirements-dev.txt clients/python/pyproject.toml; } | cksum)
+# Distributions build Python with profile-guided optimisation, which pyenv omits. The tests spend much of their time in it.
+version() { "$1" -c 'import ensurepip, sys; print(sys.version_info[:2])' 2>/dev/null; }
+python=python3
+[ "$(version /usr/bin/python3)" != "$(version python3)" ] || python=/usr/bin/python3
+
+inputs=$({ "$python" -VV; cat requirements-dev.txt clients/python/pyproject.toml; } | cksum)
 if [ "$(cat "$venv/packages" 2>/dev/null)" != "$inputs" ] || ! "$venv/bin/python" -c 'import pytest' 2>/dev/null; then
     echo "creating the Python environment in $venv" >&2
-    python3 -m venv --clear "$venv"
+    "$python" -m venv --clear "$venv"
     "$venv/bin/python" -m pip install --quiet --disable-pip-version-check "$(grep '^uv[>=]' requirements-dev.txt)"
-    # The tests' processes write no bytecode, so each would compile all that it imports.
-    set -- --compile-bytecode -r requirements-dev.txt
+    set -- -r requirements-dev.txt
 elif [ "$(cat "$venv/checkout" 2>/dev/null)" != "$(pwd)" ]; then
     # Only the editable install points into another checkout.
     rm -f "$venv/checkout"
@@ -34,5 +38,8 @@ certificates=${PIP_CERT:-$("$venv/bin/python" -m pip config get global.cert 2>/d
 export UV_HTTP_TIMEOUT="${UV_HTTP_TIMEOUT:-180}"
 
 "$venv/bin/uv" pip install --quiet --python "$venv/bin/python" "$@" -e 'clients/python[test]'
+# The tests' processes write no bytecode, so each would compile all that it imports. The excluded packages are large, and rarely
+# imported. Some packages contain files for a later Python, which do not compile.
+"$venv/bin/python" -m compileall -qq -x 'site-packages/(.*/tests|debugpy|jedi|moto|mypyc?)/' "$venv/lib" || true
 echo "$inputs" > "$venv/packages"
 pwd > "$venv/checkout"
