@@ -29,6 +29,7 @@ impl Crawl {
         let mut command = rekindle(["run"]);
         command.arg(example("crawler/crawler.toml")).args(flags);
         command.env("INDEX", self.folder.path().join(index)).env("TMPDIR", self.folder.path()).env("MARK", self.mark());
+        command.env("MAX_PAGES", "60");
         command
     }
 
@@ -59,11 +60,11 @@ fn names(value: &Value) -> Vec<&str> {
 
 #[test]
 fn the_output_of_a_run_provides_weights_for_an_analysis() {
-    let crawl = Crawl::new();
-    let run = crawl.folder.path().join("run.json");
-    std::fs::write(&run, crawl.brief("index.json", &["-o", "json"]).stdout).expect("writable");
+    let directory = tempfile::tempdir().expect("a directory");
+    let (file, run) = (example("calculator/calculator.toml"), directory.path().join("run.json"));
+    std::fs::write(&run, finish(rekindle(["run", "-o", "json"]).arg(&file)).stdout).expect("writable");
     let mut analyze = rekindle(["protocol", "analyze", "-o", "json"]);
-    let analysis = finish(analyze.arg(example("crawler/crawler.toml")).arg("--weights").arg(run));
+    let analysis = finish(analyze.arg(file).arg("--weights").arg(run));
     assert!(analysis.status.success(), "{}", String::from_utf8_lossy(&analysis.stderr));
     assert_eq!(last_json(&analysis)["unit"], "ms");
 }

@@ -298,6 +298,9 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 proptest! {
+    // Without optimisation, the default generator would take most of the time.
+    #![proptest_config(ProptestConfig { rng_algorithm: prop::test_runner::RngAlgorithm::XorShift, ..ProptestConfig::default() })]
+
     #[test]
     fn any_commands_are_applied(
         commands in prop::collection::vec((command(), 0..2_000u64, prop::option::of(0..9u8)), 1..120),
