@@ -244,3 +244,37 @@ def test_a_role_that_has_returned_can_still_diverge(cluster, client, tmp_path):
     marker.touch()
     handle.send("go")
     assert handle.result(TIMEOUT, or_paused=True) == [True]
+
+
+BULKY = """
+import rekindle
+
+PROTOCOL = "global protocol P(role b, role a) { rec L { choice at a { m() from a to b; continue L; } or { end() from a to b; } } }"
+app = rekindle.App("bulky", protocol=rekindle.Protocol(PROTOCOL))
+
+def download():
+    return bytes(500_000)
+
+@app.role("b", checkpoint_every=1)
+async def b(ctx):
+    total = ctx.restored or 0
+    while (await ctx.receive("a")).label == "m":
+        total += len(await ctx.step("download", download))
+        await ctx.checkpoint(total)
+    return total
+
+@app.role("a", on_divergence="rollback")
+async def a(ctx, rounds):
+    for _ in range(rounds):
+        await ctx.send("b", "m")
+    await ctx.send("b", "end")
+"""
+
+
+@pytest.mark.slow
+def test_a_role_that_may_diverge_does_not_fill_the_journal_of_its_peer(cluster, client, tmp_path):
+    """The steps return more than the 128 MiB that the journals hold, in few events."""
+    (code := tmp_path / "code").mkdir()
+    (code / "bulky.py").write_text(BULKY)
+    cluster.deploy(code / "bulky.py")
+    assert client.start("bulky", 280).result(TIMEOUT, or_paused=True) == 280 * 500_000
