@@ -63,6 +63,7 @@ test-slow: build-tests
 slow-io-stages:
 	$(STAGE) "slow Rust tests" $(RUST_TESTS) slow io
 	$(STAGE) "slow Python tests" env $(PYTEST) -n 4 -m "slow and not compose"
+	$(STAGE) "attached conformance" env CONFORMANCE_ATTACHED=1 $(PYTEST) clients/conformance/tests/test_scenarios.py -k "[python"
 	$(STAGE) "namespaces" $(SUBMAKE) jepsen
 	$(STAGE) "Compose" $(SUBMAKE) compose
 
