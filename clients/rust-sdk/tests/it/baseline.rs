@@ -1,4 +1,4 @@
-//! The public items of releases 9339f13e and be91d4be. A change that stops this file from compiling breaks programs.
+//! The public items of releases 9339f13e, be91d4be and fe7b329e. A change that stops this file from compiling breaks programs.
 //!
 //! Add the items of a new release; never change or remove one. Struct patterns are exhaustive where a program's may be.
 
@@ -18,8 +18,9 @@ use rekindle_sdk::client::{
     SessionInfo, StartOptions, Status, StepInfo, StreamEvent,
 };
 use rekindle_sdk::{
-    App, BoxError, Callback, Child, ChildCall, Client, Context, Decode, Encode, Error, ErrorKind, Family, Limit,
-    Message, Payload, Request, Restart, Retry, RoleFn, RoleSettings, Schedule, Signal, Step, attempt, idempotency_key,
+    App, BoxError, Callback, CallbackRequest, Cancellation, Child, ChildCall, Client, Context, Decode, Encode, Error,
+    ErrorKind, Family, Limit, Message, OnOrphan, Payload, Request, Restart, Retry, RoleFn, RoleSettings, Schedule,
+    Signal, Step, Web, attempt, cancellation, idempotency_key,
 };
 
 type Res<T> = Result<T, Error>;
@@ -395,4 +396,38 @@ const _: fn(SessionInfo, Rollback, Cut, AffectedStep) = |info, rollback, cut, st
         [cut.from_position, cut.to_position] => [u64; 2];
     }
     implements! { (Rollback, Cut, AffectedStep): [Clone + Debug + Eq]; }
+};
+
+// The items that fe7b329e added.
+
+type Apply = fn(String) -> Done<u8>;
+type Verify = fn(&CallbackRequest) -> bool;
+
+const _: fn(&Context, SessionInfo, CallbackRequest) = |ctx, info, request| {
+    types! {
+        App::step => fn(App, &str, Apply) -> App;
+        App::on_orphan => fn(App, OnOrphan) -> App;
+        App::claim_timeout => fn(App, Duration) -> App;
+        App::pipelined_commit => fn(App) -> App;
+        App::keep_checkpoints => fn(App, u32) -> App;
+        [OnOrphan::Pause, OnOrphan::Report] => [OnOrphan; 2];
+        Context::step_with => fn(&Context, &str, Apply, String) -> Step<u8>;
+        Context::web_callback => fn(&Context, Web) -> Res<Callback<u8>>;
+        ctx.signal("").state("unsized") => Signal<'_>;
+        Step::readonly => fn(Step<u8>) -> Step<u8>;
+        Step::lookup => fn(Step<u8>, Apply) -> Step<u8>;
+        Web::prompt => fn(Web, &str) -> Web;
+        Web::schema => fn(Web, serde_json::Value) -> Web;
+        Web::verify => fn(Web, Verify) -> Web;
+        (request.headers, request.query, request.body) => (BTreeMap<String, String>, String, Bytes);
+        cancellation => fn() -> Res<Cancellation>;
+        Cancellation::is_cancelled => fn(&Cancellation) -> bool;
+        info.orphaned_steps => Vec<AffectedStep>;
+    }
+    implements! {
+        OnOrphan: [Copy + Debug + Default + Eq];
+        Web: [Default];
+        CallbackRequest: [Debug];
+        Cancellation: [Clone + Sync];
+    }
 };
