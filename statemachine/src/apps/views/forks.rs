@@ -48,7 +48,7 @@ impl Source {
             return Err(Refusal::Limit(format!("a chain of forks has at most {} sessions", limits::FORK_DEPTH)));
         }
         let items = self.saved.inventory(relatives);
-        let Line { mut plan, renewed } = self.line(spec, relatives, &items, now)?;
+        let Line { mut plan, renewed, orphans } = self.line(spec, relatives, &items, now)?;
         let (repeated, borrowed): (Vec<&Item>, Vec<_>) = items.iter().partition(|it| is_past(&plan, it.role, it.last));
         let later = self.later_items(relatives);
         plan.steps = repeated.into_iter().chain(&later).map(Item::repetition).collect();
@@ -90,6 +90,8 @@ impl Source {
         let revocable = borrowed.iter().filter(|(_, is_revocable)| *is_revocable).map(|(step, _)| step.clone());
         session.rollbacks_mut().revocable = revocable.take(limits::DISPLACED_CALLS).collect();
         session.rollbacks_mut().forks.clear();
+        session.rollbacks_mut().discrepancies += orphans.len() as u64;
+        session.rollbacks_mut().reports.extend(orphans.into_iter().take(limits::DISPLACED_CALLS));
 
         let Saved { roles, timers, signals, inbox, rollbacks, .. } = Saved::copy(&session, spec);
         let saved = Saved { roles, timers, signals, inbox, rollbacks, starts_fork: true, ..saved };

@@ -146,6 +146,35 @@ def test_only_a_completed_child_is_borrowed(client, tmp_path, fate):
     assert len(effects(tmp_path, "mail")) == 1
 
 
+def fail_with_cancelled_child(client, workflow, place):
+    original = client.start(workflow, str(place))
+    child = child_of(client, original)
+    question(child)
+    original.send("depart")
+    assert (end(original), end(child)) == ("failed", "cancelled")
+    (place / "funds").touch()
+    return original, child
+
+
+def test_a_cancelled_child_with_an_effect_starts_again_and_is_named(cluster, client, tmp_path):
+    original, child = fail_with_cancelled_child(client, "trips.journey", tmp_path)
+    assert fates(plan_of(cluster, original, "--step=pay")) == {child.id: "uncompensated", "pay": "repeated"}
+
+    fork = original.fork(step="pay")
+    child_of(client, fork).send("confirm", "granted")
+    with pytest.warns(rekindle.OrphanedStepsWarning):
+        assert result(fork) == "granted"
+    assert [it.name for it in fork.status().orphaned_steps] == [child.id]
+    assert len(effects(tmp_path, "mail")) == 2
+
+
+def test_an_app_that_pauses_on_orphans_must_name_the_cancelled_child(client, tmp_path):
+    original, child = fail_with_cancelled_child(client, "trips.careful_journey", tmp_path)
+    with pytest.raises(rekindle.InvalidRequest, match="would repeat child"):
+        original.fork(step="pay")
+    assert end(original.fork(step=child.id)) == "completed"
+
+
 def test_forks_of_a_finished_session_replay_its_id_and_get_its_signals(client):
     original = client.start("trips", id="tour-a")
     original.send("tip", 5)

@@ -21,6 +21,8 @@ pub(super) enum Footprint {
     Revocable,
     Undone,
     PartlyUndone,
+    /// It is a cancelled child, and some of its effects stay.
+    Abandoned,
     Unfinished,
 }
 
@@ -47,7 +49,7 @@ impl Item {
     }
 
     pub(super) fn is_undone(&self) -> bool {
-        matches!(self.footprint, Footprint::Undone | Footprint::PartlyUndone)
+        matches!(self.footprint, Footprint::Undone | Footprint::PartlyUndone | Footprint::Abandoned)
     }
 
     pub(super) fn has_lasting_effect(&self) -> bool {
@@ -98,7 +100,11 @@ impl Child<'_> {
     /// `last_action` is the position of the last thing that its role has done.
     fn footprint(&self, session: Option<&Relative>, parent: &Relative, last_action: u64) -> Footprint {
         let has_residue = session.is_none_or(|it| it.has_lasting_effects);
-        let undone = if has_residue { Footprint::PartlyUndone } else { Footprint::Undone };
+        let undone = match session.map(|it| it.summary.status) {
+            _ if !has_residue => Footprint::Undone,
+            Some(Status::Cancelled) => Footprint::Abandoned,
+            _ => Footprint::PartlyUndone,
+        };
         let has_given_up = parent.has_stopped || matches!(parent.summary.status, Status::Paused | Status::Terminated);
         let has_undone = !has_residue || session.is_some_and(|it| it.has_compensations);
         match (self.end, session) {

@@ -6,7 +6,7 @@ use super::inventory::{Footprint, Item, events};
 use super::relatives::Relatives;
 use super::sources::Source;
 use crate::apps::model::interactions::ledger::Kind;
-use crate::apps::model::{Call, Event, Journal, Reason, RevisionSpec, Rewind, Rollback, Saved};
+use crate::apps::model::{AffectedStep, Call, Event, Journal, Reason, RevisionSpec, Rewind, Rollback, Saved};
 use crate::apps::rules::recovery::plan::Bound;
 use crate::apps::rules::recovery::trace::Trace;
 use crate::ids::EntryTime;
@@ -16,6 +16,8 @@ pub(super) struct Line {
     pub(super) plan: Rollback,
     /// The keys of the callbacks before the line that get new tokens.
     pub(super) renewed: Vec<(RoleId, String)>,
+    /// The cancelled children with lasting effects that start again, although the request does not cover them.
+    pub(super) orphans: Vec<AffectedStep>,
 }
 
 /// What a fork does with a callback that was made before its line.
@@ -62,7 +64,7 @@ impl Source {
             reason: Reason::Undone { what: it.describe() },
         }));
         bounds.extend(stopped);
-        let line = loop {
+        let (plan, renewed) = loop {
             let plan = saved.line(spec, &trace, &bounds, (&rewind, now))?;
             let (known, mut renewed) = (bounds.len(), Vec::new());
             for role in saved.network.role_ids().filter(|role| !trace.timelines[role.index()].base.down) {
@@ -79,12 +81,13 @@ impl Source {
                 }
             }
             if bounds.len() == known {
-                break Line { plan, renewed };
+                break (plan, renewed);
             }
         };
-        let Some(repeated) = wanted().find(|it| it.has_lasting_effect() && is_past(&line.plan, it.role, it.last))
-        else {
-            return Ok(line);
+        let lasting = || wanted().filter(|it| it.has_lasting_effect() && is_past(&plan, it.role, it.last));
+        let Some(repeated) = lasting().find(|it| spec.pauses_on_orphan || it.footprint != Footprint::Abandoned) else {
+            let orphans = lasting().map(Item::repetition).collect();
+            return Ok(Line { plan, renewed, orphans });
         };
         let cause = match undone().next() {
             Some(item) => format!("{}, which the original has undone", saved.describe(item)),

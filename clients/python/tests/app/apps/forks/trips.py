@@ -126,6 +126,27 @@ async def trip(ctx, place: str):
 
 
 @app.workflow
+async def visa(ctx, place: str):
+    await mail(place)
+    return await ctx.signal("confirm")
+
+
+@app.workflow
+async def journey(ctx, place: str):
+    child = await ctx.start(visa, place)
+    await ctx.signal("depart")
+    await pay(place)
+    return await child.result()
+
+
+@app.workflow(on_orphan="pause")
+async def careful_journey(ctx, place: str):
+    await ctx.start(visa, place)
+    await ctx.signal("depart")
+    await pay(place)
+
+
+@app.workflow
 async def invoice(ctx, place: str):
     callback = ctx.callback()
     await look()
