@@ -339,7 +339,7 @@ impl Consensus {
         self.reads.has_lease(&self.raft).await
     }
 
-    /// Why this node cannot serve requests now, if it cannot: it needs a leader with a quorum.
+    /// Why this node cannot serve requests now, if it cannot: it needs a leader with a quorum, and must not lag behind it.
     pub(crate) fn ready(&self) -> Result<(), String> {
         let leadership = self.leadership.borrow().clone();
         match leadership {
@@ -350,7 +350,17 @@ impl Consensus {
             Leadership::Following(leader) if !self.leader_activity.is_in_contact() => {
                 Err(format!("no quorum: its last leader, node {}, is unreachable or has no majority", leader.id))
             }
-            Leadership::Leading { .. } | Leadership::Following(_) => Ok(()),
+            Leadership::Following(_) => self.caught_up(),
+            Leadership::Leading { .. } => Ok(()),
+        }
+    }
+
+    fn caught_up(&self) -> Result<(), String> {
+        let applied = self.raft.metrics().borrow_watched().last_applied.as_ref().map_or(0, |last| last.index);
+        match self.leader_activity.due_index() {
+            Some(due) if applied >= due => Ok(()),
+            Some(due) => Err(format!("catching up: it has applied {applied} of at least {due} committed entries")),
+            None => Err("catching up: the leader has not sent its commit index yet".to_owned()),
         }
     }
 

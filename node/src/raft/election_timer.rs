@@ -23,6 +23,7 @@ use rekindle_os::load::Load;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
+use super::lag::LagLimit;
 use super::runtime::NodeRuntime;
 use super::types::Raft;
 use crate::config::Timings;
@@ -53,6 +54,7 @@ pub(super) struct LeaderActivity {
     last: Arc<Mutex<Option<Instant>>>,
     /// The commit index in the leader's last message.
     committed: Arc<AtomicU64>,
+    lag_limit: Arc<Mutex<LagLimit>>,
     /// The message count at the time when a stream from the leader last broke.
     broken_at: Arc<AtomicU64>,
     /// Number of polls until [`LeaderActivity::suspend_candidacy`] expires.
@@ -68,6 +70,7 @@ impl LeaderActivity {
     pub(super) fn note(&self, committed: u64) {
         self.committed.store(committed, Ordering::Relaxed);
         let now = Instant::now();
+        self.lag_limit.lock().unwrap_or_else(PoisonError::into_inner).note(committed, now);
         let previous = self.last.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
         self.count.fetch_add(1, Ordering::Relaxed);
         if previous.is_none_or(|previous| now.duration_since(previous) >= RESTART_GAP) {
@@ -81,6 +84,11 @@ impl LeaderActivity {
 
     pub(super) fn committed(&self) -> u64 {
         self.committed.load(Ordering::Relaxed)
+    }
+
+    /// See [`LagLimit::due`].
+    pub(super) fn due_index(&self) -> Option<u64> {
+        self.lag_limit.lock().unwrap_or_else(PoisonError::into_inner).due()
     }
 
     /// Records that a stream from the leader broke.

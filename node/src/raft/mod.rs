@@ -11,6 +11,7 @@ mod disk_watchdog;
 mod election_timer;
 mod heartbeat;
 pub(crate) mod history;
+mod lag;
 mod network;
 mod peers;
 pub(crate) mod runtime;

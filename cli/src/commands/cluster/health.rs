@@ -45,7 +45,7 @@ pub(crate) fn run(agent: Option<&str>, global: &Global, output: &Output) -> Resu
     Ok(if health.healthy { ExitCode::SUCCESS } else { ExitCode::from(NOT_SERVING) })
 }
 
-/// A node is healthy while it is a leader with a quorum, or is in contact with one.
+/// A node is healthy while it is a leader with a quorum, or has caught up with one.
 async fn nodes(client: &Client) -> Vec<Check> {
     let statuses = client.statuses(false).await;
     let check = |(of, status): (String, Result<v1::Status, String>)| match status {
