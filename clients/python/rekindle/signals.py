@@ -388,7 +388,7 @@ class Signals:
                 raise
             except PayloadError as error:
                 problem = printable(f"`{label}` has the wrong type, and is ignored: {error}")
-                run.link.log("warning", f"signal {problem}")
+                run.link.log("warning", f"[WRONG_TYPE] signal {problem}")
                 _reply(run, header["number"], ("", ()), f"request {problem}", mistyped=True)
 
 

@@ -14,10 +14,17 @@ use crate::v1::{self, AppOutcome as Outcome, AppTimelineEntry as Row, AppTimelin
 const COMPENSATION_KEY: &str = "undo/";
 
 /// Builds the timeline that clients see. `session` supplies the roles, recoveries and branches.
-pub fn timeline(recorded: &Timeline, session: &v1::AppSession) -> v1::AppTimeline {
-    let mut rows = Rows { roles: &session.roles, rows: Vec::new(), steps: BTreeMap::new(), waits: BTreeMap::new() };
-    recorded.entries().for_each(|entry| rows.add(entry));
-    let mut entries = rows.rows;
+/// `borrowed` has the step outcomes that a fork has from its original.
+pub fn timeline(recorded: &Timeline, borrowed: Vec<Entry>, session: &v1::AppSession) -> v1::AppTimeline {
+    let mut entries = rows_of(borrowed, session);
+    for step in &mut entries {
+        step.borrowed = true;
+        step.duration_ms = None;
+        for attempt in &mut step.attempts {
+            attempt.duration_ms = None;
+        }
+    }
+    entries.extend(rows_of(recorded.entries(), session));
     if entries.is_empty() {
         // The session ran before the cluster recorded timelines.
         entries = session.steps.iter().map(summarised_step).collect();
@@ -34,7 +41,8 @@ pub fn timeline(recorded: &Timeline, session: &v1::AppSession) -> v1::AppTimelin
         session.branches.iter().map(|it| row(RowKind::Branch, it.time_ms, it.role.clone(), it.trigger.clone()));
     for other in branches.chain(recoveries) {
         // A branch precedes the messages that it sends, and a recovery follows what the failed role did last.
-        let precedes = |row: &Row| row.time_ms + u64::from(other.kind() == RowKind::Branch) <= other.time_ms;
+        let precedes =
+            |row: &Row| row.borrowed || row.time_ms + u64::from(other.kind() == RowKind::Branch) <= other.time_ms;
         let at = entries.iter().rposition(precedes).map_or(0, |at| at + 1);
         entries.insert(at, other);
     }
@@ -44,6 +52,14 @@ pub fn timeline(recorded: &Timeline, session: &v1::AppSession) -> v1::AppTimelin
         output_tokens: total.output_tokens,
     });
     v1::AppTimeline { entries, model_usage, omitted: recorded.omitted(), ..v1::AppTimeline::default() }
+}
+
+fn rows_of(entries: impl IntoIterator<Item = Entry>, session: &v1::AppSession) -> Vec<Row> {
+    let mut rows = Rows { roles: &session.roles, rows: Vec::new(), steps: BTreeMap::new(), waits: BTreeMap::new() };
+    for entry in entries {
+        rows.add(entry);
+    }
+    rows.rows
 }
 
 fn row(kind: RowKind, time_ms: u64, role: String, name: String) -> Row {

@@ -921,7 +921,7 @@ class AppModelUsage(_message.Message):
     def __init__(self, calls: _Optional[int] = ..., input_tokens: _Optional[int] = ..., output_tokens: _Optional[int] = ...) -> None: ...
 
 class AppTimelineEntry(_message.Message):
-    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms", "compensation", "kept_ms")
+    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms", "compensation", "kept_ms", "borrowed")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -940,6 +940,7 @@ class AppTimelineEntry(_message.Message):
     UNDONE_MS_FIELD_NUMBER: _ClassVar[int]
     COMPENSATION_FIELD_NUMBER: _ClassVar[int]
     KEPT_MS_FIELD_NUMBER: _ClassVar[int]
+    BORROWED_FIELD_NUMBER: _ClassVar[int]
     kind: AppTimelineKind
     time_ms: int
     role: str
@@ -958,7 +959,8 @@ class AppTimelineEntry(_message.Message):
     undone_ms: int
     compensation: bool
     kept_ms: int
-    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ..., compensation: _Optional[bool] = ..., kept_ms: _Optional[int] = ...) -> None: ...
+    borrowed: bool
+    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ..., compensation: _Optional[bool] = ..., kept_ms: _Optional[int] = ..., borrowed: _Optional[bool] = ...) -> None: ...
 
 class AppAttempt(_message.Message):
     __slots__ = ("number", "time_ms", "duration_ms", "outcome", "error")

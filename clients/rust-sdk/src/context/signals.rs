@@ -221,7 +221,7 @@ impl Signal<'_> {
                 }
                 Err(error) => {
                     let problem = format!("`{}` has the wrong type, and is ignored: {error}", self.label());
-                    instance.log("warning", &format!("signal {problem}"));
+                    instance.log("warning", &format!("[WRONG_TYPE] signal {problem}"));
                     reject(instance, number, &format!("request {problem}"), true);
                 }
             }

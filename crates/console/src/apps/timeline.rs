@@ -125,6 +125,7 @@ fn entry(it: &v1::AppTimelineEntry) -> Json {
         entry.extend(own);
         entry.extend((it.undone_ms > 0).then(|| ("undone_ms".to_owned(), it.undone_ms.into())));
         entry.extend((it.kept_ms > 0).then(|| ("kept_ms".to_owned(), it.kept_ms.into())));
+        entry.extend(it.borrowed.then(|| ("borrowed".to_owned(), Json::Bool(true))));
     }
     if let Some(call) = ModelCall::of(it) {
         entry["arguments"] = json!(present(&call.arguments));

@@ -35,7 +35,7 @@ import { Problem, call } from "../calls.js";
  * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
  *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],
  *   to?: string[], restarted?: string[], session?: string, key?: string, compensation?: boolean, due_ms?: number,
- *   undone_ms?: number, kept_ms?: number, model_call?: ModelCall}} Entry
+ *   undone_ms?: number, kept_ms?: number, borrowed?: boolean, model_call?: ModelCall}} Entry
  * @typedef {{role: string, edges: {from: number, to: number, text: string, parallel: string[]}[],
  *   places: {state: number, roles: string[], next: string[]}[]}} Graph
  * @typedef {{entries: Entry[], omitted: number, graphs: Graph[], model_usage?: ModelUsage}} Timeline

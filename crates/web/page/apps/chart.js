@@ -164,8 +164,9 @@ function recoveryLine({ lanes, x, laneWidth, width }, undone, y, isRestarted) {
  * @param {Row} row
  * @param {number} number
  * @param {Row[]} undone
+ * @param {number} first The number of the first drawn recovery with the same cause.
  */
-function band(layout, { entry, y }, number, undone) {
+function band(layout, { entry, y }, number, undone, first) {
   const [{ lanes, x, width }, cause, restarted] = [layout, entry.error ?? "", entry.restarted ?? []];
   const isRestarted = lanes.map(({ roles, external }) => external || restarted.some((role) => roles.has(role)));
   const fates = lanes.map(({ roles, external }, lane) => {
@@ -185,7 +186,7 @@ function band(layout, { entry, y }, number, undone) {
     svg("title", {}, cause),
     svg("rect", { class: "band", x: 4, y: y + 9, width: width - 8, height: BAND - 14, rx: 6 }),
     recoveryLine(layout, undone, y + 9, isRestarted),
-    svg("text", { class: "name", x: 14, y: y + 31 }, fit(`Recovery ${number}: ${cause.split("\n")[0]}`, width - 40)),
+    svg("text", { class: "name", x: 14, y: y + 31 }, fit(`Recovery ${number}: ${first < number ? `same cause as recovery ${first}` : cause.split("\n")[0]}`, width - 40)),
     fates,
   );
 }
@@ -220,10 +221,11 @@ export function chart(session, entries, availableWidth) {
   const all = rowsOf(entries, lanes);
   const [rows, recoveries] = [all.slice(-DRAWN), all.filter(({ entry }) => entry.kind === "recovery")];
   if (rows.length < all.length) shapes.push(milestone(layout, take(ROW), `${count(all.length - rows.length, "row")} not drawn`));
+  const firstLike = (/** @type {Row} */ row) => recoveries.findIndex((other) => other.entry.error === row.entry.error && rows.includes(other)) + 1;
   for (const row of rows) {
     const number = recoveries.indexOf(row) + 1;
     row.y = take(number > 0 ? BAND : ROW);
-    if (number > 0) shapes.push(band(layout, row, number, rows.filter(({ entry }) => entry.undone_ms === row.entry.time_ms)));
+    if (number > 0) shapes.push(band(layout, row, number, rows.filter(({ entry }) => entry.undone_ms === row.entry.time_ms), firstLike(row)));
     else shapes.push(row.entry.kind === "message" ? arrows(layout, row) : event(layout, row));
   }
   const asked = new Map(session.questions.map(({ role, label }) => [lanes.findIndex(({ roles }) => roles.has(role)), label]));

@@ -104,10 +104,24 @@ export class Log {
       html(
         "ol",
         { class: "log", tabindex: 0, "aria-label": "Log" },
-        lines.map(({ time_ms, role, level, text }) =>
-          html("li", { "data-level": level.toLowerCase() }, clock(time_ms), html("b", { title: level }, role), html("span", {}, text)),
-        ),
+        logItems(lines),
       ),
     ];
   }
+}
+
+/**
+ * An error that the log already shows is collapsed.
+ * @param {import("./api.js").LogLine[]} lines
+ */
+function logItems(lines) {
+  /** @type {Map<string, number>} */
+  const firstTimes = new Map();
+  return lines.map(({ time_ms, role, level, text }) => {
+    const first = firstTimes.get(text);
+    if (first === undefined && level.toLowerCase() === "error") firstTimes.set(text, time_ms);
+    const whole = html("span", {}, text);
+    const shown = first === undefined ? whole : html("details", {}, html("summary", {}, "the same error as at ", clock(first)), whole);
+    return html("li", { "data-level": level.toLowerCase() }, clock(time_ms), html("b", { title: level }, role), shown);
+  });
 }

@@ -6,6 +6,12 @@ import { parameters } from "./api.js";
 
 /** Characters of a value on the page. A browser takes seconds to lay out megabytes. */
 const VALUE_CHARS = 20_000;
+/** The same for a value that is shown as text, which a reader may have to approve as a whole. */
+const PROSE_CHARS = 200_000;
+/** The levels of nesting in which text is shown unescaped. */
+const PROSE_DEPTH = 5;
+/** A line break or a quotation mark in a JSON string. */
+const ESCAPE = /\\[n"]/;
 
 /** @param {import("./api.js").Query} query */
 export const searchUrl = (query) => `#/sessions?${parameters(query)}`.replace(/\?$/, "");
@@ -42,7 +48,7 @@ export const labelLinks = (labels) =>
   });
 
 /**
- * A payload: JSON as text, and anything else as its type and size.
+ * A payload: JSON as text, and anything else as its type and size. Strings that JSON would escape are shown as they read.
  * @param {unknown} value
  * @param {string} [contentType] Set if `value` is base64.
  * @param {number | null} [omittedBytes] Set if the value was left out because of its size.
@@ -56,7 +62,21 @@ export function payload(value, contentType, omittedBytes) {
   const line = JSON.stringify(value);
   const text = line.length <= 100 ? line : JSON.stringify(value, null, 2);
   const rest = text.length > VALUE_CHARS ? "\n… truncated; the CLI and the HTTP API return all of it" : "";
-  return html("pre", { class: "value", tabindex: 0 }, text.slice(0, VALUE_CHARS) + rest);
+  const json = html("pre", { class: "value", tabindex: 0 }, text.slice(0, VALUE_CHARS) + rest);
+  if (line.length > PROSE_CHARS || !ESCAPE.test(line)) return json;
+  return html("div", {}, html("div", { class: "value prose", tabindex: 0 }, prose(value)), html("details", {}, html("summary", {}, "JSON"), json));
+}
+
+/**
+ * @param {unknown} value
+ * @returns {import("../elements.js").Child}
+ */
+function prose(value, depth = 0) {
+  if (typeof value === "string") return value;
+  const json = JSON.stringify(value);
+  if (depth === PROSE_DEPTH || !ESCAPE.test(json)) return html("code", {}, json);
+  const fields = Object.entries(/** @type {object} */ (value));
+  return html("dl", {}, fields.map(([name, part]) => [html("dt", {}, name), html("dd", {}, prose(part, depth + 1))]));
 }
 
 /**

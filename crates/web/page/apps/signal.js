@@ -18,6 +18,10 @@ const QUESTIONS = 10;
 const BUTTONS = 6;
 /** The names of types that accept an empty answer. */
 const OPTIONAL = /^(|Any|object|Value|\(\))$|None|Option/;
+/** The code of the log line for an ignored signal. The first name in backticks is the signal's. */
+const WRONG_TYPE = /^\[WRONG_TYPE\][^`]*`([^`]*)`/;
+/** The schema of an answer without a payload. */
+const NOTHING = { type: "null" };
 
 /**
  * @param {Session} session
@@ -38,7 +42,7 @@ export function signals({ id, roles, questions, finished_ms }, perform, types, l
       question.payload !== null && payload(question.payload, question.payload_content_type),
       question.expires_ms !== null && note(`Expires in ${lasting(Math.max(0, question.expires_ms - Date.now()))}.`),
       may("operate") && answers(id, perform, question, types),
-      lastLine.includes(`\`${question.label}\` has the wrong type`) && html("p", { class: "failure" }, lastLine),
+      WRONG_TYPE.exec(lastLine)?.[1] === question.label && html("p", { class: "failure" }, lastLine),
     ),
   );
   const unasked = [
@@ -76,7 +80,10 @@ function answers(id, perform, question, types) {
     return form(id, perform, question, undefined, described ?? (OPTIONAL.test(type) ? undefined : {}));
   }
   const schemas = question.answers.map((label) => {
-    const name = question.answer_types[label]?.split(":").at(-1)?.trim() ?? "";
+    if (!Object.hasOwn(question.answer_types, label)) return NOTHING;
+    const declared = question.answer_types[label];
+    if (declared.includes(",")) return undefined;
+    const name = declared.split(":").at(-1)?.trim() ?? "";
     return types[name] ?? scalarSchema(name);
   });
   if (schemas.every((schema) => !schema)) {
@@ -93,7 +100,7 @@ function answers(id, perform, question, types) {
  * @param {Schema} [schema] Without one, the payload is optional.
  */
 function form(id, perform, question, fields, schema) {
-  const input = inputFor(schema ?? {}, schema ? "Answer" : "Payload", schema !== undefined);
+  const input = schema?.type === NOTHING.type ? undefined : inputFor(schema ?? {}, schema ? "Answer" : "Payload", schema !== undefined);
   const listed = choices(schema ?? {}) ?? [];
   const buttons = listed.length <= BUTTONS ? listed.map(([value, text]) => html("button", { value, class: value === "true" && "strong" }, text)) : [];
   const submit = (/** @type {Event} */ event) => {
@@ -107,13 +114,13 @@ function form(id, perform, question, fields, schema) {
         role: JSON.stringify(role),
         label: JSON.stringify(label),
         question: JSON.stringify(question?.number),
-        payload: chosen ?? input.read(data) ?? "null",
+        payload: chosen ?? input?.read(data) ?? "null",
       });
       await call(["v1", "sessions", id, "signal"], { method: "POST", body });
       element.reset();
       return question?.sender === role ? `Sent ${label}.` : `Sent ${label} as ${role}.`;
     });
   };
-  const controls = buttons.length > 0 ? buttons : [input.controls, html("button", { class: "strong" }, "Send")];
+  const controls = buttons.length > 0 ? buttons : [input?.controls, html("button", { class: "strong" }, "Send")];
   return html("form", { class: "signal", onsubmit: submit }, fields, controls);
 }

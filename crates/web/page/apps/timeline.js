@@ -15,6 +15,8 @@ import { rewindButtons } from "./rollbacks.js";
 
 /** The newest entries that are shown until the user asks for all. */
 const SHOWN = 200;
+/** The label that names the original of a fork. */
+const ORIGINAL_LABEL = "forked_from";
 
 export class TimelineTable {
   #showsAll = false;
@@ -28,15 +30,23 @@ export class TimelineTable {
   draw({ entries, omitted }, session, act, perform) {
     const shown = this.#showsAll ? entries : entries.slice(-SHOWN);
     const hidden = entries.length - shown.length;
-    const from = shown[0]?.time_ms ?? 0;
+    const from = shown.find((entry) => !entry.borrowed)?.time_ms ?? 0;
+    const when = (/** @type {Entry} */ entry) => (entry.borrowed ? "earlier" : `+${lasting(Math.max(0, entry.time_ms - session.started_ms))}`);
+    /** @type {Map<string, Entry>} */
+    const firstWith = new Map();
+    const earlier = (/** @type {Entry} */ entry, /** @type {string} */ error) => {
+      const first = firstWith.get(error);
+      if (!first) firstWith.set(error, entry);
+      return first && (first === entry ? "the same error" : `the same as in ${first.name ?? "the recovery"} (${when(first)})`);
+    };
     const span = Math.max(1, ...shown.map((entry) => entry.time_ms + (entry.duration_ms ?? 0) - from));
     const rows = shown.map((entry) => [
-      html("time", { title: new Date(entry.time_ms).toISOString() }, `+${lasting(Math.max(0, entry.time_ms - session.started_ms))}`),
+      html("time", { title: new Date(entry.time_ms).toISOString() }, when(entry)),
       entry.role ?? foldNames(entry.restarted ?? []).join(", "),
       [html("small", { class: "kind", "data-kind": entry.kind }, entry.kind), title(entry)],
-      [entry.outcome && badge(entry.outcome), entry.undone_ms !== undefined && badge("rolled_back"), entry.kept_ms !== undefined && badge("kept")],
+      [entry.outcome && badge(entry.outcome), entry.undone_ms !== undefined && badge("rolled_back"), entry.kept_ms !== undefined && badge("kept"), entry.borrowed && badge("borrowed")],
       duration(entry, from, span),
-      details(entry),
+      [entry.borrowed && origin(session), details(entry, (error) => earlier(entry, error))],
       rewindButtons(session, entry, perform),
     ]);
     return [
@@ -71,23 +81,35 @@ function duration({ time_ms, duration_ms, outcome }, from, span) {
   return [lasting(duration_ms), svg("svg", { class: `span ${outcome}`, viewBox: "0 0 100 1", preserveAspectRatio: "none", "aria-hidden": "true" }, bar)];
 }
 
-/** @param {Attempt} attempt */
-const attemptText = ({ outcome, duration_ms, error }) =>
-  `${outcome}${duration_ms === null ? "" : ` after ${lasting(duration_ms)}`}${error === null ? "" : `: ${error}`}`;
+/** @param {Session} fork */
+function origin({ labels }) {
+  const id = labels[ORIGINAL_LABEL];
+  return id && html("small", {}, "from ", html("a", { href: appSessionUrl(id) }, id));
+}
 
-/** @param {Entry} entry */
-function details(entry) {
-  const pair = (/** @type {string} */ name, /** @type {string | null | undefined} */ text, isFailure = false) =>
-    text ? [html("dt", {}, name), html("dd", { class: isFailure ? "failure" : undefined }, text)] : undefined;
+/** @param {Attempt} attempt */
+const attemptText = ({ outcome, duration_ms }) => `${outcome}${duration_ms === null ? "" : ` after ${lasting(duration_ms)}`}`;
+
+/**
+ * @param {Entry} entry
+ * @param {(error: string) => string | undefined} earlier Refers to the place where the table already shows an error.
+ */
+function details(entry, earlier) {
+  const pair = (/** @type {string} */ name, /** @type {string | null | undefined} */ text, style = "") =>
+    text ? [html("dt", {}, name), html("dd", { class: style || undefined }, text)] : undefined;
+  const failure = (/** @type {string} */ name, /** @type {string | null | undefined} */ error, outcome = "") => {
+    const reference = error ? earlier(error) : undefined;
+    return pair(name, [outcome, reference ?? error].filter(Boolean).join(": "), reference ? "repeat" : "failure");
+  };
   return html(
     "dl",
     {},
     pair("arguments", entry.arguments),
     pair("payload", entry.payload),
     entry.outcome === "waiting" && entry.due_ms ? pair("due", `in ${lasting(Math.max(0, entry.due_ms - Date.now()))}`) : undefined,
-    entry.attempts?.slice(0, -1).map((attempt) => pair(`attempt ${attempt.number}`, attemptText(attempt), true)),
+    entry.attempts?.slice(0, -1).map((attempt) => failure(`attempt ${attempt.number}`, attempt.error, attemptText(attempt))),
     pair("result", entry.result),
     entry.model_call && [pair("reply", entry.model_call.text), pair("usage", tokens(entry.model_call))],
-    pair(entry.kind === "recovery" ? "cause" : "error", entry.error, true),
+    failure(entry.kind === "recovery" ? "cause" : "error", entry.error),
   );
 }

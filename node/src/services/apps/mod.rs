@@ -168,7 +168,7 @@ impl v1::applications_server::Applications for AppsService {
         let (_, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
         let found = lookup::find(&self.cluster, &SessionId(request.id), None).await?;
-        Ok(Response::new(crate::runtime::threads::run_blocking(|| interface::allowed(&self.cluster, &found))))
+        Ok(Response::new(run_blocking(|| interface::allowed(&self.cluster, &found))))
     }
 
     async fn delete_app(&self, request: Request<v1::DeleteAppRequest>) -> Answer<v1::DeleteAppReply> {
@@ -260,7 +260,7 @@ impl v1::applications_server::Applications for AppsService {
         let (_, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
         let found = lookup::find(&self.cluster, &SessionId(request.id), None).await?;
-        Ok(Response::new(run_blocking(|| found.timeline())))
+        Ok(Response::new(found.timeline(&self.cluster).await?))
     }
 
     async fn list(&self, request: Request<v1::AppListRequest>) -> Answer<v1::AppListReply> {

@@ -2,6 +2,7 @@
 //!
 //! The leader cuts the copy before it proposes the start. So a dry run is exact, and a fork never holds what lies past its line.
 
+pub mod borrowed;
 mod inventory;
 mod line;
 mod relatives;

@@ -57,6 +57,9 @@ fn table(timeline: &v1::AppTimeline, started_ms: u64) -> String {
         if it.undone_ms > 0 {
             outcome += if outcome.is_empty() { "rolled back" } else { ", rolled back" };
         }
+        if it.borrowed {
+            outcome += ", borrowed";
+        }
         let time = format!("+{}", duration(it.time_ms.saturating_sub(started_ms)));
         vec![time, role, kind_name(it.kind()), name, outcome, it.duration_ms.map(duration).unwrap_or_default()]
     };

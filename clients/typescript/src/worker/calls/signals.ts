@@ -163,7 +163,7 @@ export class RoleSignals implements Signals {
         } catch (error) {
           const label = call === "callback" ? call : name;
           const problem = `\`${label}\` has the wrong type, and is ignored: ${(error as Error).message}`;
-          instance.link.log("warning", `signal ${problem}`);
+          instance.link.log("warning", `[WRONG_TYPE] signal ${problem}`);
           reply(`request ${problem}`);
         }
       }

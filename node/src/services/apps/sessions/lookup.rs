@@ -7,8 +7,10 @@ use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::apps::cursors;
+use rekindle_statemachine::apps::forks::borrowed;
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::revision::{Revision, unknown_role};
+use rekindle_statemachine::apps::rollback::Origin;
 use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::{AppSession, Log, Outputs, with_suffix};
 use rekindle_statemachine::apps::summary::{Details, Summary};
@@ -174,15 +176,29 @@ impl Found {
         }
     }
 
-    pub(crate) fn timeline(&self) -> v1::AppTimeline {
+    pub(crate) async fn timeline(&self, cluster: &ClusterService) -> Result<v1::AppTimeline, RequestError> {
+        let finished_fork = match self {
+            Found::Finished(record) if record.1.rollbacks.iter().any(|it| it.origin == Origin::Fork) => {
+                journals(cluster, record.0.generation).await?
+            }
+            Found::Finished(_) | Found::Unfinished(..) => None,
+        };
+        Ok(run_blocking(|| self.timeline_with(finished_fork.as_ref())))
+    }
+
+    fn timeline_with(&self, finished_fork: Option<&Saved>) -> v1::AppTimeline {
         let shown = convert::session(self.summary(), self.details());
         match self {
             Found::Unfinished(session, revision) => {
                 let network = session.network(&revision.spec);
                 let graphs = graph::graphs(network, &cursors(session, network));
-                v1::AppTimeline { graphs, ..timeline::timeline(&session.activity.timeline, &shown) }
+                let steps = borrowed::of_session(session);
+                v1::AppTimeline { graphs, ..timeline::timeline(&session.activity.timeline, steps, &shown) }
             }
-            Found::Finished(record) => timeline::timeline(&record.1.timeline, &shown),
+            Found::Finished(record) => {
+                let steps = finished_fork.map(borrowed::of_saved).unwrap_or_default();
+                timeline::timeline(&record.1.timeline, steps, &shown)
+            }
         }
     }
 

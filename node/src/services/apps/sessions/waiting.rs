@@ -29,11 +29,11 @@ pub(crate) fn describe(replica: &Replica, access: &Access, shown: &mut v1::AppSe
         add_forms(session, &mut role.waits);
         let Some(question) = &mut role.question else { continue };
         for action in machine.nodes.iter().flat_map(|node| &node.edges).map(|edge| &edge.action) {
-            if let [only] = action.payload.as_slice()
+            if !action.payload.is_empty()
                 && action.direction == Direction::Send
                 && question.answers.contains(&action.label)
             {
-                question.answer_types.insert(action.label.clone(), only.clone());
+                question.answer_types.insert(action.label.clone(), action.payload.join(", "));
             }
         }
     }
