@@ -68,6 +68,7 @@ services:
     entrypoint: [python3, -m, rekindle, worker, "${WORKER_APP:-app:app}", --version, "${WORKER_TAG:-latest}"]
     environment: {REKINDLE_ENDPOINTS: "node1:7101,node2:7102,node3:7103", PYTHONHASHSEED: "0"}
     stop_grace_period: 40s
+    restart: unless-stopped
     depends_on: [east, west]
   # `run --rm validate` crawls on the cluster, and exits with 0 if that completes.
   validate:
