@@ -224,6 +224,12 @@ dist: setup venv
 check-dist: dist
 	CARGO_TARGET_DIR="$(abspath $(TARGET))" tools/packaging/check.sh $(TARGET)/dist $(ROUTES)
 
+# Installs and upgrades the Helm chart on a real API server, without a kubelet. Needs root and micromamba. HELM names another Helm.
+.PHONY: check-chart
+check-chart:
+	tools/scripts/install-conda.sh "$(abspath $(TARGET))/kubernetes" kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd
+	PATH="$(abspath $(TARGET))/kubernetes/bin:$$PATH" tools/packaging/helm/check.sh
+
 # `rekindle:static`: one optimised binary that needs no library, and nothing else. Compiles RocksDB once more.
 image: setup
 	$(CARGO) rustc --locked --release -p rekindle --bin rekindle -- -C target-feature=+crt-static -C strip=symbols

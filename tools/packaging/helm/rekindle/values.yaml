@@ -82,7 +82,7 @@ workerDefaults:
   app: ""
   # A Secret whose key `token` is from `rekindle cluster token create --worker APP`.
   tokenSecret: ""
-  # Default: the image's tag.
+  # Default: the image's tag. Quote it, because YAML reads 1.10 as 1.1.
   version: ""
   # Default: the whole app.
   roles: []
@@ -90,9 +90,16 @@ workerDefaults:
   replicas: null
   # How long a terminating worker waits for its running steps.
   graceSeconds: 30
+  # The port of the readiness probe. 0 turns the probe off, for an image whose SDK is older than 0.5.0.
+  healthPort: 9101
   minReadySeconds: 10
   env: []
   envFrom: []
+  volumes: []
+  volumeMounts: []
+  # These override keys of the settings with the same names below.
+  podSecurityContext: {}
+  securityContext: {}
   serviceAccountName: ""
   resources: {}
   podAnnotations: {}

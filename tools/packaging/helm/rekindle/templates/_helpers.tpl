@@ -30,13 +30,18 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ regexReplaceAll "[0-9]+=" (include "rekindle.peers" .) "" }}
 {{- end }}
 
-{{/* What pods of both components share. Takes the root and the component's values. */}}
+{{/* A string or a whole number. Helm reads numbers as floats, and would print a large one with an exponent. */}}
+{{- define "rekindle.text" -}}
+{{ if kindIs "string" . }}{{ . }}{{ else }}{{ int64 . }}{{ end }}
+{{- end }}
+
+{{/* What pods of all components share. Takes the root and the component's values. */}}
 {{- define "rekindle.pod" -}}
 {{- $root := first . -}}
 automountServiceAccountToken: false
 # A service named `rekindle` would otherwise set REKINDLE_* variables.
 enableServiceLinks: false
-securityContext: {{ toJson $root.Values.podSecurityContext }}
+securityContext: {{ toJson ((last .).podSecurityContext | default $root.Values.podSecurityContext) }}
 imagePullSecrets: {{ toJson $root.Values.imagePullSecrets }}
 nodeSelector: {{ toJson (last .).nodeSelector }}
 tolerations: {{ toJson (last .).tolerations }}
@@ -46,7 +51,7 @@ tolerations: {{ toJson (last .).tolerations }}
 {{- define "rekindle.container" -}}
 {{- $root := first . -}}
 {{- $image := merge (dict) ((last .).image | default dict) $root.Values.image -}}
-image: "{{ required "set image.repository to where you pushed the image of `make dist`" $image.repository }}:{{ $image.tag | default $root.Chart.AppVersion }}"
+image: "{{ required "set image.repository to where you pushed the image of `make dist`" $image.repository }}:{{ include "rekindle.text" ($image.tag | default $root.Chart.AppVersion) }}"
 imagePullPolicy: {{ $image.pullPolicy }}
 securityContext: {{ toJson $root.Values.securityContext }}
 resources: {{ toJson (last .).resources }}

@@ -56,7 +56,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           ports:
-            - {name: grpc, containerPort: 7201}
+            - {name: tls, containerPort: 7201}
             - {name: metrics, containerPort: 9101}
           volumeMounts:
             {{- include "rekindle.mounts" . | nindent 12 }}

@@ -13,9 +13,10 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ $nodes.replicas }}
-  # No node is ready before all initial nodes run.
+  # No node is ready before all initial nodes run. An update still replaces one pod at a time, and waits
+  # for /readyz, which passes once the node has caught up.
   podManagementPolicy: Parallel
-  # A restarted node catches up before a rolling update stops the next one.
+  # A margin for images before 0.5.0, whose /readyz ignores lag.
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -73,7 +74,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           ports:
-            - {name: grpc, containerPort: 7101}
+            - {name: tls, containerPort: 7101}
             - {name: web, containerPort: 7180}
             - {name: metrics, containerPort: 9101}
           volumeMounts:

@@ -10,7 +10,8 @@ spec:
     {{- include "rekindle.selector" . | nindent 4 }}
     app.kubernetes.io/component: node
   ports:
-    - {name: grpc, port: 7101, targetPort: grpc}
+    # A service mesh would take a port named `grpc` for clear text. The number also reaches pods of earlier charts.
+    - {name: tls, appProtocol: tls, port: 7101, targetPort: 7101}
     - {name: web, port: 7180, targetPort: web}
 {{- range list "node" "agent" }}
 ---

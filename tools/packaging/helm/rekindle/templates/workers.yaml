@@ -1,9 +1,8 @@
+{{- /* With `--reuse-values`, Helm takes the defaults from the installed chart, which may lack any of the workers' keys. */}}
+{{- $essentials := dict "image" (dict "pullPolicy" "IfNotPresent") "command" (list "python" "-m" "rekindle" "worker") "graceSeconds" 30 "minReadySeconds" 10 }}
 {{- range $name, $given := .Values.workers }}
-{{- $worker := mergeOverwrite (deepCopy $.Values.workerDefaults) $given }}
+{{- $worker := mergeOverwrite (deepCopy $essentials) (deepCopy (pick $.Values "securityContext" "podSecurityContext")) (deepCopy ($.Values.workerDefaults | default dict)) $given }}
 {{- $tag := required (printf "set workers.%s.image.tag" $name) $worker.image.tag }}
-{{- if not (kindIs "string" $tag) }}
-{{- fail (printf "workers.%s.image.tag is not a string: quote it, or use --set-string" $name) }}
-{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -15,7 +14,6 @@ spec:
   {{- if not (kindIs "invalid" $worker.replicas) }}
   replicas: {{ $worker.replicas }}
   {{- end }}
-  # A worker has no port to probe. One that is refused exits within this time, which stops the rollout.
   minReadySeconds: {{ $worker.minReadySeconds }}
   strategy:
     rollingUpdate: {maxUnavailable: 0}
@@ -40,17 +38,29 @@ spec:
         - name: worker
           image: "{{ required (printf "set workers.%s.image.repository" $name) $worker.image.repository }}:{{ $tag }}"
           imagePullPolicy: {{ $worker.image.pullPolicy }}
-          securityContext: {{ toJson $.Values.securityContext }}
+          securityContext: {{ toJson $worker.securityContext }}
           resources: {{ toJson $worker.resources }}
           command: {{ toJson $worker.command }}
           args:
             - {{ required (printf "set workers.%s.app, such as shop.flows:app" $name) $worker.app | quote }}
-            - {{ printf "--version=%v" ($worker.version | default $tag) | quote }}
+            - {{ printf "--version=%s" (include "rekindle.text" ($worker.version | default $tag)) | quote }}
             - --grace={{ $worker.graceSeconds }}s
             {{- range $worker.roles }}
             - {{ printf "--role=%s" . | quote }}
             {{- end }}
+          {{- with $worker.healthPort }}
+          ports:
+            - {name: health, containerPort: {{ . }}}
+          # There is no liveness probe, because a step that blocks the interpreter delays the reply.
+          readinessProbe:
+            httpGet: {path: /readyz, port: health}
+            periodSeconds: 3
+            timeoutSeconds: 3
+          {{- end }}
           env:
+            {{- with $worker.healthPort }}
+            - {name: REKINDLE_HEALTH, value: "0.0.0.0:{{ . }}"}
+            {{- end }}
             - {name: REKINDLE_ENDPOINTS, value: {{ include "rekindle.endpoints" $ | quote }}}
             - {name: REKINDLE_TLS_CA, value: /etc/rekindle/ca.crt}
             - {name: REKINDLE_TOKEN_FILE, value: /etc/rekindle/token}
@@ -62,6 +72,9 @@ spec:
           volumeMounts:
             - {name: trust, mountPath: /etc/rekindle, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- range $worker.volumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - name: trust
           projected:
@@ -75,4 +88,7 @@ spec:
                   name: {{ required (printf "set workers.%s.tokenSecret" $name) $worker.tokenSecret }}
                   items: [{key: token, path: token}]
         - {name: tmp, emptyDir: {}}
+        {{- range $worker.volumes }}
+        - {{ toJson . }}
+        {{- end }}
 {{- end }}

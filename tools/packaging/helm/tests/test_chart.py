@@ -1,0 +1,108 @@
+"""Renders and lints the Helm chart. `make check-chart` submits it to an API server."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+HERE = Path(__file__).parent
+CHART = HERE.parent / "rekindle"
+HELM = os.environ.get("HELM", "helm")
+REQUIRED = [
+    "--set=image.repository=rekindle",
+    "--set=workers.shop.app=shop:app,workers.shop.tokenSecret=token",
+    "--set=workers.shop.image.repository=shop,workers.shop.image.tag=v1",
+]
+
+
+@pytest.fixture(autouse=True)
+def installed_helm(unavailable):
+    if not shutil.which(HELM):
+        unavailable("helm is not installed")
+
+
+def helm(*arguments, values=""):
+    command = [HELM, *arguments, *REQUIRED, "--kube-version=1.34.0", "--values=-"]
+    environment = os.environ | {"KUBECONFIG": os.devnull}
+    return subprocess.run(command, input=values, env=environment, capture_output=True, text=True)
+
+
+def render(values="", chart=CHART):
+    """Returns the `spec` of each object by its kind and name."""
+    done = helm("template", "rekindle", chart, "--set=existingSecret=trust", values=values)
+    assert done.returncode == 0, done.stderr
+    return {(it["kind"], it["metadata"]["name"]): it["spec"] for it in yaml.safe_load_all(done.stdout) if it}
+
+
+def pod_and_container(objects, kind="Deployment", name="worker-shop"):
+    pod = objects[kind, f"rekindle-{name}"]["template"]["spec"]
+    return pod, pod["containers"][0]
+
+
+@pytest.mark.parametrize("options", [[], ["--values", HERE / "options.yaml", "--set=serviceMonitor.enabled=true"]])
+def test_the_chart_passes_the_linter(options):
+    done = helm("lint", "--strict", CHART, *options)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("defaults", sorted((HERE / "defaults").iterdir()), ids=lambda path: path.stem)
+def test_the_reused_values_of_a_release_give_the_same_worker_without_a_probe(defaults, tmp_path):
+    def worker(objects):
+        pod, container = pod_and_container(objects)
+        settings = [objects["Deployment", "rekindle-worker-shop"] | {"template": None}, pod | {"containers": None}]
+        return [{key: value for key, value in it.items() if value} for it in (*settings, container)]
+
+    # This is what `--reuse-values` does to a chart.
+    chart = shutil.copytree(CHART, tmp_path / "rekindle")
+    shutil.copy(defaults, chart / "values.yaml")
+    assert worker(render(chart=chart)) == worker(render("workers: {shop: {healthPort: 0}}"))
+
+
+def test_a_worker_is_probed_where_it_listens():
+    _, container = pod_and_container(render())
+    assert container["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": "health"}
+    assert container["ports"] == [{"name": "health", "containerPort": 9101}]
+    assert {"name": "REKINDLE_HEALTH", "value": "0.0.0.0:9101"} in container["env"]
+
+
+def test_volumes_and_security_contexts_apply_to_their_worker_only():
+    objects = render((HERE / "options.yaml").read_text())
+    pod, container = pod_and_container(objects, name="worker-billing")
+    assert {"name": "cache", "emptyDir": {}} in pod["volumes"]
+    assert {"name": "cache", "mountPath": "/cache"} in container["volumeMounts"]
+    defaults = yaml.safe_load((CHART / "values.yaml").read_text())
+    assert pod["securityContext"] == defaults["podSecurityContext"] | {"runAsUser": 1000}
+    assert container["securityContext"] == defaults["securityContext"] | {"readOnlyRootFilesystem": False}
+    for pod, container in (pod_and_container(objects), pod_and_container(objects, "StatefulSet", "node")):
+        assert pod["securityContext"] == defaults["podSecurityContext"]
+        assert container["securityContext"] == defaults["securityContext"]
+
+
+@pytest.mark.parametrize(("written", "meant"), [('"1.10"', "1.10"), ("20261201", "20261201")])
+def test_versions_and_tags_keep_their_digits(written, meant):
+    objects = render(f"image: {{tag: {written}}}\nworkers: {{shop: {{version: {written}}}}}")
+    assert f"--version={meant}" in pod_and_container(objects)[1]["args"]
+    assert pod_and_container(objects, "StatefulSet", "node")[1]["image"] == f"rekindle:{meant}"
+
+
+@pytest.mark.parametrize(
+    ("values", "named"),
+    [
+        ("workers: {shop: {version: 1.10}}", "version"),
+        ("image: {tag: 1.10}", "tag"),
+        ("workers: {shop: {volume: []}}", "volume"),
+        ("agents: {replicas: -1}", "replicas"),
+        ("nodes: {join: 'false'}", "join"),
+    ],
+)
+def test_a_value_that_would_be_misread_is_refused(values, named):
+    done = helm("template", "rekindle", CHART, values=values)
+    assert done.returncode != 0 and "schema" in done.stderr and named in done.stderr
+
+
+def test_the_service_declares_its_tls_port():
+    port = {"name": "tls", "appProtocol": "tls", "port": 7101, "targetPort": 7101}
+    assert port in render()["Service", "rekindle"]["ports"]
