@@ -1,5 +1,6 @@
 //! `worker` and `embedded`
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ pub(crate) struct Worker {
     /// How long running steps may take to finish after SIGTERM or SIGINT
     #[arg(long, default_value = "25s", value_parser = rekindle_files::parse_duration_or_seconds)]
     pub(crate) grace: Duration,
+    /// Address for `/livez` and `/readyz`, over HTTP
+    #[arg(long, env = "REKINDLE_HEALTH", value_name = "ADDRESS")]
+    pub(crate) health: Option<SocketAddr>,
 }
 
 /// `embedded`

@@ -160,7 +160,8 @@ impl Discovery {
 
     async fn announce_address(&self, here: &str) {
         let known = self.consensus.others().into_values().chain(self.config.join.iter().cloned());
-        let Ok(client) = self.config.client(known) else { return };
+        let own = self.config.embedded_workers.then(|| here.to_owned());
+        let Ok(client) = self.config.client(known.chain(own)) else { return };
         match client.move_node(self.config.id.0, here).await {
             Ok(()) => tracing::info!(id = %self.config.id, here, "the cluster has recorded this node's new address"),
             Err(error) => {

@@ -46,7 +46,9 @@ pub(crate) async fn check(
     if members.is_empty() || before.as_ref() == Some(&config.peers) {
         return Ok(());
     }
-    if members != config.peers {
+    // The only node of a copied project has a new address, which it then announces to itself.
+    let may_move = config.embedded_workers && members.len() == 1 && members.keys().eq(config.peers.keys());
+    if members != config.peers && !may_move {
         let (differences, known) = (differences(&members, &config.peers), list(&members));
         return Err(StartError::PeersChanged { id: config.id, differences, known });
     }

@@ -1,5 +1,6 @@
 //! `rekindle embedded`: a user of the cluster that the processes of one directory share.
 
+mod copies;
 pub(crate) mod discovery;
 mod server;
 

@@ -27,6 +27,7 @@ pub(crate) fn run(args: &Worker, global: &Global) -> Result<ExitCode> {
     command.args(args.version.iter().map(|version| format!("--version={version}")));
     command.args(args.role.iter().map(|role| format!("--role={role}")));
     command.arg(format!("--grace={}ms", args.grace.as_millis()));
+    command.envs(args.health.map(|address| ("REKINDLE_HEALTH", address.to_string())));
     global.export(command.as_std_mut());
     if global.has_default_endpoints {
         command.env_remove("REKINDLE_ENDPOINTS");

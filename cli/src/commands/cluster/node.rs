@@ -123,7 +123,8 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         }
         let told = tokio::spawn(report_join(joins, endpoint, node.id()));
         let ended = tokio::select! {
-            signal = interrupts.next() => {
+            // The embedded server outlasts a signal while it has users, and then kills its node.
+            signal = interrupts.next(), if !start.embedded_workers => {
                 node.shutdown().await;
                 tracing::info!(signal, "node is exiting");
                 Ok(ExitCode::SUCCESS)

@@ -13,6 +13,7 @@ use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_web::{Access, Site};
 use tokio::sync::{mpsc, oneshot};
 
+use super::copies;
 use crate::args::Global;
 use crate::commands::apps::embedded;
 use crate::commands::{Interrupts, block_on_agent};
@@ -26,7 +27,9 @@ pub(super) fn run(directory: &SharedDirectory, global: &Global) -> Result<ExitCo
     let watched = directory.clone();
     std::thread::spawn(move || drop(notify.send(watched.wait_until_unused())));
     block_on_agent(async {
-        let mut interrupts = Interrupts::new()?;
+        // A service manager signals all processes at once, and the users need the cluster to finish their steps.
+        let _ignored = Interrupts::new()?;
+        copies::separate(&directory.data()).with_context(|| format!("cannot write {}", directory.data().display()))?;
         let web = web_listener(&directory.data().join("web-port"))?;
         let config = SiteConfig {
             addresses: vec![format!("{}:0", private_loopback())],
@@ -36,7 +39,6 @@ pub(super) fn run(directory: &SharedDirectory, global: &Global) -> Result<ExitCo
         };
         let site = LocalSite::start(config, mpsc::unbounded_channel().0).await?;
         let outcome = tokio::select! {
-            _ = interrupts.next() => Ok(()),
             Ok(outcome) = unused => outcome,
             Err(error) = serve(directory, &site, web) => Err(error),
         };

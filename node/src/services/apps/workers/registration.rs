@@ -40,7 +40,7 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     await_level(cluster).await?;
     let own = revision(cluster, caller, request).await?;
     let service = Service::of(&own);
-    let warnings = own.schedules.iter().filter_map(schedules::warning).collect();
+    let warnings = own.schedules.iter().filter_map(schedules::warning).chain(ignored_option(cluster, &own)).collect();
     let mut reply = v1::RegisterWorkerReply { app: own.app.clone(), warnings, ..Default::default() };
     encode(&service, u64::MAX)?;
 
@@ -64,6 +64,12 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     cluster.replica.apps().rollouts.expect(service);
     promotion::update(cluster).await?;
     Ok(reply)
+}
+
+/// An embedded cluster sets its workers no deadline, so that they can stop at a breakpoint.
+fn ignored_option(cluster: &ClusterService, revision: &RevisionSpec) -> Option<String> {
+    let is_ignored = cluster.embedded_workers && revision.protocols().any(|spec| spec.stall_timeout_ms.is_some());
+    is_ignored.then(|| format!("app `{}`: `stall_timeout` has no effect on an embedded cluster", revision.app))
 }
 
 async fn await_level(cluster: &ClusterService) -> Result<(), RequestError> {
