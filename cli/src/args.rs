@@ -62,6 +62,7 @@ pub(crate) struct Cli {
 
 /// Flags of every command.
 #[derive(Args, Debug, Clone)]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
     /// Addresses of one or more cluster nodes, as a comma-separated list of host:port
     #[arg(

@@ -31,9 +31,9 @@ pub(crate) struct Worker {
 /// `embedded`
 #[derive(Args, Debug)]
 pub(crate) struct Embedded {
-    /// The directory of the cluster
-    #[arg(long, env = DIRECTORY_VARIABLE, default_value = DEFAULT_DIRECTORY)]
-    pub(crate) dir: PathBuf,
+    /// The directory of the cluster; by default `.rekindle`, here or in the nearest parent directory that has a cluster
+    #[arg(long, env = DIRECTORY_VARIABLE)]
+    pub(crate) dir: Option<PathBuf>,
     /// For an SDK: stay until standard input has a byte or ends
     #[arg(long, hide = true)]
     pub(crate) for_parent: bool,

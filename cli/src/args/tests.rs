@@ -133,3 +133,13 @@ fn a_variable_has_a_name() {
     assert_eq!(variable("A=b=c"), Ok(("A".to_owned(), "b=c".to_owned())));
     assert!(variable("A").is_err() && variable("=x").is_err());
 }
+
+#[test]
+fn help_lists_the_global_flags_apart() {
+    let help = Cli::try_parse_from(["rekindle", "init", "--help"]).expect_err("the help").to_string();
+    let (own, global) = help.split_once("Global options:").expect("a heading");
+    assert!(own.contains("--template") && !global.contains("--template"), "{help}");
+    for flag in ["--endpoints", "--tls-dir", "--log-format"] {
+        assert!(global.contains(flag) && !own.contains(flag), "{help}");
+    }
+}

@@ -190,7 +190,7 @@ impl Lexer<'_> {
         let hint = match shown.chars().next() {
             Some('\u{2018}'..='\u{201f}') => "this is a typographic (curly) quote; write `\"`",
             Some('\u{ff01}'..='\u{ff5e}') => "this is a full-width character; retype it in ASCII",
-            _ => "names are made of letters, digits, underscores and, after the first character, `'`",
+            _ => "names are made of ASCII letters, digits, underscores and, after the first character, `'`",
         };
         self.findings.push(Diagnostic::new(Code::Syntax, self.span(start), message).hint(hint));
     }

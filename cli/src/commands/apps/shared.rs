@@ -15,14 +15,16 @@ use rekindle_local::shared::SharedDirectory;
 use tokio::sync::oneshot;
 
 use crate::args::Global;
-use crate::args::serving::Embedded;
+use crate::args::serving::{DEFAULT_DIRECTORY, Embedded};
 use crate::commands::Interrupts;
 
 /// How soon a user replaces a server that has died.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(args: &Embedded, global: &Global, output: &Output) -> Result<ExitCode> {
-    let directory = SharedDirectory::at(&args.dir)?;
+    // A program keeps its sessions in its own directory, whatever has run above it.
+    let root = args.dir.clone().or_else(|| discovery::in_parent().filter(|_| !args.for_parent));
+    let directory = SharedDirectory::at(&root.unwrap_or_else(|| DEFAULT_DIRECTORY.into()))?;
     if args.server {
         return server::run(&directory, global);
     }

@@ -1,7 +1,8 @@
-//! Sends a command that names no endpoints to the embedded cluster of the current directory.
+//! Sends a command that names no endpoints to the embedded cluster of the current directory, or of a parent.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use rekindle_local::shared::{SharedDirectory, User};
@@ -28,7 +29,9 @@ pub(crate) fn redirect(global: &mut Global, command: &Command) -> Result<Option<
         return Ok(None);
     }
     let named = std::env::var_os(DIRECTORY_VARIABLE).filter(|directory| !directory.is_empty());
-    let root = named.as_ref().map_or(Path::new(DEFAULT_DIRECTORY), Path::new);
+    // A parent's cluster may belong to another project, so a cluster on the default endpoints takes precedence.
+    let root = named.as_ref().map(PathBuf::from).or_else(|| in_parent().filter(|_| !is_served(&global.endpoints)));
+    let root = root.as_deref().unwrap_or(Path::new(DEFAULT_DIRECTORY));
     let Some(directory) = SharedDirectory::at(root).ok().filter(SharedDirectory::exists) else { return Ok(None) };
     let is_meant = directory.is_running() || (may_start && (named.is_some() || !is_served(&global.endpoints)));
     if !is_meant {
@@ -40,6 +43,17 @@ pub(crate) fn redirect(global: &mut Global, command: &Command) -> Result<Option<
     global.secret_file = Some(address.secret_file);
     global.tls = TlsFlags { tls_dir: None, tls_ca: None, tls_cert: None, tls_key: None };
     Ok(Some(user))
+}
+
+/// The `.rekindle` of the nearest parent that has a cluster, unless the current directory has one.
+///
+/// It must belong to this user, because every user can create one in a parent such as `/tmp`.
+pub(super) fn in_parent() -> Option<PathBuf> {
+    let current = std::env::current_dir().ok()?;
+    let mut roots = current.ancestors().map(|directory| directory.join(DEFAULT_DIRECTORY));
+    let nearest = roots.find(|root| SharedDirectory::at(root).is_ok_and(|directory| directory.exists()))?;
+    let is_own = nearest.symlink_metadata().ok()?.uid() == std::fs::metadata("/proc/self").ok()?.uid();
+    (is_own && nearest != current.join(DEFAULT_DIRECTORY)).then_some(nearest)
 }
 
 /// Whether a process on this host listens on one of the ports.
