@@ -10,14 +10,29 @@ use rekindle_net::transport::{Dialer, TlsFiles, Transport};
 
 use crate::args::{Global, TlsFlags, Trust};
 
+const HTTPS: &str = "https://";
+
 impl Global {
     /// The transport and credential for a client. A token takes precedence over the secret, since it may grant less.
     pub(crate) fn dialer(&self) -> Result<Dialer> {
+        if let Some(endpoint) = self.endpoints.iter().find(|endpoint| endpoint.contains(HTTPS)) {
+            return Err(exit::usage(format!(
+                "`{endpoint}` needs TLS, but no certificate is configured\nhint: pass --tls-dir, or set REKINDLE_TLS_DIR"
+            )));
+        }
         let credential = match &self.token_file {
             Some(file) => Credential::bearer(&Token::read(file)?),
             None => Credential::new(self.secret()?.as_ref()),
         };
         Ok(Dialer { transport: self.tls.transport()?, credential })
+    }
+
+    /// Reduces `https://host:port` to `host:port` if TLS is configured. Otherwise the scheme stays: an SDK then uses the
+    /// system's roots, and this process refuses to connect.
+    pub(crate) fn resolve_https(&mut self) {
+        if self.tls.tls_dir.is_some() || self.tls.tls_ca.is_some() {
+            self.endpoints = self.endpoints.iter().map(|endpoint| endpoint.replacen(HTTPS, "", 1)).collect();
+        }
     }
 
     /// Passes the endpoints and credentials to an SDK.

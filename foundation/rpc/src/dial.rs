@@ -98,7 +98,8 @@ pub fn normalise(endpoint: &str) -> Result<String, ClientError> {
     let bare = endpoint.trim().trim_start_matches("http://").trim_end_matches('/');
     let bad = || ClientError::BadEndpoint { endpoint: endpoint.to_owned() };
     let (host, port) = bare.rsplit_once(':').ok_or_else(bad)?;
-    if host.is_empty() || port.parse::<u16>().is_err() || configure_endpoint(bare, INITIAL_PROBE_TIMEOUT).is_err() {
+    let is_host = !host.is_empty() && !host.contains('/');
+    if !is_host || port.parse::<u16>().is_err() || configure_endpoint(bare, INITIAL_PROBE_TIMEOUT).is_err() {
         return Err(bad());
     }
     Ok(bare.to_owned())
@@ -308,7 +309,7 @@ mod tests {
     fn endpoints_are_host_and_port() {
         assert_eq!(normalise("http://127.0.0.1:7001/"), Ok("127.0.0.1:7001".to_owned()));
         assert_eq!(normalise(" node-1:80 "), Ok("node-1:80".to_owned()));
-        for bad in ["", "node", "node:", ":80", "node:99999", "a b:80"] {
+        for bad in ["https://node-1:80", "", "node", "node:", ":80", "node:99999", "a b:80"] {
             assert_eq!(normalise(bad), Err(ClientError::BadEndpoint { endpoint: bad.to_owned() }), "{bad}");
         }
     }

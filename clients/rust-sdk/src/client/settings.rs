@@ -10,6 +10,7 @@ use super::tls::Tls;
 use crate::error::{Error, ErrorKind};
 
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
+const TLS_SCHEMES: [&str; 5] = ["https", "grpcs", "grpc+tls", "tls", "ssl"];
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings of a [`Client`](super::Client). One that is not set comes from the environment variable of the CLI.
@@ -85,7 +86,11 @@ impl ClientBuilder {
             .or_else(|| Some(Credential::TokenFile(variable("TOKEN_FILE")?.into())))
             .or_else(|| Some(Credential::SecretFile(variable("SECRET_FILE")?.into())));
         let metadata = credential.map(Credential::metadata).transpose()?.unwrap_or_default();
-        Ok(Settings { addresses, timeout, metadata, tls: tls(self.tls_dir.as_deref())? })
+        let tls = tls(self.tls_dir.as_deref())?;
+        if tls.is_none() && listed.split(',').any(needs_tls) {
+            return Err(invalid(format!("`{listed}` needs TLS; set REKINDLE_TLS_DIR, or call `tls_dir`")));
+        }
+        Ok(Settings { addresses, timeout, metadata, tls })
     }
 }
 
@@ -105,6 +110,11 @@ impl Credential {
         metadata.insert(key, value);
         Ok(metadata)
     }
+}
+
+fn needs_tls(address: &str) -> bool {
+    let scheme = address.trim().split_once("://").map_or("", |(scheme, _)| scheme);
+    TLS_SCHEMES.iter().any(|known| scheme.eq_ignore_ascii_case(known))
 }
 
 fn tls(directory: Option<&Path>) -> Result<Option<Tls>, Error> {
@@ -140,4 +150,18 @@ fn read(path: &Path) -> Result<String, Error> {
 
 fn invalid(message: String) -> Error {
     Error::new(ErrorKind::Invalid, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientBuilder;
+
+    #[test]
+    fn https_is_never_unencrypted() {
+        let resolve = |endpoints: &str| ClientBuilder::default().endpoints(endpoints).resolve();
+        assert!(resolve("http://localhost:1").is_ok());
+        assert!(
+            resolve("localhost:1, HTTPS://localhost:2").is_err_and(|error| error.to_string().contains("needs TLS"))
+        );
+    }
 }
