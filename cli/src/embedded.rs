@@ -10,3 +10,7 @@ pub(crate) static PYTHON_PROJECT: &str = include_str!("../../clients/python/pypr
 
 /// The directories of `cli/templates` and some examples, by name.
 pub(crate) static TEMPLATES: &[(&str, Files)] = include!(concat!(env!("OUT_DIR"), "/templates.rs"));
+
+/// The `AGENTS.md` of a new project, for each language.
+pub(crate) static PYTHON_RULES: &str = include_str!("../templates/AGENTS.python.md");
+pub(crate) static TYPESCRIPT_RULES: &str = include_str!("../templates/AGENTS.typescript.md");

@@ -80,3 +80,8 @@ async def reviewer(ctx: rekindle.Context) -> None:
             await ctx.send("coder", "changes", verdict)
         await ctx.send("coder", "closed")
         await ctx.send("planner", "outcome", Outcome(patch, accepted=verdict == "OK"))
+
+
+if __name__ == "__main__":
+    for outcome in app.run():
+        print(f"{'accepted' if outcome.accepted else 'rejected'}: {outcome.patch.task}\n{outcome.patch.code}")

@@ -2,6 +2,7 @@
 
 import logging
 import os
+import time
 from dataclasses import dataclass
 
 from pydantic_ai import Agent
@@ -93,3 +94,25 @@ async def billing(ctx: rekindle.Context) -> None:
 
 app.external("customer")
 app.external("manager")
+
+
+def play_one_turn(client: rekindle.Client, text: str) -> None:
+    """Plays the customer, and a manager who approves every refund."""
+    chat = client.start(app)
+    print(f"customer: {text}")
+    chat.signal("customer", "say", text)
+    while (session := chat.status()).status in ("queued", "running", "waiting"):
+        for question in session.questions:
+            if question.label == "review":
+                print(f"manager: approves {question.payload}")
+                chat.signal("manager", "approve", question=question)
+            elif question.label == "answer":
+                print(f"assistant: {question.payload}")
+                chat.signal("customer", "leave", question=question)
+        time.sleep(0.1)
+    chat.result(or_paused=True)
+
+
+if __name__ == "__main__":
+    with app.serve() as client:
+        play_one_turn(client, "Order A-1 arrived broken")

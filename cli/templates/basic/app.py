@@ -1,6 +1,6 @@
 """A shop asks a bank to charge a card. The card is charged once, whichever process crashes.
 
-    rekindle run app.py                                                # one session
+    python app.py                                                      # one session, which is kept in .rekindle/
     rekindle run app.py --input '{"item": "piano", "amount": 5000}'
     rekindle test app.py                                               # crashes each role at each event
     rekindle deploy app.py                                             # to the cluster in REKINDLE_ENDPOINTS
@@ -53,3 +53,7 @@ def charge_card(order: Order) -> str:
         raise CardDeclined(f"{order.amount} exceeds the card's limit")
     logging.info("charging %d", order.amount)
     return f"paid {order.amount}"
+
+
+if __name__ == "__main__":
+    print(app.run(input=SAMPLE))

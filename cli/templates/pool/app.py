@@ -1,6 +1,6 @@
 """A pool of workers counts the words of texts. Whichever worker is free takes the next text.
 
-    rekindle run app.py                                       # one session
+    python app.py                                             # one session, which is kept in .rekindle/
     rekindle run app.py --input '["a b", "c"]' --size worker=8
     rekindle test app.py                                      # crashes each role at each event
     rekindle deploy app.py                                    # to the cluster in REKINDLE_ENDPOINTS
@@ -49,3 +49,7 @@ async def worker(ctx: rekindle.Context) -> None:
 def count_words(text: str) -> int:
     """Your work goes here. If it has side effects or is not deterministic, call it through `ctx.step`."""
     return len(text.split())
+
+
+if __name__ == "__main__":
+    print(app.run(input=SAMPLE))

@@ -1,8 +1,9 @@
 /**
  * A checkout between a shop and a bank.
  *
- *     rekindle run app.ts --input '{"item": "sofa", "amount": 900}'   # also installs the `rekindle` package here
- *     tsc                                                             # checks the roles against the protocol
+ *     npm install && npm start                                        # one session, from main.ts
+ *     rekindle run app.ts --input '{"item": "sofa", "amount": 900}'   # one session on a temporary cluster
+ *     npm test                                                        # checks the roles against the protocol
  *     npm run codegen                                                 # after you change protocol.scr
  *     rekindle deploy app.ts                                          # to the cluster in REKINDLE_ENDPOINTS
  */
@@ -12,7 +13,7 @@ import { App } from "rekindle";
 import * as states from "./protocol.states.js";
 import type { Order, Receipt } from "./types.js";
 
-class CardDeclined extends Error {}
+export class CardDeclined extends Error {}
 
 export const app = new App("my-app", { protocol: "protocol.scr", errors: [CardDeclined], onOrphan: "pause" });
 

@@ -1,9 +1,9 @@
 /**
  * Charges a card, and asks for an approval first if the order is large. The card is charged once, whatever crashes.
  *
- *     rekindle run app.ts                                               # one session; also installs the `rekindle` package
+ *     npm install && npm start                                          # one session, from main.ts
  *     rekindle run app.ts --input '{"item": "piano", "amount": 5000}'   # asks for the approval
- *     rekindle test app.test.ts                                         # with mocks, skipped time and crashes
+ *     npm test                                                          # with mocks, skipped time and crashes
  *     rekindle deploy app.ts                                            # to the cluster in REKINDLE_ENDPOINTS
  */
 

@@ -7,63 +7,17 @@
  */
 
 const { spawnSync } = require("node:child_process");
-const { createHash } = require("node:crypto");
 const fs = require("node:fs");
 const path = require("node:path");
 
-const { cached } = require("./cache.js");
-const { compile, loadCompiler } = require("./compiler.js");
-const { dependencyFiles, filesBelow, findUpwards } = require("./packages.js");
+const { compile } = require("./compiler.js");
+const { installPackage, write } = require("./install.js");
+const { dependencyFiles } = require("./packages.js");
 
-const PACKAGE = path.dirname(__dirname);
-/** Marks a copy that this script installed, and may therefore replace. */
-const STAMP = ".installed-by-rekindle";
 /** Child processes must not inherit the agent's socket as standard input, and Node cannot move a descriptor. */
 const LAUNCH =
   'node=$0; [ -x "$node" ] || node=node; ' +
   'exec 3<&"$REKINDLE_WORKER_FD" </dev/null; REKINDLE_WORKER_FD=3 exec "$node" "$@"';
-
-/**
- * Replaces a file in one step, because workers may be reading it.
- * @param {string} file
- * @param {string} text
- */
-function write(file, text) {
-  if (fs.existsSync(file) && fs.readFileSync(file, "utf8") === text) return;
-  fs.mkdirSync(path.dirname(file), { recursive: true });
-  fs.writeFileSync(`${file}.${process.pid}`, text);
-  fs.renameSync(`${file}.${process.pid}`, file);
-}
-
-/** @param {string[]} files */
-function digest(files) {
-  return files.reduce((hash, file) => hash.update(fs.readFileSync(file)), createHash("sha256")).digest("hex");
-}
-
-/**
- * The compiled files of this package, by their paths in it.
- * @param {string[]} sources
- */
-function compilePackage(sources) {
-  const options = { declaration: true, stripInternal: true, noLib: false, outDir: path.join(PACKAGE, "dist") };
-  return Object.fromEntries(compile(sources, options).map(({ file, text }) => [path.relative(PACKAGE, file), text]));
-}
-
-/** @param {string} root */
-function installPackage(root) {
-  const sources = filesBelow(path.join(PACKAGE, "src"));
-  const stamp = digest(sources);
-  const found = findUpwards(process.cwd(), "node_modules/rekindle/package.json");
-  const target = found === undefined ? path.resolve(root, "node_modules/rekindle") : path.dirname(found);
-  const stampFile = path.join(target, STAMP);
-  if (found !== undefined && (!fs.existsSync(stampFile) || fs.readFileSync(stampFile, "utf8") === stamp)) return;
-  const settings = digest([path.join(PACKAGE, "package.json"), ...filesBelow(__dirname)]);
-  const compiled = cached(`${loadCompiler().version} ${settings} ${stamp}`, () => compilePackage(sources));
-  for (const [name, text] of Object.entries(compiled)) write(path.join(target, name), text);
-  // An interrupted installation has no package.json yet, or still has the old stamp.
-  write(stampFile, stamp);
-  write(path.join(target, "package.json"), fs.readFileSync(path.join(PACKAGE, "package.json"), "utf8"));
-}
 
 /**
  * @param {string} file

@@ -1,5 +1,7 @@
 //! `rekindle init`: a new project from a template.
 
+mod npm;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -11,17 +13,20 @@ use rekindle_statemachine::apps::limits::NAME_BYTES;
 use serde_json::json;
 
 use crate::args::starter::Init;
-use crate::embedded::TEMPLATES;
+use crate::embedded::{PYTHON_RULES, TEMPLATES, TYPESCRIPT_RULES};
 
 /// The app's name in the templates.
 const PLACEHOLDER: &str = "my-app";
+const RULES_FILE: &str = "AGENTS.md";
 
 pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Result<ExitCode> {
     let (_, files) = TEMPLATES.iter().find(|(name, _)| name == template).context("there is no such template")?;
     let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
     // An existing repository keeps its own settings.
     let files: Vec<_> = files.iter().filter(|(name, _)| !(name.starts_with('.') && exists(name))).collect();
-    if let Some((name, _)) = files.iter().find(|(name, _)| exists(name)) {
+    let is_typescript = files.iter().any(|(name, _)| *name == "package.json");
+    let archive = is_typescript.then_some(npm::ARCHIVE);
+    if let Some(name) = files.iter().map(|(name, _)| *name).chain(archive).find(|name| exists(name)) {
         bail!("{} already exists, so nothing was written\nhint: name a new directory", directory.join(name).display());
     }
     fs::create_dir_all(directory).with_context(|| format!("cannot create the directory {}", directory.display()))?;
@@ -31,20 +36,28 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     let placeholder = if has_placeholder { PLACEHOLDER } else { template };
     let mut written: Vec<PathBuf> = Vec::new();
     for (name, content) in files {
-        let (path, text) = (directory.join(name), String::from_utf8_lossy(content).replace(placeholder, &app));
-        fs::create_dir_all(path.parent().unwrap_or(directory))
-            .and_then(|()| File::create_new(&path)?.write_all(text.as_bytes()))
-            .with_context(|| format!("cannot write {}", path.display()))?;
-        written.push(path);
+        let text = String::from_utf8_lossy(content).replace(placeholder, &app);
+        written.push(create(directory, name, text.as_bytes())?);
+    }
+    if !exists(RULES_FILE) {
+        let rules = if is_typescript { TYPESCRIPT_RULES } else { PYTHON_RULES };
+        written.push(create(directory, RULES_FILE, rules.as_bytes())?);
+    }
+    if let Some(name) = archive {
+        let content = npm::install_and_pack(directory).context("cannot pack the TypeScript SDK")?;
+        written.push(create(directory, name, &content)?);
     }
     let entry = written.iter().find(|path| path.file_stem().is_some_and(|stem| stem == "app"));
     let entry = entry.context("the template has no app file")?;
     let names: Vec<_> = written.iter().map(|path| path.to_string_lossy()).collect();
     output.value(&json!({"app": app, "file": entry.to_string_lossy(), "files": names}), |_| {
-        let is_script = fs::read_to_string(entry).is_ok_and(|source| source.contains("__main__"));
         let entry = shown(&shell_word(entry));
-        let script = is_script.then(|| format!("  python {entry}          # runs one session in its own process\n"));
-        let script = script.unwrap_or_default();
+        let program = if is_typescript {
+            format!("(cd {} && npm install && npm start)", shown(&shell_word(directory)))
+        } else {
+            format!("python {entry}      ")
+        };
+        let script = format!("  {program}    # runs one session in its own process\n");
         format!(
             "created the app {app}:\n{}\nnext:\n{script}  rekindle run {entry}    # runs one session on a temporary cluster\n  \
              rekindle dev {entry}    # keeps a cluster and the web UI running, and redeploys on save",
@@ -52,6 +65,14 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
         )
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn create(directory: &Path, name: &str, content: &[u8]) -> Result<PathBuf> {
+    let path = directory.join(name);
+    fs::create_dir_all(path.parent().unwrap_or(directory))
+        .and_then(|()| File::create_new(&path)?.write_all(content))
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(path)
 }
 
 /// The directory's name, reduced to the characters that are valid in app and package names.

@@ -28,7 +28,8 @@ pub async fn command(target: &Target, verb: &str) -> Result<Command> {
     Ok(command)
 }
 
-async fn prepare(target: &Target, out: &Path, variables: &Variables, flags: &[&str]) -> Result<()> {
+/// Writes the SDK's source to a temporary directory.
+pub fn unpack() -> Result<tempfile::TempDir> {
     let package = tempfile::tempdir()?;
     for (name, text) in PACKAGE {
         let path = package.path().join(name);
@@ -36,6 +37,11 @@ async fn prepare(target: &Target, out: &Path, variables: &Variables, flags: &[&s
             .and_then(|()| fs::write(&path, text))
             .context("cannot unpack the TypeScript SDK")?;
     }
+    Ok(package)
+}
+
+async fn prepare(target: &Target, out: &Path, variables: &Variables, flags: &[&str]) -> Result<()> {
+    let package = unpack()?;
     let mut command = Command::new("node");
     command.arg(package.path().join("bin/prepare.js")).args([&target.file, out, &target.project.root]).envs(variables);
     command.args(flags);
