@@ -35,7 +35,8 @@ fn client(global: &Global) -> Result<Client> {
 
 /// Like [`client`], for the nodes at `endpoints`.
 fn client_of<S: AsRef<str>>(endpoints: impl IntoIterator<Item = S>, global: &Global) -> Result<Client> {
-    Ok(Client::connect(endpoints)?.with_timeout(global.timeout).with_dialer(global.dialer()?))
+    let dialer = global.dialer()?;
+    Ok(Client::connect(endpoints)?.with_timeout(global.timeout).with_dialer(dialer))
 }
 
 /// Parses the argument named `what`. `more` is appended to the default hint, used when the syntax error has no hint of its own.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +18,7 @@ from ..errors import InvalidRequest
 File = str | os.PathLike[str]
 
 _DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
+_TLS_SCHEMES = ("https", "grpcs", "grpc+tls", "tls", "ssl")
 
 
 @dataclass(frozen=True)
@@ -62,7 +64,9 @@ def resolve(
         lines = _read(secret_file).split() or [b""]
         metadata = tuple(("rekindle-secret", _credential(line, secret_file)) for line in lines)
     limit = timeout if timeout is not None else os.environ.get("REKINDLE_TIMEOUT") or 30
-    return Settings(addresses, seconds(limit), metadata, *_tls(tls_dir, tls_ca))
+    # One such endpoint decides for all, because nodes name the leader and the agents without a scheme.
+    needs_tls = any(address.strip().rpartition("://")[0].lower() in _TLS_SCHEMES for address in listed)
+    return Settings(addresses, seconds(limit), metadata, *_tls(tls_dir, tls_ca, needs_tls))
 
 
 def _embedded() -> tuple[list[str], str] | None:
@@ -79,7 +83,9 @@ def _embedded() -> tuple[list[str], str] | None:
     return None
 
 
-def _tls(directory: File | None, authority: File | None) -> tuple[grpc.ChannelCredentials | None, bytes | None]:
+def _tls(
+    directory: File | None, authority: File | None, is_required: bool
+) -> tuple[grpc.ChannelCredentials | None, bytes | None]:
     directory = directory or os.environ.get("REKINDLE_TLS_DIR")
     ca, cert, key = (
         os.environ.get(f"REKINDLE_TLS_{name.upper()}") or (directory and Path(directory, f"{name}.pem"))
@@ -89,8 +95,8 @@ def _tls(directory: File | None, authority: File | None) -> tuple[grpc.ChannelCr
     # With a worker token, a directory needs only `ca.pem`.
     if all(isinstance(file, Path) and not os.path.lexists(file) for file in (cert, key)):
         cert = key = None
-    if ca and bool(cert) == bool(key):
-        certificates = _read(ca)
+    if (ca or is_required) and bool(cert) == bool(key):
+        certificates = _read(ca) if ca else _system_roots()
         identity = (_read(key), _read(cert)) if cert and key else (None, None)
         return grpc.ssl_channel_credentials(certificates, *identity), certificates
     if cert or key:
@@ -99,6 +105,21 @@ def _tls(directory: File | None, authority: File | None) -> tuple[grpc.ChannelCr
             "a worker token needs only REKINDLE_TLS_CA"
         )
     return None, None
+
+
+def _system_roots() -> bytes:
+    """Without these, gRPC would trust the list in its own package, and workers another one."""
+    context = ssl.create_default_context()
+    # OpenSSL reads a directory of certificates only on demand.
+    if directory := ssl.get_default_verify_paths().capath:
+        for file in Path(directory).glob("*.[0-9]"):
+            with contextlib.suppress(OSError):
+                context.load_verify_locations(file)
+    if not (roots := context.get_ca_certs(binary_form=True)):
+        raise InvalidRequest(
+            "the endpoints need TLS, but this system has no CA certificates: install them, or set REKINDLE_TLS_CA"
+        )
+    return "".join(map(ssl.DER_cert_to_PEM_cert, roots)).encode()
 
 
 def _credential(content: bytes, source: File) -> str:

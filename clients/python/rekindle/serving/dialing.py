@@ -47,6 +47,8 @@ def dial(address: str, authority: bytes | None, attach: Header) -> Greeting:
         if authority is not None:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.minimum_version = ssl.TLSVersion.TLSv1_3
+            # As on the nodes, a trusted CA need not be a root.
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             context.load_verify_locations(cadata=authority.decode("ascii", "ignore"))
             stream = context.wrap_socket(stream, server_hostname=host)
         forks.parent_only.add(stream)

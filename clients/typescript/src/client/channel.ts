@@ -24,6 +24,7 @@ export class Channel {
   ) {
     const options = {
       ...settings.tls,
+      allowPartialTrustChain: true,
       maxSessionMemory: SESSION_MEMORY_MB,
       settings: { initialWindowSize: WINDOW_BYTES },
     };

@@ -2,12 +2,22 @@
 
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { rootCertificates } from "node:tls";
 
 import { milliseconds } from "../durations.js";
 import { InvalidRequest } from "../errors.js";
 import type { ClientOptions } from "./client.js";
 
 const DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
+/** One such endpoint decides for all, because nodes name the leader and the agents without a scheme. */
+const TLS_SCHEME = /(^|,)\s*(https|grpcs|tls|ssl):\/\//i;
+/** Where Debian, Red Hat, SUSE, and Alpine or macOS keep their CA certificates. */
+const SYSTEM_BUNDLES = [
+  "/etc/ssl/certs/ca-certificates.crt",
+  "/etc/pki/tls/certs/ca-bundle.crt",
+  "/etc/ssl/ca-bundle.pem",
+  "/etc/ssl/cert.pem",
+];
 
 export interface Settings {
   readonly endpoints: readonly [string, ...string[]];
@@ -32,7 +42,7 @@ export function resolveSettings(options: ClientOptions): Settings {
     endpoints: [first, ...others],
     timeoutMs: milliseconds(timeout),
     headers: headers(options),
-    tls: tls(options),
+    tls: tls(options, TLS_SCHEME.test(listed)),
   };
 }
 
@@ -53,18 +63,27 @@ function headers(options: ClientOptions): Settings["headers"] {
   return { "rekindle-secret": credential(secret, secretFile) };
 }
 
-function tls({ tlsDir = variable("TLS_DIR") }: ClientOptions): Settings["tls"] {
+function tls({ tlsDir = variable("TLS_DIR") }: ClientOptions, isRequired: boolean): Settings["tls"] {
   const file = (name: string): string | undefined =>
     variable(`TLS_${name.toUpperCase()}`) ?? (tlsDir && join(tlsDir, `${name}.pem`));
   const [ca, cert, key] = ["ca", "cert", "key"].map(file);
   // A worker token needs no client certificate.
   const isAnonymous = !variable("TLS_CERT") && !variable("TLS_KEY") && ![cert, key].some((it) => it && existsSync(it));
-  if (ca && isAnonymous) return { ca: read(ca) };
-  if (ca && cert && key) return { ca: read(ca), cert: read(cert), key: read(key) };
+  const trusted = ca ? read(ca) : isRequired && systemRoots();
+  if (trusted && isAnonymous) return { ca: trusted };
+  if (trusted && cert && key) return { ca: trusted, cert: read(cert), key: read(key) };
   if (!ca && !cert && !key) return undefined;
   throw new InvalidRequest(
     "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY",
   );
+}
+
+/** By default, Node would trust only the list that it was built with. That list serves where the system has no bundle. */
+function systemRoots(): Buffer {
+  const bundle = process.env["SSL_CERT_FILE"] || SYSTEM_BUNDLES.find((file) => existsSync(file));
+  const roots = bundle ? [read(bundle)] : rootCertificates;
+  const extra = process.env["NODE_EXTRA_CA_CERTS"];
+  return Buffer.from([...roots, extra && existsSync(extra) ? read(extra) : ""].join("\n"));
 }
 
 function credential(text: string, source: string): string {

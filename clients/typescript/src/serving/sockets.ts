@@ -137,7 +137,9 @@ function open({ address, ca }: Dial): Socket {
   const host = address.slice(0, colon).replace(/^\[|\]$/g, "");
   const port = Number(address.slice(colon + 1));
   if (ca === undefined) return connect({ host, port });
-  return connectTls({ host, port, ca, minVersion: "TLSv1.3", servername: isIP(host) ? undefined : host });
+  // As on the nodes, a trusted CA need not be a root.
+  const trust = { ca, allowPartialTrustChain: true };
+  return connectTls({ host, port, ...trust, minVersion: "TLSv1.3", servername: isIP(host) ? undefined : host });
 }
 
 parentPort?.on("message", (dial: Dial) => {
