@@ -77,3 +77,9 @@ def clock(text: str) -> time:
 def column_key(name: str) -> str:
     """Equal for `Order ID` and `order_id`."""
     return re.sub(r"[\s_-]", "", unicodedata.normalize("NFKC", name).casefold())
+
+
+def bare_key(name: str) -> str:
+    """Also equal for `Discount (%)` and `discount`."""
+    key = column_key(name)
+    return "".join(character for character in key if unicodedata.category(character)[0] not in "PS") or key

@@ -14,6 +14,7 @@ from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 from . import cells, columns
 from .columns import Column
 from .layout import Layout, Options, Record
+from .matching import locate
 from .output import unescape
 
 T = TypeVar("T")
@@ -44,8 +45,12 @@ class Table:
         while not self._names[-1]:
             self._names.pop()
         types = columns.value_types(annotation)
-        self._columns = self._locate(declared or [Column(name, types, True) for name in self._names])
+        fields = declared or [Column(name, types, True) for name in self._names]
+        self._columns = locate(self.layout, self._names, fields, dict(options.columns))
         self._conventions: dict[object, set[str]] = {}
+        self._assumes_point = False
+        if not self.layout.count:
+            self._check_empty()
 
     def __len__(self) -> int:
         return self.layout.count
@@ -62,23 +67,13 @@ class Table:
                 row = Row(record.line, texts, str(self.layout.error(record.line, str(error))))
             yield row
 
-    def _locate(self, wanted: list[Column]) -> list[tuple[int, Column]]:
-        keys, line = list(map(cells.column_key, self._names)), self.layout.header.line
-        located, missing = [], []
-        for column in wanted:
-            places = [at for at, name in enumerate(self._names) if name == column.name]
-            places = places or [at for at, key in enumerate(keys) if key == cells.column_key(column.name)]
-            if len(places) > 1:
-                remedy = "rename them, or pass `skip=` if this line is not the header"
-                raise self.layout.error(line, f"{len(places)} columns are named {column.name!r}: {remedy}")
-            if places:
-                located.append((places[0], column))
-            elif column.is_required:
-                missing.append(column)
-        if missing or not located:
-            names = ", ".join(f"`{column.name}`" for column in missing or wanted)
-            raise self.layout.error(line, f"the header has no column {names}; it has {str(self._names)[:500]}")
-        return located
+    def _check_empty(self) -> None:
+        line, problem = self.layout.header.line, "the file has a header but no rows"
+        if self._options.allow_empty is None:
+            remedy = "pass `allow_empty=False` to refuse such a file, or `allow_empty=True` to accept it"
+            self.layout.warn(line, f"{problem}, so a map replaces its output with an empty one: {remedy}")
+        elif not self._options.allow_empty:
+            raise self.layout.error(line, f"{problem}, and `allow_empty` is False")
 
     def _values(self, record: Record) -> dict[str, Any]:
         width = len(self._names)
@@ -141,21 +136,43 @@ class Table:
         readings = cells.numbers(text)
         if self._options.decimal:
             return readings[self._options.decimal]
+        if (number := self._choose(readings, cells.numbers, _NUMBERS)) is not None:
+            return number
         # Spreadsheets that write a decimal comma separate with semicolons.
-        usual = {"."} if "." in text and self.layout.delimiter != ";" else set()
-        if (number := self._choose(readings, cells.numbers, _NUMBERS, usual)) is None:
-            raise _Ambiguous(f'{text!r} may be {readings["."]} or {readings[","]}: pass `decimal="."` or `decimal=","`')
-        return number
+        if self._conventions[_NUMBERS] or "." not in text or self.layout.delimiter == ";":
+            raise _Ambiguous(_two_numbers(text))
+        if not self._assumes_point:
+            self._assume_point()
+        return readings["."]
+
+    def _assume_point(self) -> None:
+        """Warns once that no number shows the decimal mark. Refuses the file if its integers contradict a point."""
+        for line, column, text in self._cells(_NUMBERS):
+            readings = cells.numbers(text)
+            if "." not in text or len(set(readings.values())) < 2:
+                continue
+            is_fraction = readings["."] != readings["."].to_integral_value()
+            if is_fraction and all(cls in (int, type(None)) for cls in column.types) and self.layout.delimiter != ",":
+                raise self.layout.error(line, f"column `{column.name}` holds integers, and {_two_numbers(text)}")
+            if not self._assumes_point:
+                self.layout.warn(line, f"the point is read as the decimal mark, but {_two_numbers(text)}")
+                self._assumes_point = True
+
+    def _cells(self, types: tuple[type, ...]) -> Iterator[tuple[int, Column, str]]:
+        """The line, column and text of each cell that may have one of these types."""
+        places = [(at, column) for at, column in self._columns if any(cls in types for cls in column.types)]
+        for line, texts in self.layout.rows():
+            yield from ((line, column, self._text(texts[at]).strip()) for at, column in places if at < len(texts))
 
     def _moment(self, text: str) -> datetime:
         if self._options.date_format:
             return cells.formatted_moment(text, self._options.date_format)
-        if (moment := self._choose(cells.moments(text), cells.moments, _DATES, set())) is None:
+        if (moment := self._choose(cells.moments(text), cells.moments, _DATES)) is None:
             raise _Ambiguous(f'{text!r} may begin with the day or the month: pass a `date_format` such as "%d/%m/%Y"')
         return moment
 
     def _choose(
-        self, readings: dict[str, T], read: Callable[[str], Mapping[str, T]], types: tuple[type, ...], usual: set[str]
+        self, readings: dict[str, T], read: Callable[[str], Mapping[str, T]], types: tuple[type, ...]
     ) -> T | None:
         """Decides between two readings by the other cells of these types, if those all follow one convention."""
         if not readings:
@@ -163,8 +180,12 @@ class Table:
         if len(set(readings.values())) == 1:
             return next(iter(readings.values()))
         if types not in self._conventions:
-            places = [at for at, column in self._columns if any(cls in types for cls in column.types)]
-            texts = (row.cells[at].strip() for row in self.layout.rows() for at in places if at < len(row.cells))
+            texts = (text for _, _, text in self._cells(types))
             self._conventions[types] = {name for other in map(read, texts) if len(other) == 1 for name in other}
-        conventions = self._conventions[types] or usual
+        conventions = self._conventions[types]
         return readings[min(conventions)] if len(conventions) == 1 else None
+
+
+def _two_numbers(text: str) -> str:
+    readings = cells.numbers(text)
+    return f'{text!r} may be {readings["."]} or {readings[","]}: pass `decimal="."` or `decimal=","`'

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import csv
+import logging
 import re
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE, BOM_UTF32_BE, BOM_UTF32_LE
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from ..codecs import MESSAGE_BYTES
 from ..errors import CsvError
-from .cells import column_key
+from .cells import bare_key, column_key
 from .columns import Column
 
 _DELIMITERS = ",;\t|"
@@ -40,6 +41,9 @@ class Options:
     skip: int
     footer: int | None
     verbatim: bool
+    header: int | None = None
+    columns: tuple[tuple[str, str | None], ...] = ()
+    allow_empty: bool | None = None
 
 
 class Record(NamedTuple):
@@ -47,6 +51,15 @@ class Record(NamedTuple):
 
     line: int
     cells: list[str]
+
+    @property
+    def width(self) -> int:
+        """Without the empty cells at the end."""
+        return max(at for at, cell in enumerate(self.cells, 1) if cell.strip())
+
+    def is_header_for(self, rows: list[Record]) -> bool:
+        """Whether it has the number of columns that one of the rows needs."""
+        return any(row.width <= self.width <= len(row.cells) for row in rows)
 
 
 class Layout:
@@ -56,7 +69,11 @@ class Layout:
         self._options = options
         self._encoding = self._find_encoding()
         csv.field_size_limit(max(csv.field_size_limit(), MESSAGE_BYTES))
+        self._skip = options.header - 1 if options.header else options.skip
         self.delimiter, self.header = self._find_header(columns)
+        if not columns and not options.header:
+            self._skip_comments()
+            self._check_first_line()
         self.count = self._count_rows()
 
     def rows(self) -> Iterator[Record]:
@@ -66,6 +83,10 @@ class Layout:
     def error(self, line: int, problem: str) -> CsvError:
         """An error that names the file and the line."""
         return CsvError(f"{self._options.path}, line {line}: {problem}")
+
+    def warn(self, line: int, ambiguity: str) -> None:
+        """In a role, the warning goes to the session's log."""
+        logging.getLogger("rekindle").warning("%s", self.error(line, ambiguity))
 
     def _find_encoding(self) -> str:
         path = self._options.path
@@ -88,7 +109,7 @@ class Layout:
                     if not line.isascii() and _UNDECODED.search(line):
                         raise UnicodeError
                     is_hint = number == 1 and re.match(r'"?sep=\W+$', line, re.IGNORECASE)
-                    yield "\n" if is_hint or number <= self._options.skip else line
+                    yield "\n" if is_hint or number <= self._skip else line
             except UnicodeError:
                 remedy = 'save the file as UTF-8, or pass its encoding, such as `encoding="cp1252"`'
                 raise self.error(max(number, 1), f"the text is not {self._encoding}: {remedy}") from None
@@ -105,20 +126,57 @@ class Layout:
         except csv.Error as error:
             raise self.error(line, f"{error}; close each quote, and double the quotes inside a value") from None
 
+    def _sample(self, delimiter: str) -> list[Record]:
+        return list(islice(self._records(delimiter, is_strict=False), _HEADER_SEARCH_ROWS))
+
     def _find_header(self, columns: list[Column] | None) -> tuple[str, Record]:
         """The first row with the most of the columns. Without columns, the first row, split most consistently."""
-        wanted = {column_key(column.name) for column in columns or ()}
+        headers = dict(self._options.columns)
+        names = [headers.get(column.name) or column.name for column in columns or ()]
         candidates = []
         for delimiter in self._options.delimiter or _DELIMITERS:
-            sample = list(islice(self._records(delimiter, is_strict=False), _HEADER_SEARCH_ROWS))
-            for record in sample if columns else sample[:1]:
-                width, found = len(record.cells), len(wanted.intersection(map(column_key, record.cells)))
+            sample = self._sample(delimiter)
+            for record in sample if columns and not self._options.header else sample[:1]:
+                width = len(record.cells)
+                found = [len({*map(key, names)} & {*map(key, record.cells)}) for key in (column_key, bare_key)]
                 alike = sum(len(other.cells) == width for other in sample)
                 candidates.append(((found, width > 1, -record.line, alike, width), delimiter, record))
         if not candidates:
             raise CsvError(f"{self._options.path} is empty: it needs at least a header")
         _, delimiter, header = max(candidates, key=lambda candidate: candidate[0])
         return delimiter, header
+
+    def _skip_comments(self) -> None:
+        """Moves the header below the `#` lines on top. One of those may be the header, if it fits the rows."""
+        if not self.header.cells[0].startswith("#"):
+            return
+        top = list(takewhile(lambda line: line.lstrip('" ').startswith("#") or not line.strip(), self._lines()))
+        self._skip = len(top)
+        if not all(map(self._sample, self._options.delimiter or _DELIMITERS)):
+            self._skip = self._options.skip
+            return
+        delimiter, header = self._find_header(None)
+        rows = self._sample(delimiter)
+        self._skip = self._options.skip
+        comments = list(takewhile(lambda record: record.line <= len(top), self._records(delimiter, is_strict=False)))
+        if not comments or comments[0].is_header_for(rows):
+            if self.header.cells[0].strip() != "#":
+                self.warn(self.header.line, f"it is read as the header, but may be a comment: {_choice(self.header, header)}")
+        elif comments[-1].is_header_for(rows):
+            raise self.error(comments[-1].line, f"it may be the header or a comment: {_choice(comments[-1], header)}")
+        else:
+            self.delimiter, self.header, self._skip = delimiter, header, len(top)
+
+    def _check_first_line(self) -> None:
+        """A title makes a table look like one column."""
+        if self.header.width > 1 or self._options.delimiter:
+            return
+        for delimiter in _DELIMITERS.replace(self.delimiter, ""):
+            sample = self._sample(delimiter)
+            split = [record for record in sample if record.width > 1]
+            if 2 * len(split) > len(sample):
+                problem = f"it is read as the header of one column, but may be a title above {split[0].width} columns"
+                return self.warn(self.header.line, f"{problem}: {_choice(self.header, split[0])}")
 
     def _after_header(self) -> Iterator[Record]:
         return (record for record in self._records(self.delimiter, is_strict=True) if record.line > self.header.line)
@@ -131,3 +189,7 @@ class Layout:
                 raise self.error(last.line, f"the last row begins with {label!r}, and may not be data: {remedy}")
             return max(0, count - (self._options.footer or 0))
         return 0
+
+
+def _choice(first: Record, second: Record) -> str:
+    return f"pass the header's line, `header={first.line}` or `header={second.line}`"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeVar
 
@@ -45,8 +45,13 @@ def read_csv(
     skip: int = 0,
     footer: int | None = None,
     verbatim: bool = False,
+    header: int | None = None,
+    columns: Mapping[str, str | None] | None = None,
+    allow_empty: bool | None = None,
 ) -> CsvFile[T | Any]:
     """Reads a CSV file with a header, as spreadsheets save it. Iterate over the result, or give it to `App.map`.
+
+    If the file has a second plausible reading, the logger `rekindle` warns, and names the option that settles it.
 
     Args:
         path: The file.
@@ -59,6 +64,9 @@ def read_csv(
         skip: Lines to ignore at the start. With a type, the header is also found below a title.
         footer: Rows to ignore at the end. Default: none, but a last row that begins with "Total" is an error.
         verbatim: Keeps surrounding and no-break spaces, decomposed accents, and the apostrophe before a formula.
+        header: The number of the header's line, from 1. Default: the first row below any `#` comments.
+        columns: The header of each field that the file names differently, or None for a field that keeps its default.
+        allow_empty: Whether a file may have no rows. Default: it may, with a warning.
 
     Raises:
         CsvError: During iteration, the file is missing, damaged or ambiguous, or a row does not fit. In a map, such a
@@ -70,5 +78,10 @@ def read_csv(
         raise UsageError(f'`decimal` must be "." or ",", but is {decimal!r}')
     if min(skip, footer or 0) < 0:
         raise UsageError("`skip` and `footer` must not be negative")
-    options = Options(os.path.expanduser(path), delimiter, encoding, decimal, date_format, skip, footer, verbatim)
+    if not isinstance(columns, Mapping | None) or not all(isinstance(it, str | None) for it in (columns or {}).values()):
+        raise UsageError(f'`columns` must map fields to headers, such as {{"price": "Price (EUR)"}}, but is {columns!r}')
+    if header is not None and header <= skip:
+        raise UsageError(f"`header` counts all lines from 1, so it must be at least {skip + 1}, but is {header}")
+    choices = header, tuple((columns or {}).items()), allow_empty
+    options = Options(os.path.expanduser(path), delimiter, encoding, decimal, date_format, skip, footer, verbatim, *choices)
     return CsvFile(options, type)

@@ -157,6 +157,23 @@ def test_a_row_that_does_not_convert_is_a_dead_letter_with_its_line(tmp_path):
         testing.run(double, path)
 
 
+def test_a_file_without_rows_does_not_empty_the_output_silently(tmp_path, caplog):
+    (source := tmp_path / "in.csv").write_text("name,amount\n")
+    (output := tmp_path / "out.csv").write_text("earlier")
+
+    @rekindle.App("maps").map(items=lambda options: rekindle.read_csv(source, **options), output=output, workers=1)
+    def copy(row):
+        return row
+
+    with pytest.raises(rekindle.SessionFailed, match="a header but no rows"):
+        testing.run(copy, {"allow_empty": False})
+    assert output.read_text() == "earlier"
+    for options, warns in (({"allow_empty": True}, False), ({}, True)):
+        caplog.clear()
+        testing.run(copy, options)
+        assert (output.read_text(), "`allow_empty=False`" in caplog.text) == ("", warns)
+
+
 def test_an_item_that_kills_its_process_becomes_a_dead_letter(tmp_path):
     (tmp_path / "killer.py").write_text(KILLER)
     process = cli("run", tmp_path / "killer.py", "--input", "6")

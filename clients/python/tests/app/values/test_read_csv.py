@@ -39,12 +39,15 @@ def read(tmp_path):
         CLEAN.replace(",", "\t").encode("utf-16"),
         CLEAN.replace("\n", ",\r,,,\r"),
         CLEAN.replace(",", " , ").replace("ë", "e\u0308"),
+        "# Orders\n# exported on 2 May, at noon\n\n" + CLEAN.replace(",", "\t"),
+        "# Orders,,\n" + CLEAN,
         "sep=;\n" + CLEAN.replace(",", ";"),
     ],
 )
-def test_the_form_of_the_file_does_not_matter(read, content):
+def test_the_form_of_the_file_does_not_matter(read, content, caplog):
     assert read(content) == ORDERS
     assert read(content, None)[1] == {"order_id": "Zoë", "amount": "-0.5", "day": "2026-03-25"}
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize(
@@ -117,3 +120,51 @@ def test_each_kind_of_record_converts_its_cells(read):
     assert read(content, Moment) == [{"at": datetime(2026, 1, 31, 14, 30)}]
     assert read("a\n1.234\n", dict[str, float]) == [{"a": 1.234}]
     assert read("a\n '=x \n", None, verbatim=True) == [{"a": " '=x "}]
+
+
+class Sale(NamedTuple):
+    units: int
+    discount: float = 0
+
+
+@pytest.mark.parametrize(
+    ("content", "type", "rows", "confirmation", "alternative", "other_rows"),
+    [
+        ("units\tdiscount\n1\t1.200\n2\t1.300", Sale, [(1, 1.2), (2, 1.3)], {"decimal": "."}, ",", [(1, 1200), (2, 1300)]),
+        ("units\tdiscount\n12.000\t1", Sale, [(12, 1)], {"decimal": "."}, ",", [(12000, 1)]),
+        ("Units,Discount (%)\n1,5", Sale, [(1, 5)], {"columns": {"discount": "Discount (%)"}}, {"discount": None}, [(1, 0)]),
+        ("units,Rabatt\n1,5", Sale, [(1, 0)], {"columns": {"discount": None}}, {"discount": "Rabatt"}, [(1, 5)]),
+        ("#a\nb\nc", None, [{"#a": "b"}, {"#a": "c"}], {"header": 1}, 2, [{"b": "c"}]),
+        ("Sales\na;b\n1;2", None, [{"Sales": "a;b"}, {"Sales": "1;2"}], {"header": 1}, 2, [{"a": "1", "b": "2"}]),
+    ],
+)
+def test_a_plausible_reading_warns_once_until_an_option_settles_it(
+    read, caplog, content, type, rows, confirmation, alternative, other_rows
+):
+    [option] = confirmation
+    assert read(content, type) == rows
+    [warning] = caplog.messages
+    assert f"`{option}=" in warning and "in.csv, line " in warning
+    assert read(content, type, **confirmation) == rows
+    assert read(content, type, **{option: alternative}) == other_rows
+    assert caplog.messages == [warning]
+
+
+@pytest.mark.parametrize(
+    ("content", "type", "options", "message"),
+    [
+        ("units\tdiscount\n12.000\t1\n1.200\t1", Sale, {}, "line 3: column `units` holds integers.*`decimal="),
+        ("# Sales\n# a,b\n1,2", None, {}, "line 2: .*`header=2` or `header=3`"),
+        ("units\n1", Sale, {"columns": {"discount": "Rabatt"}}, "no column `Rabatt`"),
+        ("units\n1", Sale, {"columns": {"rebate": None}}, "`rebate`, which is not a field"),
+    ],
+)
+def test_a_file_without_a_plausible_reading_is_refused(read, content, type, options, message):
+    with pytest.raises(rekindle.CsvError, match=message):
+        read(content, type, **options)
+
+
+def test_a_column_may_be_named_with_a_number_sign(read, caplog):
+    assert read("#,colour\n1,#fff", None) == [{"#": "1", "colour": "#fff"}]
+    assert read("colour\n#fff", None) == [{"colour": "#fff"}]
+    assert not caplog.messages
