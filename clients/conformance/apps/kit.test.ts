@@ -73,7 +73,7 @@ test("protocols, external roles, children and maps run too", async () => {
   const asking = app.addProtocol("asking", { protocol }).external("b");
   asking.role("a", async (ctx, label: string) => {
     await ctx.send("b", label, 1);
-    await ctx.output((await ctx.call(square, [(await ctx.receive("b")).payload, ctx.loaded])).results);
+    await ctx.output((await ctx.call(square, [(await ctx.receive<number>("b")).payload, Number(ctx.loaded)])).results);
   });
   const signals = [{ role: "b", name: "ok", payload: 3 }];
   const report = await testing.simulate(asking, "ask", { signals, state: 4, crash: "everywhere", maxCrashes: 4 });
@@ -107,4 +107,14 @@ test("hooks see each failure once, and cannot change the outcome", async () => {
   const { result, warnings } = await testing.simulate(observed);
   assert.deepEqual([result, warnings], [7, ["a hook threw Error: broken hook"]]);
   assert.deepEqual(seen, ["began", "call 1: Error: busy", "test: Error: bug"]);
+});
+
+test("steps with one name have their own mocks", async () => {
+  const draft = step("send", () => "drafted");
+  const post = step("send", () => "posted");
+  const mail = new App("mail").workflow("mail", async () => [await draft(), await post()]);
+  const steps = new Map().set(post, () => "mocked").set(draft, testing.real);
+  assert.deepEqual(await testing.run(mail, null, { steps, strictMocks: true }), ["drafted", "mocked"]);
+  steps.delete(post);
+  await assert.rejects(testing.run(mail, null, { steps, strictMocks: true }), testing.UnmockedStep);
 });

@@ -4,6 +4,9 @@ import type { Current } from "./hooks.js";
 import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
 import { scope } from "./worker/steps/scope.js";
 
+/** @internal By the function that `step` has returned. */
+export const declarationOf = new WeakMap<object, object>();
+
 interface Lookup<Arguments extends unknown[], Result> {
   /** Like `unknown`, but takes the step's arguments. */
   lookup?: (...values: Arguments) => Result | PromiseLike<Result>;
@@ -33,12 +36,13 @@ export function step<Arguments extends unknown[], Result>(
     const current = scope.getStore();
     const context = current?.attempt === undefined ? current?.instance.context : undefined;
     if (context === undefined) {
-      const mock = current?.instance.environment.mock?.({ kind: "nested", step: name, values: () => values });
+      const mock = current?.instance.environment.mock?.({ kind: "nested", step: name, declaration, values: () => values });
       return mock ? (mock() as Result) : run(...values);
     }
     const unknown = bindLookup(declaration, values) as StepFunction<Result> | undefined;
     return context.step(name, bind(declaration, values) as StepFunction<Result>, { ...options, unknown });
   };
+  declarationOf.set(call, declaration);
   return Object.defineProperty(call, "name", { value: name });
 }
 

@@ -100,11 +100,26 @@ class Mocks:
             warnings.warn(f"{mistake}; `strict_mocks=True` prevents that", MockWarning, stacklevel=4)
 
     def _find(self, function: Function, names: list[str]) -> Function | None:
-        candidates = [function, function.func if isinstance(function, partial) else function, *names]
+        """A key that is the function takes precedence over one that only has its name."""
+        candidates = [function, function.func if isinstance(function, partial) else function]
+        namesakes = [step for step in self._steps if step_name(step) in names]
         steps = [step for step in self._steps if step in candidates]
-        steps += [step for step in self._steps if step_name(step) in names]
+        steps += [step for step in namesakes if inspect.unwrap(step) in map(inspect.unwrap, candidates)]
+        steps += [step for step in self._steps if step in names]
+        steps = steps or [step for step in namesakes if self._is_shared(step, candidates[-1])]
         self._seen.update(steps)
         return self._steps[steps[0]] if steps else None
+
+    def _is_shared(self, step: Function, function: Function) -> bool:
+        """Whether the entry of a decorated step applies to another function that runs under its name."""
+        if self._steps[step] is REAL:
+            return False
+        own, other = (getattr(inspect.unwrap(it), "__code__", it) for it in (step, function))
+        if own == other or getattr(function, "__name__", None) == "<lambda>":
+            return True
+        if not self._is_strict:
+            self._mistakes[f"two functions are the step `{step_name(step)}`, and share the mock of one"] = None
+        return not self._is_strict
 
     def _unused(self) -> list[str]:
         """A decorated function is certainly a step, on a path that this test does not take."""

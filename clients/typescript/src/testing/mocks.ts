@@ -2,6 +2,7 @@
 
 import type { App } from "../app.js";
 import { UsageError } from "../errors.js";
+import { declarationOf } from "../step.js";
 import { isDeclared } from "../worker/steps/declarations.js";
 import type { Effect } from "../worker/steps/environment.js";
 import { UnmockedStep } from "./errors.js";
@@ -11,6 +12,10 @@ export class Mocks {
   /** Ends the test, even if the role catches it. */
   refusal: UnmockedStep | undefined;
   readonly #mocks = new Map<string, Mock>();
+  /** The mocks whose keys are functions of `step`, by declaration. */
+  readonly #own = new Map<object | undefined, Mock>();
+  /** The other keys. Each stands for all steps with its name. */
+  readonly #names = new Set<string>();
   readonly #used = new Set<string>();
   readonly #warnings = new Set<string>();
 
@@ -22,7 +27,12 @@ export class Mocks {
     for (const [step, mock] of steps instanceof Map ? steps : Object.entries(steps)) {
       const name = typeof step === "function" ? (step as () => unknown).name : String(step);
       if (typeof mock !== "function" && mock !== real) throw new UsageError(`the mock of \`${name}\` must be a function`);
-      this.#mocks.set(name, mock as Mock);
+      const declaration = declarationOf.get(step as object);
+      if (declaration === undefined) this.#names.add(name);
+      else this.#own.set(declaration, mock as Mock);
+      // Among functions with one name, `real` for one must not allow the compensation of another.
+      const isTaken = this.#names.has(name) || (mock === real && this.#mocks.has(name));
+      if (declaration === undefined || !isTaken) this.#mocks.set(name, mock as Mock);
     }
   }
 
@@ -31,20 +41,20 @@ export class Mocks {
     const { kind, step } = effect;
     const names = this.#namesOf(effect);
     for (const name of names) {
-      const mock = this.#mocks.get(name);
+      const mock = kind === "step" || kind === "nested" ? this.#ofStep(effect) : this.#mocks.get(name);
       if (mock === undefined) continue;
       this.#used.add(name);
       if (mock === real) return undefined;
       return kind === "compensation" ? async () => void (await mock(...effect.values())) : () => mock(...effect.values());
     }
-    if (kind === "nested" || this.#mocks.get(step) === real) return undefined;
+    if (kind === "nested" || (kind !== "step" && this.#mocks.get(step) === real)) return undefined;
     const hint = `hint: add "${String(names[0])}" to \`steps\`, with a mock or \`testing.real\``;
     if (this.isStrict) {
       const subject = kind === "step" ? "step" : `the ${kind} of step`;
       const known = [...this.#mocks.keys()].join(", ") || "none";
       throw (this.refusal ??= new UnmockedStep(`${subject} \`${step}\` has no mock; the mocks are: ${known}\n${hint}`));
     }
-    if (this.#mocks.has(step)) this.#warn(`step \`${step}\` is mocked, but its real ${kind} runs\n${hint}`);
+    if (kind !== "step" && this.#mocks.has(step)) this.#warn(`step \`${step}\` is mocked, but its real ${kind} runs\n${hint}`);
     return undefined;
   }
 
@@ -58,6 +68,16 @@ export class Mocks {
       if (this.apps.some((app) => app.compensations.has(name))) continue;
       this.#warn(`the mock \`${name}\` matched no step; if it is misspelt, only \`strictMocks\` keeps the real step from running`);
     }
+  }
+
+  /** A key that is the step's function takes precedence over one that only has its name. */
+  #ofStep({ kind, step, declaration }: Effect): Mock | undefined {
+    if (this.#own.has(declaration)) return this.#own.get(declaration);
+    const mock = this.#mocks.get(step);
+    if (mock === undefined || this.#names.has(step)) return mock;
+    if (mock === real || (declaration && this.isStrict && kind === "step")) return undefined;
+    if (declaration) this.#warn(`two functions are the step \`${step}\`, and share the mock of one`);
+    return mock;
   }
 
   #namesOf({ kind, step, undo }: Effect): string[] {

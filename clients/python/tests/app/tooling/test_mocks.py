@@ -114,3 +114,25 @@ def test_the_mock_of_a_maps_function_gets_its_decoded_items():
 
     assert testing.run(send, [[1, 2]], steps={send: repr}, strict_mocks=True).results == ["(1, 2)"]
     assert real == []
+
+
+@rekindle.step(name="charge")
+def quote():
+    return "quoted"
+
+
+@app.workflow
+async def namesakes(ctx):
+    return [await quote(), await charge()]
+
+
+def test_steps_with_one_name_have_their_own_mocks():
+    for key in (charge, "charge"):
+        steps = {quote: testing.REAL, key: lambda: "mocked"}
+        assert testing.run(namesakes, steps=steps, strict_mocks=True) == ["quoted", "mocked"]
+    for entry in (testing.REAL, mock):
+        with pytest.raises(testing.UnmockedStep, match="`charge` has no mock"):
+            testing.run(namesakes, steps={quote: entry}, strict_mocks=True)
+    with pytest.warns(testing.MockWarning, match="share the mock"):
+        testing.run(namesakes, steps={quote: mock})
+    assert not real

@@ -187,7 +187,12 @@ export class RoleContext extends RoleSignals implements Context {
         key: instance.progress.key(`step/${key}`),
         name: String(key).slice(0, NAME_CHARACTERS),
         run: fn,
-        effect: { kind: "step", step: String(key), values: () => boundCall(fn)?.values ?? (args === undefined ? [] : [args].flat()) },
+        effect: {
+          kind: "step",
+          step: String(key),
+          declaration: boundCall(fn)?.declaration,
+          values: () => boundCall(fn)?.values ?? (args === undefined ? [] : [args].flat()),
+        },
         retry: policy,
         timeoutMs,
         idempotent: idempotent || readonly,

@@ -5,6 +5,8 @@ export interface Effect {
   /** "nested" is a function of `step` that another step calls. */
   readonly kind: "step" | "lookup" | "compensation" | "nested";
   readonly step: string;
+  /** Tells the functions of `step` that have one name apart. */
+  readonly declaration?: object;
   /** The function of a compensation. */
   readonly undo?: { readonly name: string };
   /** The step's arguments, or for a compensation its result. */

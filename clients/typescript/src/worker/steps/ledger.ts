@@ -64,7 +64,7 @@ export function settlingStep({ key, name, attempt, intent }: Settle): StepPlan {
   const run = bind(declaration, values);
   const unknown = bindLookup(declaration, values);
   const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
-  const effect = { kind: "step", step: name, values: () => values } as const;
+  const effect = { kind: "step", step: name, declaration, values: () => values } as const;
   return { key, name, run, effect, idempotent, unknown, compensate, timeoutMs, settles: attempt };
 }
 
