@@ -26,6 +26,13 @@ export interface Workflow<Input = unknown, Result = unknown> extends App {
   readonly signature?: (input: Input) => Result;
 }
 
+/**
+ * `T`, in a place from which the compiler does not infer it. TypeScript has `NoInfer` only from 5.4 on.
+ *
+ * A type parameter that is used with it defaults to `any`, because `start<Receipt>(…)` turns all inference off.
+ */
+export type Given<T> = [T][T extends unknown ? 0 : never];
+
 /** The options that a workflow does not inherit from its app. */
 export type WorkflowOptions = Omit<AppOptions, "errors" | "environment" | "maxQueued">;
 

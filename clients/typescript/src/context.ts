@@ -1,6 +1,6 @@
 /** The calls that a role makes. */
 
-import type { App, Workflow } from "./app.js";
+import type { Given, Workflow } from "./app.js";
 import type { Duration } from "./durations.js";
 import type { Parser } from "./parser.js";
 import type { Restart } from "./replication.js";
@@ -85,6 +85,9 @@ export interface Child<T = unknown> {
   /** @throws SessionError if it failed, timed out, or was cancelled or terminated. */
   result(): Promise<T>;
 }
+
+/** With `parse`, a child's result has the parser's type instead of the workflow's. */
+type Parsing<T> = ChildOptions<T> & { parse: Parser<T> };
 
 /** The argument of a step's function. */
 export interface Attempt {
@@ -213,16 +216,22 @@ export interface Context extends Signals {
    *
    * @throws SessionError if the child could not start, failed, timed out, or was cancelled or terminated.
    */
-  call<T = unknown>(app: Workflow<never, T> | App | string, input?: unknown, options?: ChildOptions<T>): Promise<T>;
+  call<T = unknown, Input = any>(app: Workflow<Input, T> | string, input?: Given<Input>, options?: ChildOptions<T>): Promise<T>;
+  call<T, Input = any>(app: Workflow<Input> | string, input: Given<Input> | undefined, options: Parsing<T>): Promise<T>;
 
   /**
    * Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished. With
    * `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
    */
-  start<T = unknown>(
-    app: Workflow<never, T> | App | string,
-    input?: unknown,
+  start<T = unknown, Input = any>(
+    app: Workflow<Input, T> | string,
+    input?: Given<Input>,
     options?: ChildOptions<T> & { detach?: boolean },
+  ): Promise<Child<T>>;
+  start<T, Input = any>(
+    app: Workflow<Input> | string,
+    input: Given<Input> | undefined,
+    options: Parsing<T> & { detach?: boolean },
   ): Promise<Child<T>>;
 
   /**

@@ -1,7 +1,7 @@
 import { randomBytes, randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
-import type { App, Workflow } from "../app.js";
+import type { App, Given, Workflow } from "../app.js";
 import { decode, encode } from "../codecs/plain.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { InvalidRequest } from "../errors.js";
@@ -17,7 +17,7 @@ const PAGE_SIZE = 200;
 
 /** Each option defaults to the CLI's environment variable, such as `REKINDLE_ENDPOINTS` or `REKINDLE_TOKEN_FILE`. */
 export interface ClientOptions {
-  /** `host:port` of some or all nodes, as a list or separated by commas. */
+  /** `host:port` of some or all nodes, as a list or separated by commas. `https://host:port` requires TLS. */
   endpoints?: string | readonly string[];
   /** How long a call is retried while no leader answers. Default: 30 s. */
   timeout?: Duration;
@@ -84,9 +84,9 @@ export class Client {
    * Starts a session, or returns the one that already has this id, running or finished. If that has another input, the
    * handle has `inputDiffers`, and the process emits an `InputMismatchWarning`.
    */
-  async start<Result = unknown>(
-    app: Workflow<never, Result> | App | string,
-    input?: unknown,
+  async start<Result = unknown, Input = any>(
+    app: Workflow<Input, Result> | string,
+    input?: Given<Input>,
     options: StartOptions = {},
   ): Promise<Handle<Result>> {
     const id = String(options.id ?? randomUUID());
@@ -131,8 +131,8 @@ export class Client {
     return session !== undefined && !isDeepStrictEqual(session.input ?? null, decode(encode(input)) ?? null);
   }
 
-  /** Returns the handle of a session without contacting the cluster. */
-  session<Result = unknown>(id: string): Handle<Result> {
+  /** Returns the handle of a session without contacting the cluster. The workflow gives its result a type. */
+  session<Result = unknown>(id: string, _workflow?: Workflow<never, Result>): Handle<Result> {
     return new Handle(this.#router, String(id), false);
   }
 

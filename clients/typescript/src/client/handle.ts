@@ -48,6 +48,8 @@ export class Handle<Result = unknown> {
   readonly created: boolean;
   /** Whether `start` found a session with another input, and so ignored its own. */
   readonly inputDiffers: boolean;
+  /** Carries the type, and has no value. */
+  declare readonly resultType?: Result;
   readonly #router: Router;
 
   /** @internal */
@@ -65,7 +67,9 @@ export class Handle<Result = unknown> {
    * @throws SessionError if the session has no result: `SessionFailed`, `SessionCancelled` and so on.
    * @throws Timeout if `timeout` passes. The session continues.
    */
-  async result<T = Result>({ timeout, orPaused, parse, signal }: ResultOptions<T> = {}): Promise<T> {
+  result<T>(options: ResultOptions<T> & { parse: Parser<T> }): Promise<T>;
+  result<T extends Result = Result>(options?: ResultOptions<T>): Promise<T>;
+  async result<T>({ timeout, orPaused, parse, signal }: ResultOptions<T> = {}): Promise<T> {
     const ms = timeout === undefined ? undefined : milliseconds(timeout);
     if (ms === 0) return sessionResult(await this.#router.unary("Get", { id: this.id }, { signal }), parse);
     return sessionResult(await this.#wait("Wait", { id: this.id, orPaused }, "finish", ms, signal), parse);
