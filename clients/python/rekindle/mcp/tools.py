@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import json
+from datetime import date, datetime, time
+from functools import cache, partial
 from typing import Any, Protocol
 
 import jsonschema
 from mcp import types
+from pydantic import TypeAdapter
 
 from .. import schemas
 from ..client import apps_pb2 as pb
 from ..client import messages
 from ..client.aio import AsyncClient, _call
 from ..client.routing import Attempts
-from ..errors import InvalidRequest
+from ..codecs import annotated
+from ..errors import InvalidRequest, PayloadError
 
 
 class Subject(Protocol):
@@ -45,7 +49,7 @@ def payload_of(tool: str, schema: schemas.Schema | None, arguments: dict[str, An
     Raises:
         InvalidRequest: They do not match the schema.
     """
-    validator = jsonschema.Draft202012Validator(schemas.tool_schema(schema), format_checker=jsonschema.FormatChecker())
+    validator = jsonschema.Draft202012Validator(schemas.tool_schema(schema), format_checker=_formats())
     if error := jsonschema.exceptions.best_match(validator.iter_errors(arguments)):
         raise InvalidRequest(
             f"`{tool}` had no effect, because its arguments are invalid: {error.json_path}: {error.message}"
@@ -54,6 +58,23 @@ def payload_of(tool: str, schema: schemas.Schema | None, arguments: dict[str, An
         return schemas.tool_payload(schema, arguments)
     except ValueError as problem:
         raise InvalidRequest(f"`{tool}` had no effect, because its arguments are invalid: {problem}") from None
+
+
+@cache
+def _formats() -> jsonschema.FormatChecker:
+    """jsonschema skips a format whose optional package is missing, so the decoders check dates and times."""
+    checker = jsonschema.FormatChecker()
+    for name, cls in (("date", date), ("date-time", datetime), ("time", time)):
+        checker.checks(name, raises=(ValueError, PayloadError))(partial(_decodes, cls))
+    return checker
+
+
+def _decodes(cls: type, value: object) -> bool:
+    """A schema does not show whether the SDK or pydantic will decode the value, so either may raise."""
+    if isinstance(value, str):
+        annotated.convert(value, cls)
+        TypeAdapter(cls).validate_python(value)
+    return True
 
 
 def describe(session: pb.AppSession) -> dict[str, Any]:

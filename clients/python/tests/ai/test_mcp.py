@@ -5,6 +5,7 @@ import contextlib
 import json
 import re
 import subprocess
+from datetime import date, datetime, time
 from pathlib import Path
 
 import httpx2
@@ -14,6 +15,8 @@ from mcp.client.streamable_http import streamable_http_client
 
 import rekindle
 from rekindle.mcp.role import RoleSubject
+from rekindle.mcp.tools import payload_of
+from rekindle.schemas import json_schema
 from tools.cluster import TIMEOUT, Cluster, binary, until
 
 pytestmark = pytest.mark.slow
@@ -186,3 +189,14 @@ def test_a_server_that_cannot_work_does_not_start(cluster, arguments, message):
     cluster.admin.start("desk.refunds", id="desk-3")
     process = subprocess.run([binary(), "mcp", *arguments], env=cluster.environment, capture_output=True, text=True)
     assert process.returncode == 1 and message in process.stderr
+
+
+@pytest.mark.parametrize(
+    ("cls", "valid", "invalid"),
+    [(date, "2026-02-28", "2026-02-30"), (datetime, "2026-02-28T10:00:00", "tomorrow"), (time, "10:00:00Z", "25:00:00")],
+)
+def test_an_invalid_date_is_a_tool_error(cls, valid, invalid):
+    schema = json_schema(list[cls | None])
+    assert payload_of("book", schema, {"payload": [valid, None]}) == [valid, None]
+    with pytest.raises(rekindle.InvalidRequest, match=f"had no effect.*{invalid}"):
+        payload_of("book", schema, {"payload": [invalid]})
