@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Usage: dist.sh BINARY DIRECTORY [wheel] [pure] [tarball] [deb] [image]
-# Packages a built `rekindle` binary, by default in all five ways, and writes SHA256SUMS. Compiles nothing.
-# Needs maturin in PATH. The image needs the wheel, and is tagged $IMAGE (default: rekindle:VERSION).
+# Usage: dist.sh BINARY DIRECTORY [wheel] [pure] [npm] [tarball] [deb] [image]
+# Packages a built `rekindle` binary, by default in all six ways, and writes SHA256SUMS. Compiles no Rust.
+# Needs maturin, npm and tsc in PATH. The image needs the wheel, and is tagged $IMAGE (default: rekindle:VERSION).
 set -euo pipefail
 [ $# -ge 2 ] || { sed -n 's/^# //; 2,4p' "$0" >&2; exit 2; }
 umask 022
@@ -53,6 +53,12 @@ make_pure() {
     python3 -m pip wheel --quiet --no-deps --wheel-dir "$out" "$work/pure"
 }
 
+make_npm() {
+    mkdir "$work/npm"
+    cp -R "$root"/clients/typescript/{package.json,README.md,bin,src} "$root/LICENSE" "$work/npm"
+    (cd "$work/npm" && node bin/install.js && npm pack --silent --ignore-scripts --pack-destination "$out" > /dev/null)
+}
+
 make_tarball() {
     local name
     name=rekindle-$version-$(uname -m)-linux
@@ -100,7 +106,7 @@ make_image() {
     docker save "$image" | gzip > "$out/rekindle-$version-$(uname -m)-image.tar.gz"
 }
 
-[ $# -gt 0 ] || set -- wheel pure tarball deb image
+[ $# -gt 0 ] || set -- wheel pure npm tarball deb image
 for part; do
     "make_$part"
 done

@@ -48,6 +48,13 @@ def write(directory, files):
         (directory / name).write_text(text if isinstance(text, str) else json.dumps(text))
 
 
+def npm_install(cluster, project):
+    """The tests reach no registry, so the system's compiler stands in for the project's."""
+    declared = json.loads((project / "package.json").read_text())
+    write(project, {"package.json": declared | {"devDependencies": {}}})
+    run(cluster, "npm", "install", "--offline", "--no-audit", "--cache", project.with_name("npm-cache"), cwd=project)
+
+
 @pytest.fixture
 def project(cluster, tmp_path):
     """A directory that has the SDK already, which saves compiling it again."""
@@ -180,6 +187,7 @@ def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
 @pytest.mark.slow
 def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
     run(cluster, BINARY, "init", tmp_path, "--template", "typescript-protocol")
+    assert "pass 2" in run(cluster, BINARY, "test", "app.test.ts", cwd=tmp_path).stdout
     assert json.loads(run(cluster, BINARY, "run", "app.ts", cwd=tmp_path).stdout) == "book: paid 42"
     codegen = json.loads((tmp_path / "package.json").read_text())["scripts"]["codegen"].split()[1:]
     states = (tmp_path / "protocol.states.ts").read_text()
@@ -188,12 +196,23 @@ def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_new_project_passes_its_tests_and_the_type_check(cluster, project):
+def test_a_new_project_passes_its_tests_and_the_type_check(cluster, tmp_path):
+    project = tmp_path / "shop"
     run(cluster, BINARY, "init", project, "--template", "typescript")
+    run(cluster, "tsc", cwd=project)
+    npm_install(cluster, project)
+    assert run(cluster, "node", "dist/main.js", cwd=project).stdout.endswith("book: paid 42\n")
     assert "pass 2" in run(cluster, BINARY, "test", "app.test.ts", cwd=project).stdout
     flags = ["--input", '{"item": "piano", "amount": 5000}', "--signal", "approve=true"]
     assert json.loads(run(cluster, BINARY, "test", "app.ts", *flags, cwd=project).stdout) == "piano: paid 5000"
-    run(cluster, "tsc", cwd=project)
+
+
+@pytest.mark.slow
+def test_npm_compiles_the_sdk_of_a_project_that_was_created_without_a_compiler(cluster, tmp_path):
+    project = tmp_path / "bare"
+    cluster.cli("init", project, "--template", "typescript-protocol", PATH="/nonexistent")
+    npm_install(cluster, project)
+    assert run(cluster, "npm", "start", cwd=project).stdout.endswith("book: paid 42\n")
 
 
 def test_the_test_kit(cluster):

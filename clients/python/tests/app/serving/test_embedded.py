@@ -214,3 +214,13 @@ def test_a_directory_that_cannot_be_used_is_reported(project):
     project.write(RUN)
     _, errors = finish(project.python(REKINDLE_DIR="effects"), status=1)
     assert "cannot use the directory" in errors and "REKINDLE_DIR" in errors
+
+
+def test_a_command_finds_the_cluster_of_a_parent_directory(project):
+    project.write(RUN)
+    script = project.held_at("b")
+    # Compiled TypeScript leaves such a directory, without a cluster.
+    (project.cwd / "src/shop/.rekindle").mkdir(parents=True)
+    assert Commands(project.cwd / "src/shop").json("session", "show", "order-1")["status"] == "running"
+    project.release("b")
+    finish(script)

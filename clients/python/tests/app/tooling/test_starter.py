@@ -59,11 +59,30 @@ def test_an_example_is_a_template_under_the_name_of_the_project(tmp_path, templa
     assert (tmp_path / "helpdesk/app.py").read_text() == example.replace(f'App("{template}"', 'App("helpdesk"') != example
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("template", "printed"),
+    [
+        ("workflow", "book: paid 42"),
+        ("basic", "book: paid 42"),
+        ("pool", "'words': 21"),
+        ("agent-team", "accepted: "),
+        ("support-chat", "assistant: Your refund is on its way."),
+    ],
+)
+def test_a_new_project_is_a_plain_program(tmp_path, template, printed):
+    cli("init", tmp_path, "--template", template)
+    assert "python app.py" in (tmp_path / "AGENTS.md").read_text()
+    done = subprocess.run([sys.executable, "app.py"], cwd=tmp_path, env=environment(MODEL=""), capture_output=True, text=True)
+    assert done.returncode == 0 and printed in done.stdout, done.stderr
+
+
 def test_init_overwrites_nothing(tmp_path):
     (tmp_path / ".gitignore").write_text("mine")
     (tmp_path / "test_app.py").write_text("mine")
     assert "test_app.py already exists" in cli("init", tmp_path, status=1).stderr
     assert sorted(file.name for file in tmp_path.iterdir()) == [".gitignore", "test_app.py"]
     (tmp_path / "test_app.py").unlink()
+    (tmp_path / "AGENTS.md").write_text("mine")
     cli("init", tmp_path)
-    assert (tmp_path / ".gitignore").read_text() == "mine"
+    assert (tmp_path / ".gitignore").read_text() == (tmp_path / "AGENTS.md").read_text() == "mine"
