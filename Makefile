@@ -18,7 +18,7 @@ RUNS ?= 1000000
 
 .PHONY: run crawler build quick test test-slow build-tests test-rust test-python test-docs compat verify lint fmt-check clippy ruff lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
-.PHONY: test-typescript test-conformance lint-javascript setup-node site docs io-stages slow-io-stages
+.PHONY: test-python-versions test-typescript test-conformance lint-javascript setup-node site docs io-stages slow-io-stages
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
 # `--workspace` and an example select the same features as `make test`, which then reuses the compilation.
@@ -78,6 +78,13 @@ test-rust: setup venv
 
 test-python: build venv setup-node
 	$(PYTEST) -n 4 -m "not slow"
+
+# The oldest and the newest Python that the SDK supports.
+PYTHONS ?= 3.10 3.15
+test-python-versions: build
+	for version in $(PYTHONS); do \
+	    REKINDLE="$(abspath $(REKINDLE))" tools/scripts/test-python-version.sh $$version "$(abspath $(TARGET))/python-$$version" || exit; \
+	done
 
 test-typescript: setup-node
 	cd clients/typescript && rm -rf build && tsc -p test && timeout 600 node --test build/test/*.test.js
@@ -216,7 +223,7 @@ compose: build venv
 	fi
 
 # The release: a wheel, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
-dist: setup venv
+dist: setup venv setup-node
 	$(CARGO) build --locked --release -p rekindle --bin rekindle
 	$(IN_VENV) tools/packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
 

@@ -30,7 +30,7 @@ jobs:
       fail-fast: false
       matrix:
         runner: [macos-latest, windows-latest]
-        python: ["3.10", "3.13"]
+        python: ["3.10", "3.15"]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 15
     defaults:

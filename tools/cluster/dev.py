@@ -5,12 +5,15 @@ import queue
 import subprocess
 import threading
 from pathlib import Path
-from typing import IO, Any, Self
+from typing import IO, Any, TYPE_CHECKING
 
 from .commands import Commands
 from .errors import ClusterError
 from .ports import Ports
 from .waiting import TIMEOUT
+
+if TYPE_CHECKING:
+    from typing import Self
 
 
 class Dev(Commands):
@@ -32,7 +35,7 @@ class Dev(Commands):
         self._arguments = ["dev", str(file), "--endpoints", endpoints, "--web", "127.0.0.1:0", "-o", "json", *flags]
         self._events: queue.Queue[dict[str, Any]] = queue.Queue()
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Self":
         pipe = subprocess.PIPE
         self.process = subprocess.Popen(
             [self.binary, *self._arguments], env=self.environment, stdin=pipe, stdout=pipe, stderr=pipe, text=True

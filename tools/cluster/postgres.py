@@ -10,12 +10,15 @@ import subprocess
 import tempfile
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, TYPE_CHECKING
 
 from .commands import ROOT
 from .errors import ClusterError
 from .ports import Ports
 from .waiting import TIMEOUT, until
+
+if TYPE_CHECKING:
+    from typing import Self
 
 _INSTALLER = ROOT / "tools" / "scripts" / "install-packages.sh"
 _SETTINGS = ("fsync=off", "shared_buffers=16MB", "unix_socket_directories=", "listen_addresses=127.0.0.1")
@@ -24,7 +27,7 @@ _SETTINGS = ("fsync=off", "shared_buffers=16MB", "unix_socket_directories=", "li
 class Postgres:
     """Runs during a `with` block. Installs Debian's package if the machine has no server."""
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Self":
         self._programs, self._databases = _install(), itertools.count()
         # The server refuses to run as root, and another user cannot enter pytest's directories.
         account = pwd.getpwnam("nobody") if os.getuid() == 0 else None

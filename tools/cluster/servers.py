@@ -6,12 +6,15 @@ import urllib.request
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, TYPE_CHECKING, TypeVar
 
 from .commands import Argument, Commands
 from .errors import ClusterError
 from .ports import Ports
 from .waiting import TIMEOUT, until
+
+if TYPE_CHECKING:
+    from typing import Self
 
 # A slow machine must not look like a failure.
 _TOLERANT_TIMING = ("--lease-ttl", "60s", "--heartbeat", "200ms", "--election-timeout", "1s")
@@ -64,7 +67,7 @@ class Cluster(Commands):
         self._restore_flags = restore_flags
         self._timing = timing
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Self":
         try:
             self._start()
         except BaseException:

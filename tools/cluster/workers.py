@@ -4,9 +4,12 @@ import signal
 import subprocess
 import threading
 from pathlib import Path
-from typing import Self
+from typing import TYPE_CHECKING
 
 from .commands import Argument, Commands
+
+if TYPE_CHECKING:
+    from typing import Self
 
 _POLL_INTERVAL = 0.05
 
@@ -25,7 +28,7 @@ class Supervisor:
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._supervise, daemon=True)
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Self":
         self._process = self._start()
         self._thread.start()
         return self

@@ -119,7 +119,7 @@ def _record(cls: Any, inner: abc.Callable[[Any], Schema]) -> Schema:
         "required": required,
     }
     # Without a docstring, dataclasses and named tuples get their signature as one.
-    text = vars(cls).get("__doc__")
+    text = cls.__doc__
     return (
         schema | {"description": inspect.cleandoc(text)} if text and not text.startswith(f"{cls.__name__}(") else schema
     )

@@ -13,6 +13,9 @@ from typing import Any
 
 from ..errors import PayloadError
 
+# Python 3.13 alone defines the path classes in a private module.
+_PUBLIC_MODULES = {"pathlib._local": "pathlib"}
+
 _aliases: dict[str, ModuleType] = {}
 
 local_objects: ContextVar[dict[str, Any] | None] = ContextVar("rekindle_local_objects", default=None)
@@ -34,7 +37,8 @@ def name_of(target: Any) -> str:
     Raises:
         PayloadError: That name does not lead back to `target`.
     """
-    name = f"{getattr(target, '__module__', None)}:{getattr(target, '__qualname__', None)}"
+    module = str(getattr(target, "__module__", None))
+    name = f"{_PUBLIC_MODULES.get(module, module)}:{getattr(target, '__qualname__', None)}"
     try:
         if resolve(name) is target:
             return name
@@ -84,6 +88,7 @@ def note_script(source: str | None) -> None:
 
 def module_with(name: str, path: str) -> ModuleType:
     """Imports the module in which a value was recorded under this qualified name."""
+    name = _PUBLIC_MODULES.get(name, name)
     module = sys.modules.get(name)
     if name in _aliases and not hasattr(module, path.partition(".")[0]):
         return _aliases[name]
