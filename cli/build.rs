@@ -9,8 +9,11 @@ use std::{env, fs};
 
 /// The examples that `rekindle init` also offers.
 const EXAMPLE_TEMPLATES: [&str; 2] = ["../examples/agent-team", "../examples/support-chat"];
+/// The function that `foundation/os/src/libstdcxx.rs` replaces.
+const CONDITION_WAIT: &str = "_ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE";
 
 fn main() {
+    println!("cargo::rustc-link-arg-bins=-Wl,--wrap={CONDITION_WAIT},--undefined=__wrap_{CONDITION_WAIT}");
     println!("cargo::rerun-if-env-changed=REKINDLE_COMMIT");
     let release = env!("CARGO_PKG_VERSION");
     match env::var("REKINDLE_COMMIT").ok().filter(|commit| !commit.is_empty()).or_else(checked_out_commit) {

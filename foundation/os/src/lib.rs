@@ -9,6 +9,7 @@
 
 pub mod heap;
 mod kill_switch;
+mod libstdcxx;
 pub mod load;
 mod mapping;
 pub mod priority;

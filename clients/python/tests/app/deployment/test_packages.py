@@ -2,6 +2,7 @@
 
 import json
 import os
+import platform
 import re
 import subprocess
 import sys
@@ -22,6 +23,9 @@ def test_the_wheel_runs_a_new_project_outside_the_checkout(tmp_path):
     tools = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     output(ROOT / "tools/packaging/dist.sh", binary(), tmp_path / "dist", "wheel", env=tools)
     [wheel] = (tmp_path / "dist").glob(f"rekindle-{rekindle.__version__}-py3-none-manylinux*.whl")
+    # RHEL 9 and Amazon Linux 2023 have glibc 2.34. Releases are built with at most Debian 12's, since later ones add symbols.
+    if int(platform.libc_ver()[1].split(".")[1]) <= 36:
+        assert int(re.search(r"manylinux_2_(\d+)", wheel.name)[1]) <= 34
     output("sha256sum", "--check", "SHA256SUMS", cwd=wheel.parent)
     venv = tmp_path / "venv"
     output(sys.executable, "-m", "venv", "--without-pip", venv)
