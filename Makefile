@@ -223,7 +223,7 @@ compose: build venv
 	fi
 
 # The release: a wheel, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
-dist: setup venv setup-node
+dist: setup venv $(if $(filter npm,$(or $(PACKAGES),npm)),setup-node)
 	$(CARGO) build --locked --release -p rekindle --bin rekindle
 	$(IN_VENV) tools/packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
 
