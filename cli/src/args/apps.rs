@@ -139,6 +139,9 @@ pub(crate) struct SessionFilter {
     /// Only sessions with one of these statuses, separated by commas
     #[arg(long, value_delimiter = ',', value_parser = parse_status)]
     pub(crate) status: Vec<AppStatus>,
+    /// Only app sessions whose version has no workers, and that cannot move to the latest one
+    #[arg(long)]
+    pub(crate) stranded: bool,
     /// Only app sessions with this label; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) label: Vec<(String, String)>,

@@ -146,6 +146,12 @@ impl Client {
         self.call_apps_within(TRANSFER_TIMEOUT, None, request, rpc!(snapshot)).await
     }
 
+    /// A copy of any session for trial replays.
+    pub async fn export_app_session(&self, id: &str) -> Result<v1::AppSnapshot, ClientError> {
+        let request = v1::AppGetRequest { id: id.to_owned() };
+        self.call_apps_within(TRANSFER_TIMEOUT, None, request, rpc!(export)).await
+    }
+
     /// Like [`Client::start_app_session`], from a snapshot.
     pub async fn restore_app_session(&self, request: v1::AppRestoreRequest) -> Result<bool, ClientError> {
         let extra = if request.state.len() > SMALL_VALUE_BYTES { TRANSFER_TIMEOUT } else { Duration::ZERO };

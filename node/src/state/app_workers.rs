@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, Service};
 use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::ids::{Epoch, Generation};
+use rekindle_statemachine::ids::{Epoch, Generation, SessionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -54,6 +54,8 @@ impl Connections {
 /// A session without workers that has failed to move.
 #[derive(Clone)]
 pub(crate) struct Stranded {
+    pub(crate) app: String,
+    pub(crate) id: SessionId,
     pub(crate) tried_at: (Epoch, RevisionId),
     pub(crate) target: RevisionId,
     pub(crate) reason: String,

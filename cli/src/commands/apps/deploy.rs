@@ -63,6 +63,7 @@ fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitC
         unchecked_sessions,
         affected_roles,
         unaffected_roles,
+        ..
     } = checked;
     let listed = |sessions: &[v1::CheckedSession]| -> Vec<_> {
         sessions.iter().map(|it| json!({"session": it.id, "reason": it.reason})).collect()

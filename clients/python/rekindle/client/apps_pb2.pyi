@@ -185,10 +185,12 @@ class LocateAgentsRequest(_message.Message):
     def __init__(self, app: _Optional[str] = ...) -> None: ...
 
 class LocateAgentsReply(_message.Message):
-    __slots__ = ("agents",)
+    __slots__ = ("agents", "warning")
     AGENTS_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     agents: _containers.RepeatedCompositeFieldContainer[WorkerAgent]
-    def __init__(self, agents: _Optional[_Iterable[_Union[WorkerAgent, _Mapping]]] = ...) -> None: ...
+    warning: str
+    def __init__(self, agents: _Optional[_Iterable[_Union[WorkerAgent, _Mapping]]] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class WorkerAgent(_message.Message):
     __slots__ = ("name", "address")
@@ -205,7 +207,7 @@ class DeployCheckRequest(_message.Message):
     def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ...) -> None: ...
 
 class DeployCheckReply(_message.Message):
-    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions", "affected_roles", "unaffected_roles")
+    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions", "affected_roles", "unaffected_roles", "changed", "unverified", "changed_sessions", "unverified_sessions", "same_sessions")
     APP_FIELD_NUMBER: _ClassVar[int]
     COMPATIBLE_FIELD_NUMBER: _ClassVar[int]
     INCOMPATIBLE_FIELD_NUMBER: _ClassVar[int]
@@ -214,6 +216,11 @@ class DeployCheckReply(_message.Message):
     UNCHECKED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     AFFECTED_ROLES_FIELD_NUMBER: _ClassVar[int]
     UNAFFECTED_ROLES_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_FIELD_NUMBER: _ClassVar[int]
+    UNVERIFIED_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    UNVERIFIED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    SAME_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     app: str
     compatible: int
     incompatible: int
@@ -222,7 +229,12 @@ class DeployCheckReply(_message.Message):
     unchecked_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
     affected_roles: _containers.RepeatedScalarFieldContainer[str]
     unaffected_roles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., affected_roles: _Optional[_Iterable[str]] = ..., unaffected_roles: _Optional[_Iterable[str]] = ...) -> None: ...
+    changed: int
+    unverified: int
+    changed_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
+    unverified_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
+    same_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
+    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., affected_roles: _Optional[_Iterable[str]] = ..., unaffected_roles: _Optional[_Iterable[str]] = ..., changed: _Optional[int] = ..., unverified: _Optional[int] = ..., changed_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unverified_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., same_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ...) -> None: ...
 
 class CheckedSession(_message.Message):
     __slots__ = ("id", "reason")
@@ -655,7 +667,7 @@ class AppCallError(_message.Message):
     def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "workflow", "waiting_for", "wakes_ms", "held_by")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -687,6 +699,7 @@ class AppSession(_message.Message):
     WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     WAKES_MS_FIELD_NUMBER: _ClassVar[int]
     HELD_BY_FIELD_NUMBER: _ClassVar[int]
+    STRANDED_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
     revision: int
@@ -711,7 +724,8 @@ class AppSession(_message.Message):
     waiting_for: _containers.RepeatedScalarFieldContainer[str]
     wakes_ms: int
     held_by: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ...) -> None: ...
+    stranded: bool
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ...) -> None: ...
 
 class AppRole(_message.Message):
     __slots__ = ("name", "external", "outputs", "question", "agents", "waits", "published")
@@ -889,14 +903,16 @@ class AppRewindRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
 
 class AppRewindReply(_message.Message):
-    __slots__ = ("plan", "created", "unchecked")
+    __slots__ = ("plan", "created", "unchecked", "warning")
     PLAN_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     UNCHECKED_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     plan: AppRollback
     created: bool
     unchecked: str
-    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ...) -> None: ...
+    warning: str
+    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class AppTimeline(_message.Message):
     __slots__ = ("entries", "omitted", "graphs", "model_usage")
@@ -1010,7 +1026,7 @@ class AppRolePlace(_message.Message):
     def __init__(self, state: _Optional[int] = ..., roles: _Optional[_Iterable[str]] = ..., next: _Optional[_Iterable[str]] = ..., sends: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
-    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search")
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1025,6 +1041,7 @@ class AppListRequest(_message.Message):
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     SEARCH_FIELD_NUMBER: _ClassVar[int]
+    STRANDED_FIELD_NUMBER: _ClassVar[int]
     app: str
     status: _containers.RepeatedScalarFieldContainer[AppStatus]
     labels: _containers.ScalarMap[str, str]
@@ -1032,7 +1049,8 @@ class AppListRequest(_message.Message):
     limit: int
     page_token: str
     search: str
-    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ...) -> None: ...
+    stranded: bool
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ...) -> None: ...
 
 class AppListReply(_message.Message):
     __slots__ = ("sessions", "next_page_token")
@@ -1135,7 +1153,7 @@ class AppCallbackInfo(_message.Message):
     def __init__(self, form: _Optional[str] = ..., web: _Optional[bool] = ..., used: _Optional[bool] = ..., awaited: _Optional[bool] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
-    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force")
+    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force", "accept_changes")
     class SizesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1150,6 +1168,7 @@ class AppControlRequest(_message.Message):
     SIZES_FIELD_NUMBER: _ClassVar[int]
     ROLLBACK_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
+    ACCEPT_CHANGES_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     action: AppAction
@@ -1157,13 +1176,16 @@ class AppControlRequest(_message.Message):
     sizes: _containers.ScalarMap[str, int]
     rollback: bool
     force: bool
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ...) -> None: ...
+    accept_changes: bool
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
-    __slots__ = ("unchecked",)
+    __slots__ = ("unchecked", "warning")
     UNCHECKED_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     unchecked: str
-    def __init__(self, unchecked: _Optional[str] = ...) -> None: ...
+    warning: str
+    def __init__(self, unchecked: _Optional[str] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class AppOutputsRequest(_message.Message):
     __slots__ = ("id", "role", "after", "follow")

@@ -93,6 +93,7 @@ export const MESSAGES = {
     waitingFor: [210, "string", "repeated"],
     wakesMs: [211, "uint64"],
     heldBy: [212, "string", "repeated"],
+    stranded: [213, "bool"],
   },
   AppWaitRequest: {
     id: [1, "string"],
@@ -107,6 +108,7 @@ export const MESSAGES = {
     limit: [5, "uint32"],
     pageToken: [6, "string"],
     search: [7, "string"],
+    stranded: [8, "bool"],
   },
   AppListReply: {
     sessions: [1, "AppSession", "repeated"],
@@ -154,9 +156,11 @@ export const MESSAGES = {
     sizes: [5, "uint32", "map"],
     rollback: [100, "bool"],
     force: [160, "bool"],
+    acceptChanges: [161, "bool"],
   },
   AppControlReply: {
     unchecked: [1, "string"],
+    warning: [2, "string"],
   },
   AppRewindRequest: {
     requestId: [1, "bytes"],
@@ -172,6 +176,7 @@ export const MESSAGES = {
     plan: [1, "AppRollback", "optional"],
     created: [2, "bool"],
     unchecked: [3, "string"],
+    warning: [4, "string"],
   },
   AppOutputsRequest: {
     id: [1, "string"],
@@ -225,6 +230,7 @@ export const MESSAGES = {
   },
   LocateAgentsReply: {
     agents: [1, "WorkerAgent", "repeated"],
+    warning: [2, "string"],
   },
   AppRole: {
     name: [1, "string"],

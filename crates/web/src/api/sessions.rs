@@ -167,6 +167,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             "page_token" => request.page_token = value,
             "since_ms" => request.since_ms = value.parse().map_err(|_| invalid("a number"))?,
             "limit" => request.limit = value.parse().map_err(|_| invalid("a number"))?,
+            "stranded" => request.stranded = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "status" => {
                 for status in value.split(',') {
                     request.push_status(views::parse_status(status).map_err(|error| ApiError::invalid(&error))?);
@@ -177,7 +178,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
                 request.labels.insert(key.to_owned(), text.to_owned());
             }
             _ => {
-                let known = "app, status, label, search, since_ms, limit, page_token";
+                let known = "app, status, label, search, since_ms, limit, page_token, stranded";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }
@@ -229,6 +230,8 @@ pub(super) struct Control {
     reason: Option<String>,
     #[serde(default)]
     rollback: bool,
+    #[serde(default)]
+    accept_changes: bool,
     sizes: Option<BTreeMap<String, u32>>,
 }
 
@@ -250,7 +253,8 @@ pub(super) async fn control(
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
     let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
-    let request = v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force };
+    let accept_changes = control.accept_changes;
+    let request = v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force, accept_changes };
     Ok(with_unchecked(no_content(), &client.control_app_session(request).await?.unchecked))
 }
 

@@ -34,7 +34,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
 use self::scheduler::placement::Placement;
-use self::sessions::{callbacks, follow, interface, lookup, rewinds, search, signals, snapshots, waiting};
+use self::sessions::{callbacks, exports, follow, interface, lookup, rewinds, search, signals, snapshots, waiting};
 use self::workers::{registration, status};
 use super::Answer;
 use super::authorization::{Caller, Export};
@@ -266,13 +266,7 @@ impl v1::applications_server::Applications for AppsService {
     async fn list(&self, request: Request<v1::AppListRequest>) -> Answer<v1::AppListReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
-        let mut page = search::sessions(&self.cluster, caller.access()?, request).await?;
-        let access = caller.access()?;
-        for session in &mut page.sessions {
-            waiting::describe(&self.cluster.replica, &access, session);
-            status::explain(&self.cluster.replica, session);
-        }
-        Ok(Response::new(page))
+        Ok(Response::new(search::sessions(&self.cluster, caller.access()?, request).await?))
     }
 
     async fn signal(&self, request: Request<v1::AppSignalRequest>) -> Answer<v1::AppSignalReply> {
@@ -343,6 +337,11 @@ impl v1::applications_server::Applications for AppsService {
     async fn snapshot(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSnapshot> {
         let (_, Export(request)) = self.cluster.admission.admit(request.map(Export)).await?;
         Ok(Response::new(snapshots::take(&self.cluster, &SessionId(request.id)).await?))
+    }
+
+    async fn export(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSnapshot> {
+        let (_, Export(request)) = self.cluster.admission.admit(request.map(Export)).await?;
+        Ok(Response::new(exports::take(&self.cluster, &SessionId(request.id)).await?))
     }
 
     async fn restore(&self, request: Request<v1::AppRestoreRequest>) -> Answer<v1::AppStartReply> {

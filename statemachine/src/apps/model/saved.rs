@@ -32,7 +32,7 @@ pub struct Saved {
     /// Counts the resizes of role families, to distinguish a member that is added again from its predecessor.
     pub(crate) version: u64,
     /// The external roles, whose journals differ in kind from those of roles with code.
-    pub(crate) external: Vec<String>,
+    pub external: Vec<String>,
     /// See [`AppSession::stable_keys`].
     pub stable_keys: bool,
     /// Absent in a copy from before level 6.

@@ -89,6 +89,7 @@ pub(crate) async fn matches(
             labels: filter.label.iter().cloned().collect(),
             since_ms: filter.since.unwrap_or(0),
             search: filter.search.clone().unwrap_or_default(),
+            stranded: filter.stranded,
             limit,
             page_token,
         })

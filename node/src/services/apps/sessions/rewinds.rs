@@ -123,7 +123,7 @@ fn roles<'a>(saved: &'a Saved, spec: &RevisionSpec) -> Vec<(&'a str, bool)> {
     saved.network.roles.iter().map(|role| (role.name.as_str(), spec.is_external(&role.name))).collect()
 }
 
-async fn journals(cluster: &ClusterService, found: &Found) -> Result<Saved, RequestError> {
+pub(super) async fn journals(cluster: &ClusterService, found: &Found) -> Result<Saved, RequestError> {
     found.journals(cluster).await?.ok_or_else(|| {
         RequestError::invalid(format!(
             "the history has no journals of session `{}`: it finished before feature level 6, or had more than {} MiB since its \

@@ -1,7 +1,7 @@
 //! Pages of sessions that match a filter: the unfinished ones from the state, merged with the summaries in the history.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use rekindle_proto::convert::apps as convert;
@@ -13,8 +13,10 @@ use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
 use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::ids::{Generation, SessionId};
 
+use super::waiting;
 use crate::raft::history::HistoryStore;
 use crate::raft::history::search_index::Candidates;
+use crate::services::apps::workers::status;
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
 
@@ -40,12 +42,18 @@ pub(crate) async fn sessions(
     let (app, workflow) = apps.split_name(&request.app);
     let workflow = workflow.to_owned();
     request.app = app.to_owned();
-    let search = Search { apps, access, request, workflow, limit };
+    let stranded = request.stranded.then(|| cluster.replica.apps().rollouts.stranded().keys().copied().collect());
+    let search = Search { apps, access: access.clone(), request, workflow, limit, stranded };
     let page = move || {
         let finished = search.finished(&store, newest).map_err(unreadable)?;
-        Ok(search.unfinished(newest).merge(finished, limit))
+        Ok::<_, RequestError>(search.unfinished(newest).merge(finished, limit))
     };
-    cluster.limiter.work(page).await.ok_or_else(stopping)?
+    let mut page = cluster.limiter.work(page).await.ok_or_else(stopping)??;
+    for session in &mut page.sessions {
+        waiting::describe(&cluster.replica, &access, session);
+        status::explain(&cluster.replica, session);
+    }
+    Ok(page)
 }
 
 struct Search {
@@ -56,6 +64,8 @@ struct Search {
     /// Empty matches every workflow of the app.
     workflow: String,
     limit: usize,
+    /// If set, only these sessions match.
+    stranded: Option<BTreeSet<Generation>>,
 }
 
 /// The matches in one source, newest first.
@@ -91,6 +101,9 @@ impl Matches {
 
 impl Search {
     fn wants(&self, finished: bool) -> bool {
+        if self.stranded.as_ref().is_some_and(|stranded| finished || stranded.is_empty()) {
+            return false;
+        }
         let is_final = |status| status >= v1::AppStatus::Completed;
         self.request.status.is_empty() || self.request.status().any(|status| is_final(status) == finished)
     }
@@ -123,6 +136,7 @@ impl Search {
                 break;
             }
             if let Some(revision) = self.apps.revision(session.revision)
+                && self.stranded.as_ref().is_none_or(|stranded| stranded.contains(&session.generation))
                 && self.matches(
                     &session.id,
                     (&revision.spec.app, &session.workflow),

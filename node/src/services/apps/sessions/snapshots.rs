@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::ids::SessionId;
 
+use super::exports::EXPORT;
 use super::lookup;
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::sizes;
@@ -25,11 +26,24 @@ const LEDGER_STATE: Format = Format::file("snapshot of an app session", 2);
 const MAX_ATTEMPTS: usize = 10;
 
 pub(crate) async fn take(cluster: &ClusterService, id: &SessionId) -> Result<v1::AppSnapshot, RequestError> {
-    let mut saved = read(cluster, id).await?;
+    with_retries(|| read(cluster, id), |saved| export(cluster, id, saved)).await
+}
+
+/// Reads the session again if one of its blobs is gone.
+pub(super) async fn with_retries<T, R, E>(
+    read: impl Fn() -> R,
+    export: impl Fn(T) -> E,
+) -> Result<v1::AppSnapshot, RequestError>
+where
+    T: Clone + PartialEq,
+    R: Future<Output = Result<T, RequestError>>,
+    E: Future<Output = Result<v1::AppSnapshot, RequestError>>,
+{
+    let mut saved = read().await?;
     for _ in 1..MAX_ATTEMPTS {
-        match export(cluster, id, saved.clone()).await {
+        match export(saved.clone()).await {
             Err(error @ RequestError::Unfit { reason: VALUE_UNAVAILABLE, .. }) => {
-                let later = read(cluster, id).await?;
+                let later = read().await?;
                 if later == saved {
                     return Err(error);
                 }
@@ -38,7 +52,7 @@ pub(crate) async fn take(cluster: &ClusterService, id: &SessionId) -> Result<v1:
             outcome => return outcome,
         }
     }
-    export(cluster, id, saved).await
+    export(saved).await
 }
 
 async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, RequestError> {
@@ -53,9 +67,8 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, Request
 
 async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
     load_values(cluster, id, &mut saved).await?;
-    let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
-    let level = cluster.replica.state().level();
-    Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved, level)), app: saved.app, positions })
+    let format = if cluster.replica.state().level().has(Feature::Ledger) { LEDGER_STATE } else { STATE };
+    Ok(seal(run_blocking(|| format.encode(&saved)), saved))
 }
 
 /// Replaces the blob references in a saved session by their values.
@@ -73,6 +86,16 @@ pub(crate) async fn load_values(
         ))
         .into());
     }
+    load_blobs(cluster, id, saved).await
+}
+
+/// Like [`load_values`], for a copy that need not fit into the log.
+pub(super) async fn load_blobs(
+    cluster: &ClusterService,
+    id: &SessionId,
+    saved: &mut Saved,
+) -> Result<(), RequestError> {
+    let own_bytes = run_blocking(|| STATE.encode(&*saved).len());
     let stored: Vec<_> = saved.values_mut().into_iter().filter_map(|it| Some((Reference::of(it)?, it))).collect();
     let bytes = own_bytes as u64 + stored.iter().map(|(reference, _)| reference.bytes).sum::<u64>();
     if bytes > BLOB_BYTES as u64 {
@@ -138,18 +161,27 @@ fn bytes_of(values: &[&mut Payload]) -> usize {
     values.iter().map(|value| value.data.len()).sum()
 }
 
-fn encode(saved: &Saved, level: Level) -> Vec<u8> {
-    let format = if level.has(Feature::Ledger) { LEDGER_STATE } else { STATE };
-    let mut bytes = format.encode(saved);
-    let checksum = blake3::hash(&bytes);
-    bytes.extend_from_slice(checksum.as_bytes());
-    bytes
+/// Appends the checksum to the encoded `state` of a copy.
+pub(super) fn seal(mut state: Vec<u8>, saved: Saved) -> v1::AppSnapshot {
+    let checksum = run_blocking(|| blake3::hash(&state));
+    state.extend_from_slice(checksum.as_bytes());
+    let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
+    v1::AppSnapshot { state, app: saved.app, positions }
 }
 
-fn decode(bytes: &[u8], level: Level) -> Result<Saved, RequestError> {
+/// The bytes before the checksum.
+pub(super) fn verified(bytes: &[u8]) -> Result<&[u8], RequestError> {
     let whole = bytes.split_last_chunk::<{ blake3::OUT_LEN }>().filter(|(state, sum)| blake3::hash(state) == **sum);
-    let (state, _) =
-        whole.ok_or_else(|| RequestError::invalid("the snapshot is damaged: its checksum does not match"))?;
+    Ok(whole.ok_or_else(|| RequestError::invalid("the snapshot is damaged: its checksum does not match"))?.0)
+}
+
+pub(super) fn decode(bytes: &[u8], level: Level) -> Result<Saved, RequestError> {
+    let state = verified(bytes)?;
+    if state.first() == Some(&EXPORT.version()) {
+        return Err(RequestError::invalid(
+            "a file of `session export` can only be replayed\nhint: take one with `rekindle session snapshot`",
+        ));
+    }
     let format = if state.first() == Some(&STATE.version()) { STATE } else { LEDGER_STATE };
     let mut saved: Saved = format.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
     if format == LEDGER_STATE && !level.has(Feature::Ledger) {

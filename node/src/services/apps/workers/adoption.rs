@@ -123,9 +123,18 @@ async fn adopt(cluster: &ClusterService, generation: Generation) {
         );
     }
     let retry_delay = last.map_or(INITIAL_RETRY_DELAY, |last| (2 * last.retry_delay).min(MAX_RETRY_DELAY));
-    hub.rollouts
-        .stranded()
-        .insert(generation, Stranded { tried_at, target, reason, failed: Instant::now(), retry_delay });
+    hub.rollouts.stranded().insert(
+        generation,
+        Stranded {
+            app: spec.app.clone(),
+            id: session.id.clone(),
+            tried_at,
+            target,
+            reason,
+            failed: Instant::now(),
+            retry_delay,
+        },
+    );
     hub.touch(generation);
 }
 

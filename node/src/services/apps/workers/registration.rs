@@ -14,7 +14,7 @@ use rekindle_statemachine::features::Feature;
 use tokio::time::timeout;
 
 use super::claims::Registration;
-use super::promotion;
+use super::{promotion, status};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::manifest::{self, Coverage};
 use crate::services::apps::revisions::{machines, sizes};
@@ -176,6 +176,7 @@ fn encode(service: &Service, revision: u64) -> Result<String, RequestError> {
 
 /// Chooses by rendezvous hashing, so that all services of an app meet, and few connections change when an agent does.
 pub(crate) fn agents(cluster: &ClusterService, app: &str) -> v1::LocateAgentsReply {
+    let warning = status::stranded_warning(&cluster.replica, app);
     let (offers, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
     let open =
         offers.iter().filter(|offer| state.holds_lease(&offer.host) && state.duty(&offer.host.agent) == Duty::Open);
@@ -185,6 +186,7 @@ pub(crate) fn agents(cluster: &ClusterService, app: &str) -> v1::LocateAgentsRep
     });
     let chosen = agents.into_iter().take(MAX_AGENTS);
     v1::LocateAgentsReply {
+        warning,
         agents: chosen
             .map(|agent| v1::WorkerAgent { name: agent.id.0.clone(), address: agent.address.clone() })
             .collect(),

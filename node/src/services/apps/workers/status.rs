@@ -27,6 +27,7 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
         return;
     }
     if let Some(stranded) = replica.apps().rollouts.stranded().get(&session.generation) {
+        shown.stranded = true;
         reasons.push(format!("it cannot move to the latest revision: {}", stranded.reason));
     }
     let waits_for_agent = session.lifecycle.phase == Phase::Ready && !session.lifecycle.is_stopping();
@@ -34,6 +35,21 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
         reasons.insert(0, std::mem::take(&mut shown.reason));
     }
     shown.reason = reasons.join("; ");
+}
+
+/// What the workers of an app log about its stranded sessions; empty if it has none.
+pub(crate) fn stranded_warning(replica: &Replica, app: &str) -> String {
+    let stranded = replica.apps().rollouts.stranded();
+    let mut own = stranded.values().filter(|stranded| stranded.app == app);
+    let Some(first) = own.next() else { return String::new() };
+    format!(
+        "app `{app}` has stranded sessions ({}): their version has no workers, and they cannot move to the latest one. \
+         Session `{}`: {}\n\
+         hint: `rekindle session list --stranded` lists them; start a worker of their version, or release code that repeats their past",
+        1 + own.count(),
+        first.id,
+        first.reason
+    )
 }
 
 fn absence(spec: &RevisionSpec, role: &str, services: &[Arc<Service>]) -> Option<String> {

@@ -39,6 +39,27 @@ impl Saved {
             && self.version < u64::MAX / 2
     }
 
+    /// The session that this is a copy of, as far as a trial replay needs it. `None` if the copy is damaged.
+    pub fn for_trial(&self, id: SessionId) -> Option<AppSession> {
+        if !self.is_consistent() {
+            return None;
+        }
+        let mut session = AppSession {
+            id,
+            network: Some(self.network.clone()),
+            seed: self.seed,
+            input: self.input.clone(),
+            workflow: self.workflow.clone(),
+            stable_keys: self.stable_keys,
+            ..AppSession::default()
+        };
+        self.copy_into(&mut session, self.started);
+        for (role, journal) in session.roles.iter_mut().zip(self.journals()) {
+            role.journal.failures = journal.failures;
+        }
+        Some(session)
+    }
+
     /// Gives a new session this progress. Its outputs are numbered from 1, and its roles' failures are counted from zero.
     pub(crate) fn copy_into(&self, session: &mut AppSession, now: EntryTime) {
         let role = |(journal, question): &(Journal, Option<Box<Question>>)| RoleState {
