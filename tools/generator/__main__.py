@@ -23,6 +23,7 @@ import rekindle
 
 from . import interpreters, programs
 from .driver import Run
+from .edits import search
 from .kills import FAULTS, Killer
 from .oracle import plans, points
 from .oracle.blackouts import Blackouts
@@ -43,20 +44,23 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--programs", type=int, default=1000, help="how many consecutive seeds to run")
     parser.add_argument("--seeds", type=int, nargs="+", help="run these seeds in turn instead, until `--programs` have run")
     parser.add_argument("--seconds", type=float, default=math.inf, help="start no program after this time")
-    parser.add_argument("--concurrency", type=int, help="programs that run at once (default: 400, 100 plans or 10 sweeps)")
+    parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 100 plans, 10 sweeps or 2 batches)")
     parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
     parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
     parser.add_argument("--nodes", type=int, default=3, help="the size of the oracle's cluster")
     parser.add_argument("--timeout", type=float, default=300, help="seconds after which a program counts as hanging")
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
-    parser.add_argument("--basic", action="store_true", help="use only the features of release 0.2.0")
+    parser.add_argument("--basic", action="store_true", help="use only the features of release 0.2.0, or with --edits of 0.4.0")
     parser.add_argument("--attached", action="store_true", help="run the Python interpreter as an attached worker")
     parser.add_argument("--lease", type=int, choices=range(2, 21), default=6, metavar="SECONDS", help="of that worker")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="what the oracle does to that worker")
     own_sdk = Path(rekindle.__file__).parents[1]
     parser.add_argument("--python-sdk", type=Path, default=own_sdk, help="the directory from which workers import it")
+    search.add_arguments(parser)
     options = parser.parse_args(arguments)
+    if options.edits:
+        search.check_arguments(parser, options)
     if options.attached and options.language != "python":
         parser.error("--attached needs --language python")
     if options.every_point:
@@ -165,7 +169,10 @@ def main(arguments: list[str] | None = None) -> int:
     options = _parse(arguments)
     binary, directory = options.binary.absolute(), Path(tempfile.mkdtemp(prefix="rekindle-generator-"))
     app = (options.app or interpreters.app_file(options.language, binary)).absolute()
-    has_passed = (_run_plans if options.oracle else _run_programs)(options, binary, app, directory)
+    if options.edits:
+        has_passed = search.run(options, binary, directory)
+    else:
+        has_passed = (_run_plans if options.oracle else _run_programs)(options, binary, app, directory)
     if has_passed:
         shutil.rmtree(directory)
     return 0 if has_passed else 1
