@@ -1,21 +1,21 @@
 /** The declaration of an app: its protocol, roles and schedules. */
 
+import { ErrorClasses, type ErrorList } from "./codecs/classes.js";
 import { JSON_TYPE } from "./codecs/envelope.js";
-import { BUILT_IN_ERRORS } from "./codecs/failures.js";
 import { encode } from "./codecs/plain.js";
-import { recogniseSubclasses } from "./codecs/subclasses.js";
 import { type ConfinementOptions, splitConfinement } from "./confinement.js";
 import type { Compensate, Context } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";
 import { type LimitOptions, declareLimit } from "./flow.js";
 import type { Hook } from "./hooks.js";
-import type { Manifest } from "./manifest.js";
+import { type Manifest, creatorOf } from "./manifest.js";
 import { type MapFunction, type MapOptions, type MapResult, declareMap } from "./map.js";
 import type { Parser } from "./parser.js";
 import { Protocol } from "./protocol.js";
 import { type Hooks, type ReplicationOptions, splitReplication } from "./replication.js";
-import { type ErrorClass, isErrorClass } from "./retry.js";
+import { buildDigest } from "./source/files.js";
+import { shortDigest, textOf } from "./source/text.js";
 
 /** The code of a role. Any role may take the session's input. */
 export type RoleFunction<Input = unknown, Result = unknown> = (ctx: Context, input: Input) => Promise<Result>;
@@ -34,7 +34,7 @@ export interface Workflow<Input = unknown, Result = unknown> extends App {
 export type Given<T> = [T][T extends unknown ? 0 : never];
 
 /** The options that a workflow does not inherit from its app. */
-export type WorkflowOptions = Omit<AppOptions, "errors" | "environment" | "maxQueued">;
+export type WorkflowOptions = Omit<AppOptions, "edition" | "errors" | "environment" | "maxQueued">;
 
 /** Where the instances of a role run. */
 export interface HostingOptions {
@@ -50,8 +50,13 @@ export interface AppOptions extends HostingOptions {
   protocol?: string | Protocol;
   /** Which global protocol of that file, if it has several. */
   globalProtocol?: string;
-  /** The error classes that steps throw and roles catch, or their base classes. Any other error comes back as `StepError`. */
-  errors?: readonly ErrorClass[];
+  /** 2 stands for `onOrphan: "pause", onChange: "pause", commit: "pipelined"`. Explicit options win. Default: 1. */
+  edition?: 1 | 2;
+  /**
+   * The error classes that steps throw and roles catch, or their base classes, as in `{ Declined }`. Any other error comes back as
+   * `StepError`. A class is recorded under its first key; in an array, under its own name, which a minifier changes.
+   */
+  errors?: ErrorList;
   /** Cancels a session that has not finished in this time. */
   timeout?: Duration;
   /** How long finished sessions are kept. Default: 7 days. */
@@ -80,6 +85,8 @@ export interface AppOptions extends HostingOptions {
   spread?: boolean | string;
   /** What happens if a role does not repeat an effect that a rollback could not undo. Default: "report". */
   onOrphan?: "pause" | "report";
+  /** What happens if a replay makes a recorded call with other arguments. With "report", the default, it gets the recorded outcome. */
+  onChange?: "pause" | "report";
   /** After a rollback, how long a new effect waits for other tasks and roles to repeat the kept ones. Default: 5 seconds. */
   claimTimeout?: Duration;
   /** How many earlier checkpoints are kept, so that their rounds can be forked. */
@@ -129,9 +136,14 @@ export interface ScheduleOptions {
   workflow?: App;
 }
 
+const EDITIONS = new Map<unknown, Pick<AppOptions, "onOrphan" | "onChange" | "commit">>([
+  [1, {}],
+  [2, { onOrphan: "pause", onChange: "pause", commit: "pipelined" }],
+]);
+
 /** The options of a workflow that are its role's. */
 const ROLE_OPTIONS =
-  /^(input|memoryBytes|cpu|maxProcesses|openFiles|secrets|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on(?!Orphan))[A-Z]\w*)$/;
+  /^(input|memoryBytes|cpu|maxProcesses|openFiles|secrets|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on(?!Orphan|Change))[A-Z]\w*)$/;
 
 /** @internal */
 export interface Role extends Hooks {
@@ -141,6 +153,8 @@ export interface Role extends Hooks {
   /** It cannot replay, so it saves at each `ctx.checkpoint` while its state is small. */
   readonly savesEveryRound: boolean;
   readonly isNondeterministic: boolean;
+  /** A replay may do something else than the first run. */
+  readonly mayDiverge: boolean;
 }
 
 /**
@@ -155,7 +169,9 @@ export class App {
   /** @internal The roles that have code here. */
   readonly roles = new Map<string, Role>();
   /** @internal */
-  readonly errors: Map<string, ErrorClass>;
+  readonly errors: ErrorClasses;
+  /** @internal */
+  readonly pausesOnChange: boolean;
   /** @internal */
   readonly compensations: Map<string, Compensate<never>>;
   /** @internal */
@@ -174,6 +190,7 @@ export class App {
   readonly origin = new Error();
   /** `undefined` for a workflow without a protocol. */
   #protocol: string | Protocol | undefined;
+  #codeDigest: number | undefined;
   readonly #settings: object;
   readonly #hosting: HostingOptions;
   readonly #roleSettings = new Map<string, object>();
@@ -195,17 +212,24 @@ export class App {
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
-    const { onOrphan, claimTimeout, keepCheckpoints, commit, ...rest } = ledger;
+    const { edition = 1, claimTimeout, keepCheckpoints, ...policies } = ledger;
+    const defaults = EDITIONS.get(edition);
+    if (defaults === undefined) throw new AppError(`\`edition\` must be 1 or 2, but is ${JSON.stringify(edition)}`);
+    if (parent && options.edition !== undefined) throw new AppError(`workflow \`${name}\` has no \`edition\`: set it on its app`);
+    const { onOrphan = defaults.onOrphan, onChange = defaults.onChange, commit = defaults.commit, ...rest } = policies;
     rejectUnknown(`app \`${name}\``, rest);
-    if (onOrphan !== undefined && onOrphan !== "pause" && onOrphan !== "report") {
-      throw new AppError(`\`onOrphan\` must be "pause" or "report", but is ${JSON.stringify(onOrphan)}`);
+    for (const [option, value] of Object.entries({ onOrphan, onChange })) {
+      if (value !== undefined && value !== "pause" && value !== "report") {
+        throw new AppError(`\`${option}\` must be "pause" or "report", but is ${JSON.stringify(value)}`);
+      }
     }
+    this.pausesOnChange = onChange === undefined ? parent?.pausesOnChange === true : onChange === "pause";
     this.cancelGraceMs = milliseconds(cancelGrace);
     const inherited = parent ? parent.#hosting : {};
     this.#hosting = { hosting: hosting ?? inherited.hosting, processes: processes ?? inherited.processes };
     this.#protocol = protocol ?? `${name}.scr`;
     if (parent) this.name = `${parent.name}.${name}`;
-    this.errors = parent?.errors ?? new Map();
+    this.errors = (parent?.errors ?? new ErrorClasses(() => this.codeDigest())).list(errors);
     this.stepHooks = parent?.stepHooks ?? [];
     this.roleHooks = parent?.roleHooks ?? [];
     this.limits = parent?.limits ?? new Map();
@@ -231,13 +255,6 @@ export class App {
       commit,
       environment,
     };
-    for (const type of [...BUILT_IN_ERRORS, ...errors]) {
-      if (!isErrorClass(type) || (this.errors.get(type.name) ?? type) !== type) {
-        throw new AppError(`\`errors\` takes subclasses of Error with distinct names, but has ${String(type?.name)}`);
-      }
-      this.errors.set(type.name, type);
-      recogniseSubclasses(type);
-    }
   }
 
   /**
@@ -325,7 +342,8 @@ export class App {
     integer("checkpointEvery", checkpointEvery);
     const isNondeterministic = deterministic === false;
     const savesEveryRound = isNondeterministic && (checkpointEvery ?? checkpointInterval) === undefined;
-    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery, savesEveryRound, isNondeterministic, ...hooks });
+    const mayDiverge = isNondeterministic || onDivergence === "rollback";
+    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery, savesEveryRound, isNondeterministic, mayDiverge, ...hooks });
     return this;
   }
 
@@ -403,6 +421,13 @@ export class App {
   /** @internal The role whose return value is the session's result. */
   get resultRole(): string | undefined {
     return [...this.roles.keys()][0];
+  }
+
+  /** @internal Changes with the app's code. */
+  codeDigest(): number {
+    if (this.#codeDigest !== undefined) return this.#codeDigest;
+    const roles = [this, ...this.workflows.values()].flatMap((app) => [...app.roles.values()]);
+    return (this.#codeDigest = shortDigest([buildDigest(creatorOf(this.origin) ?? ""), ...roles.map(({ run }) => textOf(run))].join()));
   }
 
   /** @internal Describes the app for the cluster. */

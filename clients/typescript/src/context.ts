@@ -114,11 +114,16 @@ export interface StepOptions<T> {
    */
   timeout?: Duration;
   /**
-   * All the values that the function captures, including a callback's URL. After a rollback, a call of the same function with
-   * the same values gets the recorded outcome. Without them, an idempotent step runs again and is reported, and any other
-   * pauses the session. The timeline shows them. A top-level function of `step` needs none.
+   * All the values that the function captures, including a callback's URL. In a replay and after a rollback, the call with the
+   * same values gets the recorded outcome. Without them, a replay is unchecked; and after a rollback, an idempotent step runs
+   * again and is reported, and any other pauses the session. The timeline shows them. A top-level function of `step` needs none.
    */
   args?: unknown;
+  /**
+   * The arguments that may differ in a replay: positions from 0, names of parameters, or fields such as "sentAt" and
+   * "0.mail.sentAt". "*" stands for all. A minifier renames parameters, but keeps positions and fields.
+   */
+  varies?: readonly (string | number)[];
   /** If a crash interrupts the step, run it again. */
   idempotent?: boolean;
   /** The step changes nothing, like a query or a model call, so a rollback may drop it. Implies `idempotent`. */
@@ -255,6 +260,14 @@ export interface Context extends Signals {
 
   /** A new UUID, which is the same on replay. */
   uuid(): string;
+
+  /**
+   * Whether to take the new branch of a change to the code. It is false while the role repeats what it did before the change,
+   * and from then on true, also in later replays. It does not wait, so `await` is optional.
+   *
+   * @param name Identifies the change, in 1 to 200 bytes.
+   */
+  patched(name: string): boolean;
 
   /** Emits a value exactly once. Clients see it when no failure can undo it. */
   output(value: unknown): Promise<void>;

@@ -10,9 +10,16 @@ const MASK = "***";
 /** For a recorded error that has come back as an ancestor of its class: the names of its classes, the most derived first. */
 export const originalClasses = new WeakMap<object, readonly string[]>();
 
+/** The names under which apps list a class in `errors`. */
+export const listedNames = new WeakMap<object, readonly string[]>();
+
+export function className(type: { name: string }): string {
+  return listedNames.get(type)?.[0] ?? type.name;
+}
+
 /** The name of an error's class. A subclass that does not set `name` inherits "Error". */
 export function errorType(error: Error): string {
-  const type = originalClasses.get(error)?.[0] ?? error.constructor.name;
+  const type = originalClasses.get(error)?.[0] ?? className(error.constructor);
   return type === "" || type === "Error" || type === "DOMException" ? error.name : type;
 }
 

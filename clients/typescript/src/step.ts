@@ -3,6 +3,7 @@ import { UsageError } from "./errors.js";
 import type { Current } from "./hooks.js";
 import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
 import { scope } from "./worker/steps/scope.js";
+import { checkVaries } from "./worker/steps/signing.js";
 
 /** @internal By the function that `step` has returned. */
 export const declarationOf = new WeakMap<object, object>();
@@ -30,6 +31,7 @@ export function step<Arguments extends unknown[], Result>(
   if (lookup !== undefined && (typeof lookup !== "function" || options.unknown !== undefined)) {
     throw new UsageError(`the \`lookup\` of step \`${name}\` must be a function, and replaces \`unknown\``);
   }
+  checkVaries(name, options.varies);
   const declaration = { name, run, lookup, options } as Declaration;
   declareStep(declaration);
   const call = async (...values: Arguments): Promise<Result> => {

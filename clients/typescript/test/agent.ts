@@ -76,3 +76,7 @@ export function only<Type extends Frame["type"]>(frames: readonly Frame[], type:
 export function resultOf(frames: readonly Frame[]): unknown {
   return decode(only(frames, "done").payload);
 }
+
+export function memosOf(frames: readonly Frame[]): Record<string, string> {
+  return Object.fromEntries(frames.flatMap((frame) => (frame.type === "memo" ? [[frame.key, frame.value]] : [])));
+}

@@ -8,7 +8,7 @@ import { test } from "./limit.js";
 
 const PACKAGE = join(__dirname, "../..");
 /** Lowest first. */
-const LAYERS = ["worker/transport", "worker/replay", "worker/steps", "worker/calls", "worker"];
+const LAYERS = ["worker/transport", "worker/matching", "worker/replay", "worker/steps", "worker/calls", "worker"];
 const MAX_CYCLE_FILES = 5;
 const RELATIVE_IMPORT = /\b(?:from|import|require)\s*\(?\s*["'](\.[^"']*?)(?:\.js)?["']/g;
 
@@ -85,5 +85,26 @@ test("a planted upward import fails both checks, however it is written", () => {
 test("every test file uses the time limit", () => {
   for (const file of filesBelow(PACKAGE, "test").filter((path) => path.endsWith(".test.ts"))) {
     assert.match(readFileSync(join(PACKAGE, file), "utf8"), /^import \{ test \} from "[./]+limit\.js";$/m, file);
+  }
+});
+
+test("only these files use stack traces, source text, the inspector or patches", () => {
+  const uses: [RegExp, string][] = [
+    [/\.stack\b|StackTrace/, "codecs/failures manifest source/sites testing/runner worker/steps/watchdog"],
+    [/\bcallSite\(/, "source/sites worker/matching/landmarks"],
+    [
+      /Function\.prototype\.toString|\b(textOf|shapeOf|parametersOf|sourceFile)\(|String\((run|fn)\)/,
+      "app source/files source/sites source/text testing/mocks worker/steps/captures worker/steps/released worker/steps/signing",
+    ],
+    [/"node:inspector"/, "serving/blockage serving/service worker/steps/attempt worker/steps/captures worker/steps/watchdog"],
+    [
+      /defineProperty\(globalThis|Symbol\.hasInstance|\b(console|Error|Promise|Date|globalThis)(\.[\w.]+|\[\w+\]) = |"unhandledRejection"/,
+      "codecs/subclasses source/sites testing/command worker/process worker/rejections worker/steps/captures worker/steps/watchdog",
+    ],
+  ];
+  const files = filesBelow(join(PACKAGE, "src")).sort();
+  for (const [pattern, allowed] of uses) {
+    const found = files.filter((file) => pattern.test(readFileSync(join(PACKAGE, "src", file), "utf8")));
+    assert.equal(found.join(" ").replaceAll(".ts", ""), allowed, String(pattern));
   }
 });

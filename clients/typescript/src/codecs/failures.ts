@@ -4,10 +4,10 @@ import { types } from "node:util";
 
 import { errorType, originalClasses, summary } from "../describe.js";
 import * as errors from "../errors.js";
-import { type ErrorClass, isErrorClass } from "../retry.js";
+import type { ErrorClasses } from "./classes.js";
 import { type Payload, typeName } from "./envelope.js";
 import * as exact from "./exact.js";
-import { classNames, prototypeChain } from "./subclasses.js";
+import { classNames, foreignErrors, prototypeChain } from "./subclasses.js";
 
 const TEXT_CHARACTERS = 8000;
 const PROPERTY_BYTES = 16 << 10;
@@ -20,18 +20,12 @@ const NOT_PROPERTIES = ["constructor", "message", "stack"];
 /** HTTP libraries keep the request there, with its credentials. */
 const REQUEST_KEYS = ["config", "options", "req", "request"];
 
-/** The classes that come back as themselves, by name. */
-export type ErrorClasses = ReadonlyMap<string, ErrorClass>;
-
-export const BUILT_IN_ERRORS: readonly ErrorClass[] = [
-  ...[Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError],
-  ...(Object.values(errors) as unknown[]).filter(isErrorClass),
-];
-
-/** These come back as themselves too, but count as unlisted: an app may list a class of the same name. */
-const PLATFORM_ERRORS: ErrorClasses = new Map(
-  ["AggregateError", "DOMException"].map((name) => [name, Reflect.get(globalThis, name) as ErrorClass]),
-);
+/** Finds the classes of a record. */
+interface Lookup {
+  readonly classes: ErrorClasses;
+  /** Is called with the recorded name of a class that cannot be identified. */
+  readonly onUnknown: (name: string) => void;
+}
 
 /** A property's value, or as much of it as can be saved. */
 type Part =
@@ -53,6 +47,10 @@ interface Recorded {
   parts?: [key: string, part: Part, enumerable: boolean][];
   /** The error's classes, if `type` stands in for them. */
   classes?: readonly string[];
+  /** The code that gave `classes` their names. */
+  build?: number;
+  /** See `ErrorClasses.scopeOf`. */
+  scope?: string;
 }
 
 /** The decision to `retry` is recorded too, because a substitute would not match the policy. */
@@ -60,9 +58,17 @@ export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses): 
   return exact.encode({ error: new Recorder(classes).root(thrown), retry });
 }
 
-export function decode(payload: Payload, classes: ErrorClasses): { error: Error; retry: boolean } {
+export function decode(
+  payload: Payload,
+  classes: ErrorClasses,
+  onUnknown: Lookup["onUnknown"] = () => undefined,
+): { error: Error; retry: boolean } {
   const { error, retry } = exact.decode(payload) as { error: Recorded; retry: boolean };
-  return { error: revive(error, classes), retry };
+  return { error: revive(error, { classes, onUnknown }), retry };
+}
+
+export function isRetried(payload: Payload): boolean {
+  return (exact.decode(payload) as { retry: boolean }).retry;
 }
 
 /** The name of the class for which `instanceof` fails on this recorded error, if there is one. */
@@ -96,21 +102,27 @@ class Recorder {
     this.#ancestors.add(error);
     const parts = this.#properties(error);
     const recorded: Recorded = { type: error.constructor.name, name, message, stack, properties: {}, parts };
-    if (this.classes.get(recorded.type) === error.constructor && !originalClasses.has(error)) return recorded;
+    const listed = this.classes.nameOf(error.constructor);
+    if (listed !== undefined && !originalClasses.has(error)) return { ...recorded, ...this.#reference(listed) };
 
     const prototype = Object.getPrototypeOf(error) as object;
     const ancestor = prototypeChain(prototype)
-      .map(({ constructor }) => constructor)
-      .find((type) => type !== Error && findClass(type.name, this.classes) === type);
+      .map(({ constructor }) => this.classes.ancestorName(constructor))
+      .find((type) => type !== undefined);
     const type = errorType(error);
     if (ancestor !== undefined) {
       const classes = originalClasses.get(error) ?? classNames(prototype);
-      return { ...recorded, type: ancestor.name, properties: { type }, classes };
+      return { ...recorded, ...this.#reference(ancestor), properties: { type }, classes, build: this.classes.build() };
     }
     if (!isRoot) return { ...recorded, type: "StepError", properties: { type } };
     parts.push(["type", { value: type }, true]);
     const substitute = { name: name === "Error" ? "StepError" : name, message: summary(error) };
     return { ...recorded, ...substitute, type: "StepError", properties: { code: "STEP" } };
+  }
+
+  #reference(type: string): Pick<Recorded, "type" | "scope"> {
+    const scope = this.classes.scopeOf(type);
+    return scope === undefined ? { type } : { type, scope };
   }
 
   /** Includes inherited values and the results of getters, which may depend on private fields. */
@@ -173,28 +185,27 @@ function encodedBytes(value: unknown): number {
   }
 }
 
-function findClass(name: string, classes: ErrorClasses): ErrorClass | undefined {
-  return classes.get(name) ?? PLATFORM_ERRORS.get(name);
-}
-
 /** The class's constructor does not run, because its parameters are unknown. */
-function revive(recorded: Recorded, classes: ErrorClasses): Error {
-  const error = new Error(recorded.message, recorded.cause && { cause: revive(recorded.cause, classes) });
+function revive(recorded: Recorded, lookup: Lookup): Error {
+  const type = lookup.classes.find(recorded.type, recorded.scope);
+  if (type === undefined) lookup.onUnknown(recorded.type);
+  const error = new Error(recorded.message, recorded.cause && { cause: revive(recorded.cause, lookup) });
   const define = (key: string, value: unknown, enumerable: boolean): unknown =>
     Object.defineProperty(error, key, { value, enumerable, configurable: true, writable: true });
   define("name", recorded.name, false);
   define("stack", recorded.stack, false);
-  Object.setPrototypeOf(error, (findClass(recorded.type, classes) ?? errors.StepError).prototype as object);
+  Object.setPrototypeOf(error, (type ?? errors.StepError).prototype as object);
   for (const [key, value] of Object.entries(recorded.properties)) define(key, value, true);
-  for (const [key, part, enumerable] of recorded.parts ?? []) define(key, assemble(part, classes), enumerable);
+  for (const [key, part, enumerable] of recorded.parts ?? []) define(key, assemble(part, lookup), enumerable);
   if (recorded.classes !== undefined) originalClasses.set(error, recorded.classes);
+  if (recorded.build !== undefined && recorded.build !== lookup.classes.build()) foreignErrors.set(error, lookup.onUnknown);
   return error;
 }
 
-function assemble(part: Part, classes: ErrorClasses): unknown {
+function assemble(part: Part, lookup: Lookup): unknown {
   if ("value" in part) return part.value;
-  if ("error" in part) return revive(part.error, classes);
-  if ("items" in part) return part.items.map((item) => item && assemble(item, classes));
+  if ("error" in part) return revive(part.error, lookup);
+  if ("items" in part) return part.items.map((item) => item && assemble(item, lookup));
   if ("headers" in part) return Reflect.construct(Reflect.get(globalThis, "Headers") as new () => object, [part.headers]);
-  return Object.fromEntries(part.entries.map(([key, item]) => [key, assemble(item, classes)]));
+  return Object.fromEntries(part.entries.map(([key, item]) => [key, assemble(item, lookup)]));
 }

@@ -5,11 +5,15 @@
  * listed class defines. The role's own code triggers it, so the first run and a replay behave alike.
  */
 
-import { originalClasses } from "../describe.js";
+import { className, listedNames, originalClasses } from "../describe.js";
 import { RekindleError, StepError, TerminalError } from "../errors.js";
 import type { ErrorClass } from "../retry.js";
+import { mayBeMinified } from "../source/text.js";
 
 const ordinaryCheck = Function.prototype[Symbol.hasInstance];
+
+/** For an error that another build has recorded: reports that its class cannot be identified. */
+export const foreignErrors = new WeakMap<object, (name: string) => void>();
 
 /** Leaves alone the classes of the language, and those that have a check of their own. */
 export function recogniseSubclasses(type: ErrorClass): void {
@@ -25,7 +29,7 @@ export function prototypeChain(value: object | null): object[] {
 
 /** The names of the classes in a prototype's chain, the most derived first. */
 export function classNames(prototype: object): string[] {
-  return prototypeChain(prototype).map(({ constructor }) => constructor.name);
+  return prototypeChain(prototype).map(({ constructor }) => className(constructor));
 }
 
 function hasInstance(this: ErrorClass, value: unknown): boolean {
@@ -35,7 +39,15 @@ function hasInstance(this: ErrorClass, value: unknown): boolean {
   // Handlers may catch every unlisted class as `StepError`.
   if (this === StepError || this === RekindleError) return !ordinaryCheck.call(TerminalError, value);
   const prototype = this.prototype as object;
-  const names = classNames(prototype);
-  const isBelow = prototypeChain(prototype).includes(Object.getPrototypeOf(value) as object);
-  return isBelow && names.join() === original.slice(-names.length).join() && Reflect.setPrototypeOf(value as object, prototype);
+  const chain = prototypeChain(prototype);
+  const depth = chain.indexOf(Object.getPrototypeOf(value) as object);
+  if (depth < 0 || chain.length > original.length) return false;
+  const isSame = ({ constructor }: object, at: number): boolean => {
+    const recorded = original.at(at - chain.length) ?? "";
+    const names = listedNames.get(constructor);
+    if (names?.includes(recorded) && recorded !== constructor.name) return true;
+    if (names === undefined && [recorded, constructor.name].some(mayBeMinified)) foreignErrors.get(value as object)?.(recorded);
+    return recorded === constructor.name;
+  };
+  return chain.slice(0, depth).every(isSame) && Reflect.setPrototypeOf(value as object, prototype);
 }

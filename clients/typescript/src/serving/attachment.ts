@@ -32,7 +32,8 @@ export class Attachment {
     const write: Write = (id, header, payload) => {
       if (!this.#isFenced) this.#write(id, header, payload);
     };
-    this.#host = new Host(app, write, { ...environment, isFenced: () => this.#isFenced, track: (ending) => this.#track(ending) });
+    const code = String(app.codeDigest());
+    this.#host = new Host(app, write, { ...environment, code, isFenced: () => this.#isFenced, track: (ending) => this.#track(ending) });
     this.#channel.port1
       .on("message", (frames: Received[]) => frames.forEach((frame) => this.#receive(frame)))
       .on("close", () => this.#close({ type: "close", message: "the thread of its socket has ended" }));

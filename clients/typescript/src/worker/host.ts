@@ -19,6 +19,8 @@ export class Host {
   readonly #ready = new Set<Instance>();
   /** The instances that were active since the last sweep. */
   readonly #active = new Set<Instance>();
+  /** Those of them that replay. */
+  readonly #replaying = new Set<Instance>();
   #isDelivering = false;
   #isSweeping = false;
 
@@ -85,6 +87,7 @@ export class Host {
   /** Notes activity of an instance, after which it may be idle. No timer runs while there is none. */
   watch(instance: Instance): void {
     this.#active.add(instance);
+    if (instance.backlog.isMatching) this.#watchReplay(instance);
     if (this.#isSweeping) return;
     this.#isSweeping = true;
     setTimeout(() => {
@@ -92,6 +95,21 @@ export class Host {
       for (const active of this.#active) active.reportIfIdle();
       this.#active.clear();
     }, IDLE_SWEEP_MS).unref();
+  }
+
+  /** The agent holds a request without an equal record until the role is blocked, so a replay does not wait for the sweep. */
+  #watchReplay(instance: Instance): void {
+    if (this.#replaying.size === 0) setTimeout(() => this.#sweepReplays(), 1).unref();
+    this.#replaying.add(instance);
+  }
+
+  #sweepReplays(): void {
+    const instances = [...this.#replaying].filter((instance) => instance.reportsIdleAtOnce);
+    this.#replaying.clear();
+    for (const instance of instances) {
+      if (instance.gate.isInTurn) this.#watchReplay(instance);
+      else instance.reportIfIdle();
+    }
   }
 
   /** Each instance gets one frame at a time and runs until it blocks, so that races resolve the same way on replay. */

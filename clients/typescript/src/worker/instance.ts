@@ -12,6 +12,12 @@ import type { Caller } from "./calls/caller.js";
 import { Checkpoints } from "./calls/checkpoints.js";
 import { RoleContext } from "./calls/context.js";
 import type { Host } from "./host.js";
+import { Backlog } from "./matching/backlog.js";
+import { Decodings } from "./matching/decodings.js";
+import { Memos } from "./matching/memos.js";
+import { Patches } from "./matching/patches.js";
+import { Setup } from "./matching/setup.js";
+import { Signatures } from "./matching/signatures.js";
 import { Cursor } from "./replay/cursor.js";
 import { Gate } from "./replay/gate.js";
 import { Lineage } from "./replay/lineage.js";
@@ -33,6 +39,9 @@ import { Link } from "./transport/link.js";
 import { declaredName } from "./transport/names.js";
 import { Outbox } from "./transport/outbox.js";
 
+/** The memo of a role that a timer or I/O of its process has resumed. */
+const RACED = "raced";
+
 /** Runs a role's function and exchanges frames with the agent on its behalf. */
 export class Instance implements Caller {
   readonly app: App;
@@ -43,6 +52,12 @@ export class Instance implements Caller {
   readonly lineage: Lineage;
   readonly requests: Requests;
   readonly gate: Gate;
+  readonly memos: Memos;
+  readonly backlog: Backlog;
+  readonly patches: Patches;
+  readonly setup: Setup;
+  readonly decodings: Decodings;
+  readonly signatures: Signatures;
   readonly waits: Waits;
   readonly activity: Activity;
   readonly compensations: Compensations;
@@ -71,22 +86,39 @@ export class Instance implements Caller {
     this.#cursor = new Cursor(start);
     this.link = new Link(id, start.session, host.write);
     this.outbox = new Outbox(this.link, onActivity);
-    this.progress = new Progress(start);
+    const role = this.app.roles.get(declaredName(start.role));
+    this.memos = new Memos(this.link, start.ledger?.matching, (problem) => this.#stopReplay(problem));
+    this.backlog = new Backlog(start.ledger?.matching?.recorded);
+    this.patches = new Patches(this.memos);
+    this.setup = new Setup(this.memos, this.link, this.memos.isSupported && !role?.mayDiverge && !start.stopping);
+    this.decodings = new Decodings(this.memos, this.backlog);
+    this.signatures = new Signatures(start, this.app.pausesOnChange, this.decodings, this.environment.state);
+    this.progress = new Progress(start, this.backlog);
     this.lineage = new Lineage(start);
-    this.requests = new Requests(this.link, this.progress, onActivity);
-    this.gate = new Gate(this.link, this.requests, () => this.#answers().length > 0);
+    this.requests = new Requests(this.link, this.progress, this.memos, onActivity);
+    const onRace = (): void => {
+      // The copies of a voting role must send the same frames.
+      if (start.replica === undefined) this.memos.putLasting(RACED, "");
+    };
+    this.gate = new Gate(this.link, this.requests, () => this.#answers().length > 0, onRace);
     this.waits = new Waits(this);
     const onStragglers = (requests: number[]): void => {
       if (start.ledger?.extended) this.link.writeAlways({ type: "straggling", requests });
     };
     this.activity = new Activity(onActivity, () => this.#notify(), onStragglers);
     this.compensations = new Compensations(this.app.compensations);
-    this.checkpoints = new Checkpoints(this, this.app.roles.get(declaredName(start.role)), () => this.#isQuiet());
+    this.checkpoints = new Checkpoints(this, role, () => this.#isQuiet());
   }
 
   /** Whether it waits for a call or a step, and not only for something outside the session. */
   get isBlocked(): boolean {
     return !this.activity.isHeld && (this.gate.isClosed || this.#answers().length > 0);
+  }
+
+  /** Whether the agent may be waiting for `idle`, and the record shows that only frames resume the role. */
+  get reportsIdleAtOnce(): boolean {
+    if (!this.backlog.isMatching || !this.signatures.isUsed) return false;
+    return !this.start.ledger?.matching?.unsigned && this.start.replica === undefined && this.memos.get(RACED) === undefined;
   }
 
   describe(attempt?: Running): Current {
@@ -103,6 +135,11 @@ export class Instance implements Caller {
 
   run(input: Payload, checkpoint: Payload | undefined, adopted: Adopted[]): void {
     this.#seen = (checkpoint === undefined ? 1 : 2) + adopted.length;
+    const { code } = this.environment;
+    if (this.memos.isSupported && code !== undefined) this.link.write({ type: "memo", key: "code", value: code });
+    if (!this.memos.isSupported && this.app.pausesOnChange) {
+      this.link.warnOnce('`onChange: "pause"` has no effect below feature level 8; upgrade all nodes and agents');
+    }
     this.gate.beginTurn();
     scope
       .run({ instance: this }, () => this.#live(this.#callRole(input, checkpoint, adopted)))
@@ -142,6 +179,7 @@ export class Instance implements Caller {
     if (header.type !== "run" && header.type !== "due") this.gate.beginTurn();
     this.spans?.noteFrame(header.type);
     this.lineage.noteFrame(header.type);
+    this.backlog.noteFrame(header.type);
     this.#cursor.noteFrame(header.type);
     if ("now" in header) this.progress.advanceClock(header.now);
     this.waits.deliver(header, payload);
@@ -248,7 +286,9 @@ export class Instance implements Caller {
     const name = declaredName(this.start.role);
     const role = this.app.roles.get(name);
     if (role === undefined) throw new AppError(`app \`${this.app.name}\` has no code for the role \`${name}\``);
-    const value = terminal(`the input of role \`${name}\` does not decode`, () => plain.decode(input, role.input));
+    const what = `the input of role \`${name}\``;
+    const hasRun = checkpoint !== undefined || adopted.length > 0 || this.backlog.isOutstanding(0);
+    const value = terminal(`${what} does not decode`, () => this.decodings.input(what, input, role.input, hasRun));
     const context = new RoleContext(this, checkpoint !== undefined);
     if (checkpoint !== undefined) this.checkpoints.restore(checkpoint);
     // Emptying the list releases the buffers that its frames were read into.
@@ -267,6 +307,18 @@ export class Instance implements Caller {
     const result = await (this.spans ? this.spans.run(run) : run());
     if (name !== this.app.resultRole && !this.environment.returnsEveryResult) return NO_VALUE;
     return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result), "it"));
+  }
+
+  /** Ends the role even if its code catches the error. Running steps are recorded first. */
+  #stopReplay(problem: string): never {
+    const error = new ReplayDiffers(problem);
+    this.gate.close();
+    this.interrupt(error);
+    if (!this.activity.isBusy) {
+      this.link.holdback.withdraw();
+      this.#fail(error);
+    }
+    throw error;
   }
 
   #fail(error: unknown): void {
@@ -339,6 +391,7 @@ function terminal<T>(problem: string, convert: () => T): T {
   try {
     return convert();
   } catch (error) {
+    if (error instanceof ReplayDiffers) throw error;
     throw new TerminalError(`${problem}: ${(error as Error).message}`);
   }
 }

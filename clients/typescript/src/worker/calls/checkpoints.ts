@@ -1,6 +1,11 @@
+import { isDeepStrictEqual } from "node:util";
+
 import type { Role } from "../../app.js";
+import { digestOf } from "../../codecs/digests.js";
 import { type Payload, checkSize } from "../../codecs/envelope.js";
 import * as exact from "../../codecs/exact.js";
+import type { SavedPatches } from "../matching/patches.js";
+import type { SavedSetup } from "../matching/setup.js";
 import type { Dispatching, Position } from "../replay/progress.js";
 import type { Waits } from "../replay/waits.js";
 import type { StepOwner } from "../steps/attempt.js";
@@ -18,6 +23,8 @@ interface Checkpoint {
   compensations: Compensation<string>[];
   /** The role's time. The agent's is later if an abandoned timer fired while the checkpoint was on its way. */
   nowMs?: number;
+  patches?: SavedPatches;
+  setup?: SavedSetup;
 }
 
 /** Decides when a role saves a checkpoint, and what that holds. */
@@ -39,6 +46,7 @@ export class Checkpoints {
   /** The encoded state from which the role resumes, until its first checkpoint. */
   #restoredBody: Buffer | undefined;
   #restored: unknown;
+  #restoredDigest: number | undefined;
   #readsRestored = false;
 
   /** @param isQuiet Whether nothing is pending except abandoned timers, which a checkpoint drops. */
@@ -50,6 +58,7 @@ export class Checkpoints {
 
   get restored(): unknown {
     this.#readsRestored = true;
+    this.instance.progress.draws.landmarks.isEarly = false;
     return this.#restored;
   }
 
@@ -67,7 +76,10 @@ export class Checkpoints {
     const saved = exact.decode({ ...checkpoint, contentType: splitUndo(checkpoint.contentType)[0] }) as Checkpoint;
     this.instance.progress.restore(saved.position, saved.nowMs);
     this.instance.compensations.restore(saved.compensations);
+    this.instance.patches.restore(saved.patches);
+    this.instance.setup.restore(saved.setup);
     this.#restored = saved.state;
+    if (saved.setup !== undefined) this.#restoredDigest = digestOf(saved.state);
     if (this.#holdsChoices) this.#restoredBody = exact.encode(saved.state).body;
   }
 
@@ -109,8 +121,10 @@ export class Checkpoints {
 
   /** See `Context.checkpoint`. */
   async pass(state: unknown, dispatching: Dispatching | undefined): Promise<void> {
-    const { progress, waits } = this.instance;
+    const { progress, waits, patches, setup } = this.instance;
     if (waits.inbox.hasRequests) await waits.inbox.settle();
+    setup.passCheckpoint(() => digestOf(state) === this.#restoredDigest);
+    patches.passCheckpoint(progress.calls);
     const maySave = this.#count(state, dispatching !== undefined);
     if (maySave === undefined) return;
     const isSmall = this.#lastBytes <= SMALL_CHECKPOINT_BYTES;
@@ -157,9 +171,11 @@ export class Checkpoints {
 
   /** Encodes a checkpoint, and returns the function that sends it. */
   #prepare(state: unknown, dispatching: Dispatching | undefined, stopped: true | undefined): () => void {
-    const { start, link, progress, waits } = this.instance;
+    const { start, link, progress, waits, patches, setup } = this.instance;
     const compensations = this.instance.compensations.save();
     const saved: Checkpoint = { state, position: progress.save(dispatching), compensations, nowMs: progress.nowMs };
+    saved.patches = patches.save();
+    if (!setup.isEmpty) saved.setup = setup.save();
     const encoded = checkSize(exact.encode(saved), "the checkpoint");
     const mark = compensations.length > 0 && start.undo !== undefined ? UNDO : "";
     const marked = ({ contentType, body }: Payload): Payload => ({ contentType: contentType + mark, body });
@@ -167,13 +183,14 @@ export class Checkpoints {
     const { exclusions } = draws;
     // A role that resumes here must know which of the lines that it passes before its next call are in the loop.
     const corrected = (): Payload => {
-      if (draws.exclusions === exclusions) return marked(encoded);
+      if (draws.exclusions === exclusions && isDeepStrictEqual(saved.setup, setup.save())) return marked(encoded);
       const copy = exact.decode(encoded) as Checkpoint;
-      return marked(exact.encode({ ...copy, position: { ...copy.position, prologue: draws.prologue } }));
+      return marked(exact.encode({ ...copy, setup: setup.save(), position: { ...copy.position, prologue: draws.prologue } }));
     };
     this.#lastBytes = encoded.body.length;
     return () => {
-      if (stopped || !draws.hasPrologue) link.write({ type: "checkpoint", stopped }, corrected());
+      setup.awaitNext();
+      if (stopped || (!draws.hasPrologue && setup.isEmpty)) link.write({ type: "checkpoint", stopped }, corrected());
       else link.writeCheckpointLater(corrected);
       this.#isDue = this.#stops && !stopped;
       this.#omission = undefined;

@@ -22,7 +22,7 @@ const ENDINGS = new Map([
 export async function callChild<T>(instance: Caller, app: App | string, input: unknown, options: ChildOptions<T>) {
   const end = new Answer<ChildNews>();
   request(instance, app, input, options, { end });
-  return outcome(await end.promise, options.parse);
+  return outcome(instance, await end.promise, options.parse);
 }
 
 export async function startChild<T>(
@@ -36,11 +36,11 @@ export async function startChild<T>(
   request(instance, app, input, options, { start, end });
   const news = await start.promise;
   if (news.status !== "queued") end?.abandon();
-  outcome(news, undefined);
+  outcome(instance, news, undefined);
   return {
     id: news.id,
     async result() {
-      if (end !== undefined) return outcome(await end.promise, options.parse);
+      if (end !== undefined) return outcome(instance, await end.promise, options.parse);
       throw new UsageError(`session \`${news.id}\` was started with \`detach\`; read its result with a client`);
     },
   };
@@ -60,6 +60,7 @@ function request(
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
   const appName = typeof app === "string" ? app : String(app.name);
   const stem = String(options.key ?? appName).slice(0, NAME_CHARACTERS);
+  instance.setup.noteCall(`the call of \`${appName}\``);
   instance.checkpoints.precede(true);
   const key = instance.progress.key(`call/${stem}`);
   // The first use of a key before any checkpoint names the child as it is.
@@ -69,12 +70,15 @@ function request(
   const [started, ended] = [answers.start, answers.end].map((answer) => answer && instance.waits.expectChild(answer));
   const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes, trace: instance.spans?.forChild() };
   if (flow.key || flow.priority) Object.assign(child, { flow });
-  instance.link.write({ type: "call", started, request: ended, ...child }, payload);
+  const signature = instance.signatures.ofData({ input, ...(sizes && { sizes }) });
+  instance.link.write({ type: "call", started, request: ended, ...child, signature }, payload);
 }
 
 /** Returns the value in a `child` frame, or throws the reason why it has none. */
-function outcome<T>({ id, status, reason, payload }: ChildNews, parse: Parser<T> | undefined): T {
-  if (status === "queued" || status === "completed") return decode(payload, parse);
+function outcome<T>({ decodings }: Caller, { id, status, reason, payload }: ChildNews, parse: Parser<T> | undefined): T {
+  if (status === "queued" || status === "completed") {
+    return parse ? decodings.answer(`child/${id}`, `the result of child session \`${id}\``, payload, parse) : decode(payload);
+  }
   const { type, what } = ENDINGS.get(status) ?? { type: SessionFailed, what: "failed" };
   throw new type(`child session \`${id}\` ${what}: ${reason}`, reason);
 }

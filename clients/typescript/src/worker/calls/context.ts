@@ -1,10 +1,7 @@
 /** Implements `Context`, which documents the calls. */
 
-import { createHash } from "node:crypto";
-
 import type { App } from "../../app.js";
 import { type Payload, STREAM_BYTES, checkSize } from "../../codecs/envelope.js";
-import * as exact from "../../codecs/exact.js";
 import { standIns } from "../../codecs/fingerprint.js";
 import * as plain from "../../codecs/plain.js";
 import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptions } from "../../context.js";
@@ -17,11 +14,13 @@ import type { Restart } from "../../replication.js";
 import { RetryPolicy } from "../../retry.js";
 import type { Delivery } from "../replay/mailbox.js";
 import type { Dispatching } from "../replay/progress.js";
-import { lineOf } from "../replay/sites.js";
+import { lineOf } from "../../source/sites.js";
 import { boundCall } from "../steps/declarations.js";
 import { describeCall } from "../steps/ledger.js";
 import { preview } from "../steps/previews.js";
+import { argumentsDigest } from "../steps/released.js";
 import { scope } from "../steps/scope.js";
+import { StepSigner, checkVaries } from "../steps/signing.js";
 import { Answer } from "../transport/answer.js";
 import { declaredName, memberIndex } from "../transport/names.js";
 import { type Caller, perform, rejectInStep } from "./caller.js";
@@ -30,6 +29,7 @@ import { type Feeder, dispatch } from "./pools.js";
 import { RoleSignals } from "./signals.js";
 
 const NAME_CHARACTERS = 200;
+const PATCH_NAME_BYTES = 200;
 
 export class RoleContext extends RoleSignals implements Context {
   readonly role: string;
@@ -38,12 +38,14 @@ export class RoleContext extends RoleSignals implements Context {
   readonly replica: number | undefined;
   readonly joined: boolean;
   readonly #instance: Caller;
+  readonly #signer: StepSigner;
   #sends = 0;
 
   constructor(instance: Caller, fromCheckpoint: boolean) {
     super(instance);
     standIns.set(this, "ctx");
     this.#instance = instance;
+    this.#signer = new StepSigner(instance);
     this.role = instance.start.role;
     this.incarnation = instance.start.incarnation;
     const { session, role: name, recovery, replica } = instance.start;
@@ -83,6 +85,7 @@ export class RoleContext extends RoleSignals implements Context {
       if (typeof to !== "string" || typeof label !== "string") {
         throw new UsageError('`ctx.send` needs a role and a label: write `ctx.send("role", "label", payload)`');
       }
+      this.#instance.setup.noteCall(`the send of \`${label}\``);
       return this.#sendEncoded(to, label, checkSize(plain.encode(payload), "the message"));
     });
   }
@@ -96,6 +99,7 @@ export class RoleContext extends RoleSignals implements Context {
       }
       if (signal?.aborted) throw signal.reason;
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
+      instance.setup.noteCall("`ctx.receive`");
       const answer = new Answer<Delivery>();
       instance.waits.mailbox.receive(from, answer);
       instance.gate.rejectOn(signal, answer);
@@ -106,15 +110,16 @@ export class RoleContext extends RoleSignals implements Context {
         timer.promise.then(expire, stop);
         answer.promise.then(stop, stop);
       }
-      return answer.promise.then((delivery) => decodeMessage(delivery, parse));
+      return answer.promise.then((delivery) => decodeMessage(instance, delivery, parse));
     });
   }
 
   gather<T>(family: string, { parse }: ParseOptions<T> = {}): Promise<Message<T>[]> {
     return this.#communicate("gather", async (instance) => {
       this.size(family);
+      instance.setup.noteCall("`ctx.gather`");
       const deliveries = await instance.waits.mailbox.receiveBatch(declaredName(family), "each");
-      return deliveries.map((it) => decodeMessage(it, parse)).sort((a, b) => (a.index ?? 0) - (b.index ?? 0));
+      return deliveries.map((it) => decodeMessage(instance, it, parse)).sort((a, b) => (a.index ?? 0) - (b.index ?? 0));
     });
   }
 
@@ -131,7 +136,7 @@ export class RoleContext extends RoleSignals implements Context {
         checkpoint: (position) => this.#checkpoint(options.state, position),
       };
       const replies = await dispatch(feeder, declaredName(family), items, options);
-      return replies.map((reply) => decodeMessage(reply, options.parse));
+      return replies.map((reply) => decodeMessage(instance, reply, options.parse));
     });
   }
 
@@ -148,7 +153,7 @@ export class RoleContext extends RoleSignals implements Context {
       // A role that resumed from a checkpoint after the last message would come back here and wait for another.
       const release = delivery.last ? this.#instance.checkpoints.hold() : undefined;
       try {
-        yield decodeMessage(delivery, parse);
+        yield decodeMessage(this.#instance, delivery, parse);
       } finally {
         release?.();
       }
@@ -166,7 +171,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T> = {}): Promise<T> {
     return perform(this.#instance, "step", (instance) => {
-      const { retry, timeout, idempotent, readonly, unknown, compensate, args, limit, limitKey, ...rest } = options;
+      const { retry, timeout, idempotent, readonly, unknown, compensate, args, varies, limit, limitKey, ...rest } = options;
       if (
         typeof fn !== "function" ||
         [unknown, compensate].some((it) => it !== undefined && typeof it !== "function")
@@ -178,14 +183,18 @@ export class RoleContext extends RoleSignals implements Context {
       if (readonly && compensate !== undefined) {
         throw new UsageError(`step \`${key}\` is read-only, so it has nothing to compensate; remove one of the two options`);
       }
+      checkVaries(key, varies);
       const policy = retry === undefined ? undefined : new RetryPolicy(retry);
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
       const limited = stepLimit(instance.app.limits, key, limit, limitKey);
-      const shown = args === undefined && instance.start.exposed ? boundCall(fn)?.values : args;
+      const name = String(key).slice(0, NAME_CHARACTERS);
+      instance.setup.noteCall(`step \`${name}\``);
+      const signature = this.#signer.sign(String(key), fn, options);
+      const shown = args === undefined && (instance.start.exposed || signature) ? boundCall(fn)?.values : args;
       instance.checkpoints.precede(!readonly);
-      return instance.step({
+      const result = instance.step({
         key: instance.progress.key(`step/${key}`),
-        name: String(key).slice(0, NAME_CHARACTERS),
+        name,
         run: fn,
         effect: {
           kind: "step",
@@ -198,18 +207,22 @@ export class RoleContext extends RoleSignals implements Context {
         idempotent: idempotent || readonly,
         unknown,
         compensate,
-        digest: args === undefined ? undefined : digest(args),
+        digest: args === undefined ? undefined : argumentsDigest(args),
+        signature,
         ledger: describeCall(instance, fn, options, instance.waits.inbox.tokens),
         arguments: shown !== undefined && instance.app.recordsArguments ? preview([shown].flat()) : undefined,
         limit: limited,
         origin: new Error(),
-      }) as Promise<T>;
+      });
+      if (signature?.opaque) this.#signer.track(String(key), result);
+      return result as Promise<T>;
     });
   }
 
   sleep(duration: Duration | Date, { signal }: WaitOptions = {}): Promise<void> {
     return perform(this.#instance, "sleep", (instance) => {
       if (signal?.aborted) throw signal.reason;
+      instance.setup.noteCall("`ctx.sleep`", duration instanceof Date ? 0 : milliseconds(duration));
       const timer = instance.waits.startTimer(
         milliseconds(duration instanceof Date ? duration.getTime() - instance.progress.nowMs : duration),
         duration instanceof Date ? duration : undefined,
@@ -234,9 +247,21 @@ export class RoleContext extends RoleSignals implements Context {
     return this.#instance.progress.uuid();
   }
 
+  patched(name: string): boolean {
+    rejectInStep("patched");
+    if (typeof name !== "string" || !/^\P{C}+$/u.test(name) || Buffer.byteLength(name) > PATCH_NAME_BYTES) {
+      throw new UsageError(`\`ctx.patched\` needs a name of 1 to ${PATCH_NAME_BYTES} printable bytes`);
+    }
+    const { link, memos, patches, backlog, progress } = this.#instance;
+    if (!memos.isSupported) link.warnOnce("`ctx.patched` is false below feature level 8; upgrade all nodes and agents");
+    return patches.isPatched(name, backlog.isOutstanding(progress.position.checkpointCalls));
+  }
+
   output(value: unknown): Promise<void> {
     return perform(this.#instance, "output", (instance) => {
       const encoded = checkSize(plain.encode(value), "the output");
+      instance.setup.noteCall("`ctx.output`");
+      instance.backlog.noteOutput();
       instance.progress.noteCall();
       return instance.outbox.emit({ type: "output" }, encoded);
     });
@@ -266,6 +291,7 @@ export class RoleContext extends RoleSignals implements Context {
   #sendEncoded(to: string, label: string, payload: Payload): Promise<void> {
     this.#instance.progress.noteCall();
     this.#instance.lineage.noteSend(to);
+    this.#instance.backlog.noteSend(to);
     // A stack is slow to get, and only a send that is compared with a recorded one needs its line.
     const place = this.#sends++ < (this.#instance.start.replay ?? 0) ? { place: lineOf(new Error()) } : {};
     return this.#instance.outbox.emit({ type: "send", to, label, ...place }, payload);
@@ -279,16 +305,12 @@ export class RoleContext extends RoleSignals implements Context {
   }
 }
 
-function decodeMessage<T>({ sender, label, payload, item }: Delivery, parse: Parser<T> | undefined): Message<T> {
+function decodeMessage<T>({ decodings }: Caller, { sender, label, payload, item }: Delivery, parse: Parser<T> | undefined): Message<T> {
   try {
-    const value = plain.decode(payload, payload.contentType === "" ? undefined : parse);
+    const value = decodings.message(label, payload, payload.contentType === "" ? undefined : parse);
     return { sender, index: memberIndex(sender), label, payload: value, ...(item === undefined ? {} : { item }) };
   } catch (error) {
     const { message, cause } = error as Error;
     throw new PayloadError(`the payload of \`${label}\` from \`${sender}\` does not decode: ${message}`, { cause });
   }
-}
-
-function digest(values: unknown): string {
-  return createHash("sha256").update(exact.encode(values).body).digest("hex").slice(0, 24);
 }

@@ -2,11 +2,11 @@
 
 import type { Payload } from "../../codecs/envelope.js";
 import { standIns } from "../../codecs/fingerprint.js";
-import { decode, encode } from "../../codecs/plain.js";
+import { encode } from "../../codecs/plain.js";
 import type { WaitOptions } from "../../context.js";
 import { summary } from "../../describe.js";
 import { milliseconds } from "../../durations.js";
-import { CancelledError, PayloadTooLarge, UsageError } from "../../errors.js";
+import { CancelledError, PayloadTooLarge, ReplayDiffers, UsageError } from "../../errors.js";
 import type { Callback, CallbackOptions, CallbackRequest, Request, SignalOptions, Signals, Timed } from "../../signals.js";
 import { type Caller, perform, rejectInStep } from "./caller.js";
 import { describeForm, unpack } from "./deliveries.js";
@@ -139,14 +139,17 @@ export class RoleSignals implements Signals {
       const { timeout, signal, parse, state, schema, web, verify } = options;
       if (schema !== undefined) this.#expect(name, describeForm(schema));
       const about = "about" in options ? small(options.about, "`about`") : undefined;
+      const signature = about && instance.signatures.ofData({ about: options.about });
+      const what = call === "callback" ? "the callback" : `the signal \`${name}\``;
       if (state !== undefined) await instance.checkpoints.passUnthrottled(state);
+      instance.setup.noteCall(`the wait for ${what}`);
       const deadline = timeout === undefined ? undefined : instance.progress.nowMs + milliseconds(timeout);
       for (;;) {
         if (signal?.aborted) throw signal.reason;
         const left = deadline === undefined ? undefined : Math.max(0, deadline - instance.progress.nowMs);
         instance.checkpoints.precede(false);
         const saved = (state !== undefined && instance.start.ledger && instance.checkpoints.isCurrent) || undefined;
-        const listen = { name, callback: call === "callback", timeout_ms: left, saved };
+        const listen = { name, callback: call === "callback", timeout_ms: left, saved, signature };
         const received = await instance.waits.inbox.wait(listen, about, signal);
         if (received === undefined) return undefined;
         const { value, request } = web ? unpack(received.payload) : { value: received.payload, request: undefined };
@@ -157,10 +160,12 @@ export class RoleSignals implements Signals {
           continue;
         }
         try {
-          const accepted = { number: received.number, value: decode(value, parse), request };
+          const decoded = instance.decodings.answer(`signal/${name}/${received.number}`, what, value, parse);
+          const accepted = { number: received.number, value: decoded, request };
           if (web) reply();
           return accepted;
         } catch (error) {
+          if (error instanceof ReplayDiffers) throw error;
           const label = call === "callback" ? call : name;
           const problem = `\`${label}\` has the wrong type, and is ignored: ${(error as Error).message}`;
           instance.link.log("warning", `[WRONG_TYPE] signal ${problem}`);

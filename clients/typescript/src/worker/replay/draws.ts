@@ -6,7 +6,8 @@
  * So the draws before the first checkpoint are remembered by call site, and a site that draws again later is in the loop.
  */
 
-import { callSite } from "./sites.js";
+import { overlaps } from "../../source/sites.js";
+import { type Landmark, Landmarks } from "../matching/landmarks.js";
 
 const REMEMBERED_DRAWS = 1024;
 /** Finding a call site takes microseconds, so only so many draws of each round are looked at. */
@@ -20,6 +21,8 @@ export interface Prologue {
   sites: Map<string, number[]>;
   /** The last time that each call site read. That of a site in the loop is removed. */
   times?: Map<string, number>;
+  /** Describes the sites. A checkpoint of release 0.4 or earlier knows them only by position. */
+  landmarks?: Map<string, Landmark>;
 }
 
 export class Draws {
@@ -27,6 +30,7 @@ export class Draws {
   last = 0;
   /** Counts the changes of the prologue after the first round. */
   exclusions = 0;
+  readonly landmarks = new Landmarks();
   #readings = 0;
   #prologue: Prologue = { draws: 0, sites: new Map() };
   #isFirstRound = true;
@@ -36,7 +40,7 @@ export class Draws {
 
   /** Undefined before the role's own first checkpoint. */
   get prologue(): Prologue | undefined {
-    return this.#isFirstRound ? undefined : this.#prologue;
+    return this.#isFirstRound ? undefined : { ...this.#prologue, landmarks: this.landmarks.known };
   }
 
   /** Whether a restored role may repeat some values. */
@@ -50,6 +54,7 @@ export class Draws {
     this.last = last;
     if (prologue === undefined) return;
     this.#prologue = prologue;
+    this.landmarks.known = prologue.landmarks ?? new Map();
     this.#isFirstRound = false;
     this.#repeating = { last: 0, limit: loopComesFirst ? prologue.draws : 0, used: new Map() };
   }
@@ -64,22 +69,23 @@ export class Draws {
     const isUndecided = this.#isFirstRound && this.last > 0;
     if (this.#isFirstRound) this.#prologue.draws = this.last;
     this.#isFirstRound = false;
+    this.landmarks.isEarly = false;
     this.#examined = this.#readings = 0;
     return !isUndecided;
   }
 
   /** Returns the number of the next value. */
-  next(): number {
-    const repeated = this.#repeat();
+  next(kind: string): number {
+    const repeated = this.#repeat(kind);
     if (repeated !== undefined) return repeated;
     const { sites } = this.#prologue;
     this.last += 1;
     if (this.#isFirstRound) {
       if (this.last > REMEMBERED_DRAWS) return this.last;
-      const site = callSite();
+      const site = this.landmarks.here(kind);
       sites.set(site, [...(sites.get(site) ?? []), this.last]);
     } else if (this.#prologue.draws > 0 && this.#examined++ < EXAMINED_DRAWS) {
-      const here = callSite();
+      const here = this.landmarks.here(kind);
       for (const site of [...matches(sites, here), ...(sites.size < REMEMBERED_SITES ? [here] : [])]) {
         if (sites.get(site)?.length !== 0) this.exclusions += 1;
         sites.set(site, []);
@@ -91,25 +97,25 @@ export class Draws {
   /** Returns `nowMs`, or the earlier time if a restored role repeats a line before its loop. */
   readClock(nowMs: number): number {
     if (this.#isFirstRound) {
-      if (this.#readings++ < REMEMBERED_SITES) (this.#prologue.times ??= new Map()).set(callSite(), nowMs);
+      if (this.#readings++ < REMEMBERED_SITES) (this.#prologue.times ??= new Map()).set(this.landmarks.here("now"), nowMs);
       return nowMs;
     }
     const { times } = this.#prologue;
     if (!times?.size) return nowMs;
     if (this.#repeating !== undefined) {
-      const here = callSite();
+      const here = this.landmarks.here("now");
       return times.get(here) ?? times.get(matches(times, here)[0] ?? here) ?? nowMs;
     }
     if (this.#readings++ < EXAMINED_DRAWS) {
-      for (const site of matches(times, callSite())) this.exclusions += Number(times.delete(site));
+      for (const site of matches(times, this.landmarks.here("now"))) this.exclusions += Number(times.delete(site));
     }
     return nowMs;
   }
 
-  #repeat(): number | undefined {
+  #repeat(kind: string): number | undefined {
     const repeating = this.#repeating;
     if (repeating === undefined || this.#prologue.draws === 0) return undefined;
-    const here = callSite();
+    const here = this.landmarks.here(kind);
     const site = this.#prologue.sites.has(here) ? here : (matches(this.#prologue.sites, here)[0] ?? here);
     const numbers = this.#prologue.sites.get(site);
     if (numbers?.length === 0) return undefined;
@@ -121,7 +127,6 @@ export class Draws {
   }
 }
 
-/** The callers of a function are missing from its sites once it has waited, so one site may be the start of another. */
 function matches(known: ReadonlyMap<string, unknown>, site: string): string[] {
-  return [...known.keys()].filter((other) => other.startsWith(site) || site.startsWith(other));
+  return [...known.keys()].filter((other) => overlaps(site, other));
 }

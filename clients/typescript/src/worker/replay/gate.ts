@@ -2,7 +2,7 @@ import { CancelledError } from "../../errors.js";
 import type { Pending } from "../transport/answer.js";
 import type { Link } from "../transport/link.js";
 import type { Requests } from "./requests.js";
-import { lineOf } from "./sites.js";
+import { lineOf } from "../../source/sites.js";
 
 /** Tracks what resumes the role's code, and whether that code may still call the agent. */
 export class Gate {
@@ -13,11 +13,13 @@ export class Gate {
   #turns = 0;
   /** The role runs because of a frame, and has not blocked since. */
   #isInTurn = false;
+  #isRaced = false;
 
   constructor(
     private readonly link: Link,
     private readonly requests: Requests,
     private readonly hasPendingCalls: () => boolean,
+    private readonly onRace: () => void,
   ) {}
 
   /** The role's code may no longer call the agent, because the role has failed or ended. */
@@ -32,6 +34,15 @@ export class Gate {
   /** Counts the times that the role's code was resumed. */
   get turns(): number {
     return this.#turns;
+  }
+
+  get isInTurn(): boolean {
+    return this.#isInTurn;
+  }
+
+  /** Something other than a frame has begun the current turn. */
+  get isRaced(): boolean {
+    return this.#isRaced;
   }
 
   close(): void {
@@ -54,6 +65,7 @@ export class Gate {
   beginTurn(): void {
     const turn = (this.#turns += 1);
     this.#isInTurn = true;
+    this.#isRaced = false;
     // Streams and other sources of the standard library continue in further ticks.
     setImmediate(() => (this.#isInTurn &&= this.#turns !== turn));
   }
@@ -66,10 +78,12 @@ export class Gate {
   checkTurn(origin?: Error): void {
     if (this.#isInTurn || this.#isClosed) return;
     this.beginTurn();
+    this.#isRaced = true;
+    this.onRace();
     if (!this.hasPendingCalls()) return;
     const line = lineOf(origin ?? new Error());
     const cause = `a timer or I/O outside ctx overtook a pending ctx call before ${line}`;
-    this.requests.mark(cause);
+    this.requests.markRace(cause);
     this.link.warnOnce(`${cause}. A replay may stop there; use \`ctx.sleep\`, a \`timeout\` option or a step instead`);
   }
 

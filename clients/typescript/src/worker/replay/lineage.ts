@@ -1,15 +1,7 @@
 /** The id that a role of a fork sees: that of the original while it replays the original's events, and then its own. */
 
 import { ANSWERS, type Borrowed, type Start } from "../transport/frames.js";
-import { declaredName } from "../transport/names.js";
-
-/** Whether a send to `W`, `W[*]`, `W[2]` or `W[2..5]` reaches this role. */
-function reaches(to: string, peer: string): boolean {
-  const numbers = (name: string): number[] => (name.split("[")[1]?.match(/\d+/g) ?? []).map(Number);
-  const [index = 0] = numbers(peer);
-  const [first = index, last = first] = numbers(to);
-  return declaredName(to) === declaredName(peer) && first <= index && index <= last;
-}
+import { reaches } from "../transport/names.js";
 
 export class Lineage {
   readonly #start: Start;

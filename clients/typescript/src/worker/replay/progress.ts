@@ -11,6 +11,7 @@
 
 import { createHash } from "node:crypto";
 
+import type { Backlog } from "../matching/backlog.js";
 import type { Start } from "../transport/frames.js";
 import { Draws, type Prologue } from "./draws.js";
 
@@ -71,7 +72,10 @@ export class Progress {
   #isCatchingUp = false;
   #nowMs: number;
 
-  constructor(private readonly start: Start) {
+  constructor(
+    private readonly start: Start,
+    private readonly backlog: Backlog,
+  ) {
     this.#nowMs = start.now;
   }
 
@@ -101,7 +105,9 @@ export class Progress {
     const short = Buffer.byteLength(name) > MAX_NAME_BYTES ? this.#digest(name).toString("hex") : name;
     // A hidden round has used the keys that the next one would have.
     const { checkpointCalls, taken } = this.position;
-    return `${checkpointCalls}${taken === 0 ? "" : `.${taken}`}/${short}/${occurrence}`;
+    const key = `${checkpointCalls}${taken === 0 ? "" : `.${taken}`}/${short}/${occurrence}`;
+    this.backlog.noteKey(key);
+    return key;
   }
 
   /** Returns what a checkpoint keeps. */
@@ -150,11 +156,11 @@ export class Progress {
   }
 
   random(): number {
-    return Number(this.#digest(this.#draw()).readBigUInt64BE() >> 11n) / 2 ** 53;
+    return Number(this.#digest(this.#draw("random")).readBigUInt64BE() >> 11n) / 2 ** 53;
   }
 
   uuid(): string {
-    return this.deriveUuid(this.#draw());
+    return this.deriveUuid(this.#draw("uuid"));
   }
 
   /** Returns a version 4 UUID that depends only on the session, the role and `purpose`. */
@@ -170,8 +176,8 @@ export class Progress {
     return void this.draws.catchUp();
   }
 
-  #draw(): string {
-    return `draw/${this.draws.next()}`;
+  #draw(kind: string): string {
+    return `draw/${this.draws.next(kind)}`;
   }
 
   #digest(purpose: string): Buffer {

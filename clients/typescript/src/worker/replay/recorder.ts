@@ -1,3 +1,9 @@
+import type { Backlog } from "../matching/backlog.js";
+import type { Decodings } from "../matching/decodings.js";
+import type { Memos } from "../matching/memos.js";
+import type { Patches } from "../matching/patches.js";
+import type { Setup } from "../matching/setup.js";
+import type { Signatures } from "../matching/signatures.js";
 import type { Start } from "../transport/frames.js";
 import type { Link } from "../transport/link.js";
 import type { Gate } from "./gate.js";
@@ -13,4 +19,10 @@ export interface Recorder {
   readonly lineage: Lineage;
   readonly requests: Requests;
   readonly gate: Gate;
+  readonly memos: Memos;
+  readonly backlog: Backlog;
+  readonly patches: Patches;
+  readonly setup: Setup;
+  readonly decodings: Decodings;
+  readonly signatures: Signatures;
 }

@@ -1,3 +1,4 @@
+import type { Memos } from "../matching/memos.js";
 import type { Request } from "../transport/frames.js";
 import type { Link } from "../transport/link.js";
 import type { Progress } from "./progress.js";
@@ -9,6 +10,7 @@ export class Requests {
   constructor(
     private readonly link: Link,
     private readonly progress: Progress,
+    private readonly memos: Memos,
     private readonly onActivity: () => void,
   ) {}
 
@@ -25,8 +27,10 @@ export class Requests {
     return (this.#last += 1);
   }
 
-  /** Records an event that is no call of the role, as a timer that nothing awaits. */
-  mark(event: string): void {
-    this.link.write({ type: "sleep", request: (this.#last += 1), key: this.progress.key(event), ms: 0 });
+  /** Records that a timer or I/O overtook a call, as a timer that nothing awaits. Its key keeps the text of the first run. */
+  markRace(cause: string): void {
+    const race = this.progress.key("race");
+    this.memos.put(race, cause);
+    this.link.write({ type: "sleep", request: (this.#last += 1), key: this.progress.key(this.memos.get(race) ?? cause), ms: 0 });
   }
 }

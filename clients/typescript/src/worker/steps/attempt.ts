@@ -13,7 +13,7 @@ import { after } from "../../durations.js";
 import { CancelledError, NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge } from "../../errors.js";
 import { StepTimeout, TerminalError } from "../../errors.js";
 import type { Recorder } from "../replay/recorder.js";
-import { lineOf } from "../replay/sites.js";
+import { lineOf } from "../../source/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
 import type { Outcome, RunFrame } from "../transport/frames.js";
 import type { Activity, Running } from "./activity.js";

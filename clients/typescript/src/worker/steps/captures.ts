@@ -56,8 +56,9 @@ function digests(fn: object, names: ReadonlySet<string>): Map<string, string> {
 
 /** Innermost first. A session with its own thread answers synchronously. */
 function scopesOf(fn: object): NonNullable<typeof bridge.scopes> {
+  // The process may have several copies of this package.
+  Object.defineProperty(globalThis, Symbol.for(BRIDGE), { value: bridge, configurable: true });
   if (session === undefined) {
-    Object.defineProperty(globalThis, Symbol.for(BRIDGE), { value: bridge });
     session = new Session();
     session.connect();
   }

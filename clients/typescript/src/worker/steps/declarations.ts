@@ -1,9 +1,9 @@
 /** The functions that `step` has wrapped. Every process finds those that the app declares while it loads. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import { createHash } from "node:crypto";
 
 import type { Attempt, StepFunction, StepOptions } from "../../context.js";
+import { sourceDigest } from "./released.js";
 import { scope } from "./scope.js";
 
 /** Bounds the list in a process that is no worker, whose loading never ends. */
@@ -52,12 +52,6 @@ export function isDeclared(name: string): boolean {
 
 export function findDeclaration(id: string): Declaration | undefined {
   return declared.find((declaration) => idOf(declaration) === id);
-}
-
-/** Identifies a function's code, however it is indented. */
-export function sourceDigest(fn: object): string {
-  const source = Function.prototype.toString.call(fn).replace(/\n\s*/g, "\n");
-  return createHash("sha256").update(source).digest("hex").slice(0, 16);
 }
 
 /** Returns the function that `ctx.step` runs for a call with these arguments. */

@@ -16,6 +16,8 @@ export interface Effect {
 export interface Environment {
   /** Becomes `ctx.loaded`. */
   readonly state?: unknown;
+  /** Identifies the code of an attached worker, which the cluster does not have. */
+  readonly code?: string;
   /** Another service may decide which role returns the result of the session. */
   readonly returnsEveryResult?: boolean;
   /** Once this is true, another worker may have taken over, and no effect starts. */

@@ -8,8 +8,9 @@ import { milliseconds } from "../../durations.js";
 import { AppError } from "../../errors.js";
 import type { LedgerCall, Settle } from "../transport/frames.js";
 import type { StepOwner } from "./attempt.js";
-import { bind, bindLookup, boundCall, findDeclaration, idOf, sourceDigest } from "./declarations.js";
+import { bind, bindLookup, boundCall, findDeclaration, idOf } from "./declarations.js";
 import type { StepPlan } from "./plan.js";
+import { sourceDigest } from "./released.js";
 
 const INTENT_BYTES = 768 << 10;
 /** For a role that only a rewind can roll back. */

@@ -1,7 +1,7 @@
 import type { Compensate, StepFunction } from "../../context.js";
 import type { StepLimit } from "../../flow.js";
 import type { RetryPolicy } from "../../retry.js";
-import type { LedgerCall } from "../transport/frames.js";
+import type { LedgerCall, Signature } from "../transport/frames.js";
 import type { Effect } from "./environment.js";
 
 export interface StepPlan {
@@ -24,6 +24,7 @@ export interface StepPlan {
   /** Of its declared arguments. */
   readonly digest?: string;
   readonly ledger?: LedgerCall;
+  readonly signature?: Signature;
   /** The number of the interrupted attempt whose outcome this step establishes. */
   readonly settles?: number;
 }

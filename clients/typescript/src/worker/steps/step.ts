@@ -31,7 +31,7 @@ export class Step {
     private readonly instance: StepOwner,
     /** The instance's steps, by the request of their current attempt or backoff. */
     private readonly pending: Map<number, Step>,
-    private readonly plan: StepPlan,
+    private plan: StepPlan,
   ) {}
 
   /** Asks the agent for the next attempt. */
@@ -41,6 +41,7 @@ export class Step {
     const digest = this.plan.digest ?? (ledger?.opaque ? undefined : ledger?.request);
     const { app } = this.instance;
     const attempt = (this.#attempt = this.plan.settles ?? this.#attempt + 1);
+    const signature = attempt === 1 ? this.plan.signature : undefined;
     const begin = !idempotent || compensate !== undefined;
     this.#backingOff = false;
     this.#running = undefined;
@@ -54,7 +55,7 @@ export class Step {
       limit: this.plan.limit,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
-      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger },
+      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, signature },
       preview: attempt === 1 ? this.plan.arguments : undefined,
     });
     this.pending.set(this.#request, this);
@@ -80,6 +81,10 @@ export class Step {
 
   /** Handles a frame for the current request. */
   receive(header: StepFrame, payload: Payload): void {
+    if (header.type !== "fired" && header.assigned !== undefined) {
+      this.plan = { ...this.plan, key: header.assigned };
+      this.instance.backlog.noteKey(header.assigned);
+    }
     if (header.type === "run") return this.#run(header);
     this.pending.delete(this.#request);
     if (header.type === "fired") return this.beginAttempt();
@@ -88,7 +93,7 @@ export class Step {
       if (header.outcome === "ok") return this.#succeeded(header.order, payload);
       if (payload.contentType === "") throw unknownError(this.plan);
       this.#isInDoubt = header.outcome === "unknown";
-      this.#failed(failures.decode(payload, this.instance.app.errors));
+      this.#failed(payload);
     } catch (error) {
       this.answer.reject(error);
     }
@@ -108,10 +113,10 @@ export class Step {
     }
   }
 
-  #failed({ error, retry }: { error: Error; retry: boolean }): void {
+  #failed(payload: Payload): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
     if (this.plan.compensates !== undefined && !this.#hasRun) return this.beginAttempt();
-    if (!retry || this.answer.done || this.plan.retry === undefined) return this.#reject(error);
+    if (!failures.isRetried(payload) || this.answer.done || this.plan.retry === undefined) return this.#reject(payload);
     const ms = this.plan.retry.delayMs(this.#attempt);
     if (ms === 0) return this.beginAttempt();
     this.#backingOff = true;
@@ -119,10 +124,18 @@ export class Step {
     this.pending.set(this.#request, this);
   }
 
-  #reject(error: Error): void {
+  #reject(payload: Payload): void {
+    const { app, link, memos } = this.instance;
+    const { error } = failures.decode(payload, app.errors, (name) => {
+      const problem = `step \`${this.plan.name}\` has a recorded error of the class \`${name}\`, which this code cannot identify`;
+      memos.dispute(`class/${name}`, `${problem}; if it was renamed or minified, list it as \`errors: { TheClass, ${name}: TheClass }\``);
+    });
+    if (this.#hasRun && app.errors.scopeOf(error.constructor.name) !== undefined) {
+      link.warnOnce(`the error class \`${error.constructor.name}\` looks minified; list classes by key, as in \`errors: { Declined }\``);
+    }
     const type = this.#hasRun ? failures.lostClass(error) : undefined;
     if (type !== undefined) {
-      this.instance.link.warnOnce(
+      link.warnOnce(
         `\`instanceof ${type}\` is false for the recorded error of step \`${this.plan.name}\`; ` +
           "list that class or a base class in the app's `errors`",
       );

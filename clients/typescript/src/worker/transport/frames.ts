@@ -49,6 +49,37 @@ export interface LedgerCall {
   unordered?: boolean;
 }
 
+/** What the agent compares to find the record of a request. */
+export interface Signature {
+  version: string;
+  /** An optional entry is ignored if the other side lacks it. */
+  arguments: [name: string, digest: number, isOptional: boolean][];
+  varies?: string[];
+  /** Tells the closures under one step name apart. */
+  code?: number;
+  opaque?: boolean;
+  pauses?: boolean;
+  /** What decides the order of an opaque call and a pending one of the same name. */
+  order?: "batch" | "raced";
+}
+
+/** What a replay has to repeat. `keys` are those of the open requests. */
+export interface Recorded {
+  answers?: number;
+  peer?: string;
+  sends?: number;
+  outputs?: number;
+  keys?: string[];
+}
+
+/** Set from feature level 8 on. */
+export interface Matching {
+  memos?: Record<string, string>;
+  /** The journal has steps without a signature. */
+  unsigned?: boolean;
+  recorded?: Recorded;
+}
+
 export interface Start {
   type: "start";
   session: string;
@@ -68,7 +99,14 @@ export interface Start {
   /** The failure of some role can roll it back. */
   exposed?: boolean;
   /** Set from feature level 7 on. `callbacks` has the executions of the callbacks that a rollback has withdrawn. */
-  ledger?: { callbacks?: Record<string, string>; settle?: Settle; fork?: Fork; extended?: boolean };
+  ledger?: {
+    callbacks?: Record<string, string>;
+    settle?: Settle;
+    fork?: Fork;
+    extended?: boolean;
+    nondeterministic?: boolean;
+    matching?: Matching;
+  };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;
@@ -113,6 +151,7 @@ export interface Listen {
   callback: boolean;
   timeout_ms: number | undefined;
   saved?: boolean;
+  signature?: Signature;
 }
 
 export type Take = "each" | "available";
@@ -126,13 +165,15 @@ export interface RunFrame {
   reruns?: number;
   /** Tells the step from one with the same key that a rollback has displaced. */
   execution?: string;
+  /** The step's key in the journal, if that is not the requested one. */
+  assigned?: string;
   /** The key that the call had before a rollback. */
   key?: string;
 }
 
 export type StepFrame =
   | RunFrame
-  | { type: "result"; request: number; outcome: Outcome; order: number; now: number }
+  | { type: "result"; request: number; outcome: Outcome; order: number; now: number; assigned?: string }
   | { type: "fired"; request: number; now: number };
 
 export type ToWorker =
@@ -161,7 +202,7 @@ export type Request =
       compensates: number | undefined;
       grace_ms: number | undefined;
       timeout_ms: number | undefined;
-      call: { digest: string | undefined; idempotent: boolean; compensable: boolean } & LedgerCall;
+      call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature } & LedgerCall;
       preview?: string;
       limit?: { name: string; key: string };
     }
@@ -181,6 +222,7 @@ export type FromWorker =
       timeout_ms?: number;
       sizes?: Readonly<Record<string, number>>;
       trace?: TraceHeaders;
+      signature?: Signature;
       flow?: { key: string; priority: number };
     }
   | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string }
@@ -197,6 +239,7 @@ export type FromWorker =
   | { type: "publish" }
   | { type: "log"; level: string; text: string; undone?: string }
   | { type: "undone"; key: string }
+  | { type: "memo"; key: string; value: string; lasting?: boolean; disputed?: boolean }
   | { type: "idle"; seen: number }
   | { type: "done"; compensations: boolean; error?: string }
   | { type: "failed"; error: string; traceback: string; diverged?: boolean }

@@ -9,3 +9,11 @@ export function declaredName(role: string): string {
 export function memberIndex(role: string): number | undefined {
   return role.endsWith("]") ? Number(role.slice(role.indexOf("[") + 1, -1)) : undefined;
 }
+
+/** Whether a send to `W`, `W[*]`, `W[2]` or `W[2..5]` reaches this role. */
+export function reaches(to: string, peer: string): boolean {
+  const numbers = (name: string): number[] => (name.split("[")[1]?.match(/\d+/g) ?? []).map(Number);
+  const [index = 0] = numbers(peer);
+  const [first = index, last = first] = numbers(to);
+  return declaredName(to) === declaredName(peer) && first <= index && index <= last;
+}

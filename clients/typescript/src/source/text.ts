@@ -1,0 +1,67 @@
+/** Reads JavaScript text, so that comments, layout and the names that a minifier assigns make no difference. */
+
+import { createHash } from "node:crypto";
+
+const TOKEN = /\/\/.*|\/\*[^]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\[^]|[^`\\])*`|[\p{ID_Continue}$]+|=>|\.\.\.|\S/gu;
+const NAME = /^[\p{ID_Start}_$]/u;
+const REMEMBERED_FUNCTIONS = 4096;
+
+const shapes = new Map<string, number>();
+const parameters = new WeakMap<object, readonly string[]>();
+
+/** An integer below 2^48. */
+export function shortDigest(text: string | Buffer): number {
+  return createHash("sha256").update(text).digest().readUIntBE(0, 6);
+}
+
+/** Whether the next build may give this name to something else. */
+export function mayBeMinified(name: string): boolean {
+  return name.length <= 2;
+}
+
+/** Without comments. A regular expression is split like code. */
+export function tokensOf(text: string): string[] {
+  return (text.match(TOKEN) ?? []).filter((token) => !/^\/[/*]/.test(token));
+}
+
+/** The literals, properties and long names. */
+export function wordsOf(tokens: readonly string[]): string[] {
+  return tokens.flatMap((token, at) => {
+    if (token.startsWith("`")) return token.slice(1, -1).replace(/\$\{([^}]*)\}/g, (_, code: string) => wordsOf(tokensOf(code)).join());
+    if (/^["']/.test(token)) return token.slice(1, -1);
+    return /^\d/.test(token) || (NAME.test(token) && (tokens[at - 1] === "." || !mayBeMinified(token))) ? token : [];
+  });
+}
+
+export function textOf(fn: object): string {
+  return Function.prototype.toString.call(fn);
+}
+
+/** Tells functions apart by their words. */
+export function shapeOf(fn: object): number {
+  const text = textOf(fn);
+  const shape = shapes.get(text) ?? shortDigest(wordsOf(tokensOf(text)).join(" "));
+  if (shapes.size < REMEMBERED_FUNCTIONS) shapes.set(text, shape);
+  return shape;
+}
+
+/** The name of a destructured or rest parameter is empty. */
+export function parametersOf(fn: object): readonly string[] {
+  const names = parameters.get(fn) ?? parseParameters(tokensOf(textOf(fn)));
+  parameters.set(fn, names);
+  return names;
+}
+
+function parseParameters(tokens: readonly string[]): string[] {
+  const start = tokens.findIndex((token) => token === "(" || token === "=>");
+  if (tokens[start] === "=>") return tokens.slice(start - 1, start);
+  const names: string[] = [];
+  let depth = 0;
+  for (const [at, token] of [...tokens.entries()].slice(start)) {
+    if (/^[([{]$/.test(token)) depth += 1;
+    if (/^[)\]}]$/.test(token) && --depth === 0) break;
+    const next = tokens[at + 1] ?? "";
+    if (at === start || (token === "," && depth === 1)) names.push(NAME.test(next) ? next : "");
+  }
+  return names;
+}

@@ -1,0 +1,85 @@
+/** The signatures of an instance's steps. */
+
+import { isRecord } from "../../codecs/digests.js";
+import type { StepOptions } from "../../context.js";
+import { UsageError } from "../../errors.js";
+import { mayBeMinified, parametersOf, shapeOf } from "../../source/text.js";
+import type { Argument } from "../matching/signatures.js";
+import type { Recorder } from "../replay/recorder.js";
+import type { Signature } from "../transport/frames.js";
+import { boundCall, idOf } from "./declarations.js";
+
+const REMEMBERED_RACES = 256;
+
+export function checkVaries(step: string, varies: unknown): void {
+  const isValid = (it: unknown): boolean => (typeof it === "string" && it !== "") || (Number.isInteger(it) && Number(it) >= 0);
+  if (varies === undefined || (Array.isArray(varies) && varies.every(isValid))) return;
+  throw new UsageError(`the \`varies\` of step \`${step}\` must list names or positions of arguments, such as ["body"] or [1]`);
+}
+
+export class StepSigner {
+  /** By name: how many opaque calls are pending, and the turn in which the last was made. */
+  readonly #pending = new Map<string, { count: number; turn: number }>();
+  /** The opaque calls that have followed a timer or I/O of the process. */
+  readonly #raced = new Set<string>();
+
+  constructor(private readonly recorder: Recorder) {}
+
+  sign<T>(name: string, fn: object, { args, varies = [] }: StepOptions<T>): Signature | undefined {
+    const { signatures, link } = this.recorder;
+    if (!signatures.isEnabled) return undefined;
+    const bound = boundCall(fn);
+    const list = bound ? positional(bound.values, parametersOf(bound.declaration.run)) : declared(args);
+    if (bound && args !== undefined) list.push({ name: "(args)", value: args });
+    const { signature, unused } = signatures.sign(list, varies.map(String));
+    for (const entry of unused) {
+      link.warnOnce(`step \`${name}\` has no argument or field \`${entry}\`, which \`varies\` lists; in minified code, list its position`);
+    }
+    const id = bound && idOf(bound.declaration);
+    if (id !== name) signature.code = shapeOf(bound?.declaration.run ?? fn);
+    if (id === undefined && args === undefined) signature.opaque = true;
+    if (signature.opaque) signature.order = this.#order(name, signature);
+    return signature;
+  }
+
+  /** Counts an opaque call as pending until it ends. */
+  track(name: string, ending: Promise<unknown>): void {
+    const pending = this.#pending.get(name) ?? { count: 0, turn: 0 };
+    pending.count += 1;
+    pending.turn = this.recorder.gate.turns;
+    this.#pending.set(name, pending);
+    const end = (): unknown => --pending.count === 0 && this.#pending.delete(name);
+    ending.then(end, end);
+  }
+
+  #order(name: string, signature: Signature): Signature["order"] {
+    const { gate, link } = this.recorder;
+    const pending = this.#pending.get(name);
+    if (pending?.turn === gate.turns) return "batch";
+    if (!gate.isRaced) return undefined;
+    const call = JSON.stringify([name, signature]);
+    if (this.#raced.has(call)) {
+      link.warnOnce(
+        `calls of step \`${name}\` follow timers or I/O outside ctx, and cannot be told apart. If they are in concurrent tasks, ` +
+          "a replay may swap their results; pass what the function captures as `args`",
+      );
+    }
+    if (this.#raced.size < REMEMBERED_RACES) this.#raced.add(call);
+    return pending && "raced";
+  }
+}
+
+function positional(values: readonly unknown[], parameters: readonly string[]): Argument[] {
+  const names = parameters.every(mayBeMinified) ? [] : parameters;
+  return Array.from({ length: Math.max(values.length, parameters.filter(Boolean).length) }, (_, at) => ({
+    name: names[at] || `args[${at}]`,
+    value: values[at],
+    aliases: [String(at), parameters[at] || String(at)],
+  }));
+}
+
+/** The option `args` of a closure. */
+function declared(args: unknown): Argument[] {
+  if (!isRecord(args)) return positional(args === undefined ? [] : [args].flat(), []);
+  return [{ name: "args", value: args, aliases: ["0"] }];
+}

@@ -1,0 +1,156 @@
+/** What the SDK contributes to the matching of a replay: signatures, assigned keys, patches and decodings. */
+
+import assert from "node:assert/strict";
+
+import { encode } from "../src/codecs/plain.js";
+import { App, type AppOptions, type Context, type Parser, type RoleFunction, idempotencyKey, step } from "../src/index.js";
+import type { Matching, Signature } from "../src/worker/transport/frames.js";
+import { Agent, type Frame, appOf, memosOf, only, resultOf, types } from "./agent.js";
+import { test } from "./limit.js";
+
+const charge = step("charge", (order: unknown, note?: string) => [order, note]);
+const mail = step("mail", (to: string, body: string, extra: object) => [to, body, extra], { varies: ["body", "sentAt"] });
+const short = step("short", (a: string, b: string) => a + b, { varies: [1] });
+
+function start(app: App, matching: Matching = {}, input?: unknown): Promise<Frame[]> {
+  return new Agent(app).start({ ledger: { matching }, signals: true, payload: encode(input) });
+}
+
+function signatures(frames: readonly Frame[]): Signature[] {
+  return frames.flatMap((it) => (it.type === "step" ? it.call.signature : "signature" in it ? it.signature : undefined) ?? []);
+}
+
+async function sign(run: RoleFunction): Promise<Signature> {
+  return signatures(await start(appOf(run)))[0] ?? assert.fail("no signature");
+}
+
+test("a signature depends on values, and not on their order or on the names of classes", async () => {
+  class Money {
+    cents = 5;
+  }
+  const url = (port: number): string => `see http://localhost:${port}/api/v1/callbacks/s/1`;
+  const groups: unknown[][] = [
+    [{ a: 1, b: 2 }, { b: 2, a: 1 }],
+    [{ a: 2, b: 1 }],
+    [new Set([1, 2]), new Set([2, 1])],
+    [new Map([[1, 2], [3, 4]]), new Map([[3, 4], [1, 2]])],
+    [new Money(), { cents: 5 }],
+    [url(1), url(2)],
+    ...[{ debit: 5 }, [{ a: 1 }, {}], [{}, { a: 1 }], [1, 2], [2, 1], 1, "1", new Date(1), new Date(2), Buffer.from("a")].map((it) => [it]),
+  ];
+  const all = new Set<string>();
+  for (const group of groups) {
+    const signed = await Promise.all(group.map((value) => sign(() => charge(value))));
+    for (const signature of signed) assert.deepEqual(signature, { version: "ts1", arguments: signed[0]?.arguments });
+    all.add(String(signed[0]?.arguments.map(([, digest]) => digest).sort()));
+  }
+  assert.equal(all.size, groups.length);
+  assert.ok((await sign(() => charge(new AbortController()))).opaque);
+});
+
+test("`varies` takes parameters, fields and positions", async () => {
+  assert.deepEqual((await sign(() => mail("a", "b", { sentAt: 1, body: 2 }))).varies, ["body", "extra.sentAt"]);
+  assert.deepEqual((await sign(() => short("a", "b"))).varies, ["args[1]"]);
+  const closure = (varies: string[]) => (ctx: Context) => ctx.step("s", () => 1, { args: { at: 1 }, varies });
+  assert.deepEqual((await sign(closure(["at"]))).varies, ["args.at"]);
+  assert.match(only(await start(appOf(closure(["on"]))), "log").text, /no argument or field `on`/);
+  assert.throws(() => step("s", () => 1, { varies: "at" as never }), /must list/);
+});
+
+test("closures are opaque, and are told apart by their code", async () => {
+  const frames = await start(appOf((ctx) => Promise.all([(a: unknown) => a, /* same */ (b: unknown) => b, () => "fee"].map((fn) => ctx.step("s", fn)))));
+  const [first] = signatures(frames);
+  const facts = signatures(frames).map(({ opaque, order, code }) => [opaque, order, code === first?.code]);
+  assert.deepEqual(facts, [[true, undefined, true], [true, "batch", true], [true, "batch", false]]);
+});
+
+test("children and questions are signed, but nothing is below feature level 8", async () => {
+  const app = appOf((ctx) => Promise.all([ctx.call("child", 1), ctx.signal("go", { about: 1 }), charge(1), ctx.patched("p")]));
+  assert.deepEqual(signatures(await start(app)).map((it) => it.arguments[0]?.[0]), ["input", "about", "order"]);
+  const released = await new Agent(app).start({ ledger: {}, signals: true });
+  assert.deepEqual([signatures(released), memosOf(released)], [[], {}]);
+});
+
+test("retries, their timers, the idempotency key and the compensation follow an assigned key", async () => {
+  const flaky = step("flaky", (): unknown => idempotencyKey(), { compensate: () => undefined });
+  const keyOf = async (count: number, assigned?: string): Promise<[unknown, string]> => {
+    const agent = new Agent(appOf(() => Promise.all(Array.from({ length: count }, flaky))));
+    await agent.start({ ledger: { matching: {} } });
+    const { payload } = only(await agent.send({ type: "run", request: count, assigned }), "complete");
+    await agent.send({ type: "result", request: count, outcome: "ok", order: 1, now: 0, payload });
+    return [String(payload.body), only(await agent.send({ type: "cancel" }), "step").key];
+  };
+  assert.deepEqual(await keyOf(1, "0/step/flaky/2"), await keyOf(2));
+  const agent = new Agent(appOf((ctx) => ctx.step("s", () => assert.fail(), { retry: 2 })));
+  await agent.start({ ledger: { matching: {} } });
+  const { payload } = only(await agent.send({ type: "run", request: 1 }), "complete");
+  const waits = await agent.send({ type: "result", request: 1, outcome: "error", order: 1, now: 0, payload, assigned: "0/step/s/7" });
+  assert.equal(only(waits, "sleep").key, "0/step/s/7/1/wait");
+  const { key, call } = only(await agent.send({ type: "fired", request: 2, now: 0 }), "step");
+  assert.deepEqual([key, call.signature], ["0/step/s/7/2", undefined]);
+});
+
+test("a patch is false until the replay has caught up, and later replays turn at the same place", async () => {
+  const app = appOf(async (ctx) => {
+    const answers = [ctx.patched("p")];
+    void ctx.sleep(1);
+    answers.push(ctx.patched("p"));
+    await ctx.output(1);
+    return [...answers, ctx.patched("p")];
+  });
+  const cases: [Matching["recorded"], boolean[]][] = [
+    [undefined, [true, true, true]],
+    [{ keys: ["0/sleep/1"] }, [false, true, true]],
+    [{ outputs: 1 }, [false, false, true]],
+    [{ answers: 1 }, [false, false, false]],
+  ];
+  for (const [recorded, expected] of cases) {
+    const frames = await start(app, { recorded });
+    assert.deepEqual(resultOf(frames), expected);
+    assert.deepEqual(resultOf(await start(app, { recorded: { answers: 9 }, memos: memosOf(frames) })), expected);
+  }
+});
+
+test("an input that no longer decodes, or loses a field to a default, stops the replay", async () => {
+  type Parse = (plan: Record<string, number>) => unknown;
+  const run = (parse: Parse, memos?: Record<string, string>): Promise<Frame[]> =>
+    start(appOf((_ctx, plan) => charge({ ...(plan as object) }), { input: parse as Parser<unknown> }), { memos }, { discount: 500, ignored: 1 });
+  const memos = memosOf(await run(({ discount = 0 }) => ({ discount })));
+  const required: Parse = () => assert.fail("`currency` is required");
+  assert.match(only(await run(required), "done").error ?? "", /does not decode/);
+  assert.ok(only(await run(required, memos), "failed").diverged);
+  const renames: Parse[] = [({ cents = 0 }) => ({ cents }), ({ cents }) => ({ cents }), ({ cents = 0 }) => ({ discount: cents })];
+  for (const parse of renames) {
+    const frames = await run(parse, memos);
+    assert.match(only(frames, "failed").error, /loses its recorded field `discount`/);
+    only(await run(parse, { ...memos, ...memosOf(frames) }), "step");
+  }
+  const harmless: Parse[] = [({ discount }) => ({ cents: discount, tax: 0 }), ({ discount = 0 }) => ({ euros: discount / 100 }), () => ({})];
+  for (const parse of harmless) only(await run(parse, memos), "step");
+  const [extended] = signatures(await run(({ discount, tax = 7 }) => ({ discount, tax }), memos));
+  assert.deepEqual(extended?.arguments.filter(([, , isOptional]) => isOptional).map(([name]) => name), ["order.tax", "note"]);
+});
+
+test("a replay keeps the verdict on a signal", async () => {
+  const run = async (parse?: Parser<unknown>, first?: Frame[]): Promise<Frame[]> => {
+    const agent = new Agent(appOf((ctx) => ctx.signal("go", { parse }).catch(() => "caught")));
+    await agent.start({ signals: true, ledger: { matching: first ? { memos: memosOf(first), recorded: { answers: 1 } } : {} } });
+    return agent.send({ type: "signal", request: 1, number: 1, now: 0, payload: encode(1) });
+  };
+  const strict = (): never => assert.fail("too small");
+  assert.deepEqual(types(await run(strict, await run())), ["failed"]);
+  only(await run(undefined, await run(strict)), "listen");
+});
+
+test("edition 2 sets three options, and explicit ones win", () => {
+  const settings = (options: AppOptions, onChange?: "pause" | "report"): unknown[] => {
+    const app = new App("test", options);
+    const { pausesOnChange } = app.workflow("w", async () => 1, { onChange });
+    return [app.manifest()["on_orphan"], app.manifest()["commit"], pausesOnChange];
+  };
+  assert.deepEqual(settings({}), [undefined, undefined, false]);
+  assert.deepEqual(settings({ edition: 2 }), ["pause", "pipelined", true]);
+  assert.deepEqual(settings({ edition: 2, commit: "sync" }, "report"), ["pause", "sync", false]);
+  assert.throws(() => settings({ edition: 3 as never }), /must be 1 or 2/);
+  assert.throws(() => settings({ onChange: "stop" as never }), /`onChange` must be/);
+});
