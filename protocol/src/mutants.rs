@@ -90,6 +90,32 @@ pub enum Mutant {
     EarlyOutcomeLingers,
     /// Any number of read-only steps run without a commit.
     UnboundedTail,
+    /// A replayed request takes the record at its count without a comparison.
+    MatchesByCount,
+    /// Equal requests take their records newest first.
+    EqualRequestsReversed,
+    /// A new request keeps a key that a record has.
+    NewRequestReusesKey,
+    /// A request counts as changed before its role is blocked.
+    ChangedBeforeBlocked,
+    /// A record is judged by the `on_change` of the request.
+    JudgedByNewSetting,
+    /// A replay continues past a step that fits a taken record better than its taker.
+    BetterFitIgnored,
+    /// A replay may omit an interrupted step that records no start.
+    OmissionIgnored,
+    /// A step runs under `on_change="pause"` before its request is durable.
+    EffectOutrunsRequest,
+    /// Exempt arguments are compared.
+    VariesIgnored,
+    /// An argument that the record lacks is a difference, although it has its default.
+    AddedDefaultDiffers,
+    /// An instance is not told of its open requests, so a patch takes effect before them.
+    PatchPassesOpenRequests,
+    /// The records past an accepted change of order are treated like those of any rollback.
+    ReorderingRollsBack,
+    /// Concurrent opaque calls are never reported.
+    ShiftIgnored,
 }
 
 impl Mutant {

@@ -66,7 +66,7 @@ pub mod relocation {
 }
 
 pub mod rollback {
-    pub use crate::apps::model::interactions::{effects, ledger};
+    pub use crate::apps::model::interactions::{effects, ledger, signature};
     pub use crate::apps::model::{AffectedStep, Arrow, Change, Cut, Origin, Policy, Reason, Rollback, Rollbacks};
     pub use crate::apps::rules::recovery::cuts::{repeat_signals, withdraw_answers};
     pub use crate::apps::rules::recovery::plan;

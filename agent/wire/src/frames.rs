@@ -10,11 +10,13 @@ use rekindle_statemachine::apps::flow::permits::StepLimit;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::apps::trace::TraceContext;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::Machine;
+use crate::matching::MatchingInfo;
 
 pub const VERSION: u32 = 2;
 /// The flow-control credit that an instance starts with.
@@ -144,9 +146,15 @@ pub enum ToWorker {
         /// Replaces the step's own key in its idempotency key, because it continues a call that had this key before a rollback.
         #[serde(default, skip_serializing_if = "is_default")]
         key: Option<String>,
+        /// The step's key in the journal, if it is not the requested one.
+        #[serde(default, skip_serializing_if = "is_default")]
+        assigned: Option<String>,
     },
     Result {
         request: u64,
+        /// As in `Run`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        assigned: Option<String>,
         outcome: Verdict,
         order: u64,
         content_type: String,
@@ -277,6 +285,8 @@ pub enum FromWorker {
         trace: Option<Box<TraceContext>>,
         #[serde(default, skip_serializing_if = "is_default")]
         flow: Flow,
+        #[serde(default, skip_serializing_if = "is_default")]
+        signature: Option<Box<Signature>>,
         content_type: Option<String>,
     },
     Listen {
@@ -295,6 +305,8 @@ pub enum FromWorker {
         /// The checkpoint before this frame brings the role back to this same question.
         #[serde(default, skip_serializing_if = "is_default")]
         saved: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        signature: Option<Box<Signature>>,
         content_type: Option<String>,
     },
     /// Ends the `listen` with this key as its timeout would, unless it is answered already.
@@ -346,6 +358,18 @@ pub enum FromWorker {
     /// The role returns without having read the signal with this number.
     Unread {
         signal: u64,
+    },
+    /// A fact for the role's later instances. The first value of a key stays.
+    Memo {
+        key: String,
+        #[serde(default)]
+        value: String,
+        /// It outlives checkpoints.
+        #[serde(default, skip_serializing_if = "is_default")]
+        lasting: bool,
+        /// It is stored only if an operator accepts the difference with which the instance fails next.
+        #[serde(default, skip_serializing_if = "is_default")]
+        disputed: bool,
     },
     /// The attempts whose code runs on although nothing waits for them. It counts even after the instance has ended.
     Straggling {
@@ -481,6 +505,8 @@ pub struct CallInfo {
     /// The role uses sets whose order differs between processes, so a replay must repeat the recorded `digest`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hashed: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub signature: Option<Box<Signature>>,
 }
 
 /// What an instance needs to know of its session's ledger.
@@ -501,6 +527,9 @@ pub struct LedgerInfo {
     pub settle: Option<Settle>,
     #[serde(skip_serializing_if = "is_default")]
     pub fork: Option<ForkInfo>,
+    /// Set from feature level 8 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub matching: Option<MatchingInfo>,
 }
 
 /// What an instance of a fork borrows from other sessions.

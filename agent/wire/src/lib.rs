@@ -4,3 +4,4 @@ pub mod frames;
 pub mod json_lines;
 pub mod limits;
 pub mod machine;
+pub mod matching;

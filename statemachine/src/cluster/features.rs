@@ -81,6 +81,8 @@ pub enum Feature {
     SlotDeadlocks,
     /// A timeline sums the tokens of model calls.
     ModelUsage,
+    /// Calls store their signatures, by which a replay matches requests with records.
+    Matching,
 }
 
 impl Feature {
@@ -111,6 +113,7 @@ impl Feature {
             | Feature::SafeForks
             | Feature::RealTime
             | Feature::AttachedWorkers => Level(7),
+            Feature::Matching => Level(8),
         }
     }
 }
@@ -121,7 +124,7 @@ impl Level {
     /// The lowest level that this build supports.
     pub const LOWEST: Level = Level::FIRST;
     /// The highest level that this build supports.
-    pub const HIGHEST: Level = Level(7);
+    pub const HIGHEST: Level = Level(8);
 
     /// Whether this level includes the feature.
     pub const fn has(self, feature: Feature) -> bool {

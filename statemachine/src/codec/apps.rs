@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::extension::layout;
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::{
-    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Event, Lifecycle, Note, Placement,
-    Record, RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
+    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Decision, Event, Lifecycle, Note,
+    Placement, Record, RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -44,7 +44,8 @@ layout! {
 layout! {
     Assignment: id, generation, epoch, revision, network, seed, started, input, journals, children, steps, sequence,
         recoveries, loss, notices;
-    extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set;
+    extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set,
+        waits if is_set;
 }
 
 layout! {
@@ -97,6 +98,14 @@ impl<'de> Deserialize<'de> for Workflow {
 impl AppCommand {
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
+        let needs_matching = match self {
+            AppCommand::Restore(restore) => restore.saved.uses_matching(),
+            AppCommand::Report(report) => report.records.iter().any(Record::uses_matching),
+            command => matches!(command, AppCommand::Control { action: Action::ResumeWithChanges, .. }),
+        };
+        if needs_matching {
+            return Feature::Matching;
+        }
         let needs_workers = match self {
             AppCommand::Deploy(spec) => spec.is_attached() || spec.roles.iter().any(|role| role.accepts_rollback),
             command => matches!(command, AppCommand::Promote(_) | AppCommand::Adopt(_)),
@@ -161,6 +170,11 @@ impl RevisionSpec {
 }
 
 impl Saved {
+    /// Whether it needs [`Feature::Matching`].
+    pub fn uses_matching(&self) -> bool {
+        self.rollbacks.as_ref().is_some_and(|it| it.uses_matching())
+    }
+
     /// Whether it needs [`Feature::SafeForks`].
     fn uses_safe_forks(&self) -> bool {
         self.starts_fork || self.rollbacks.as_ref().is_some_and(|it| !it.originals.is_empty())
@@ -175,6 +189,16 @@ impl Saved {
 }
 
 impl Record {
+    /// Whether it needs [`Feature::Matching`].
+    fn uses_matching(&self) -> bool {
+        let Record::Rollback(change) = self else { return false };
+        match &**change {
+            Change::Call { call, .. } => call.signature.is_some(),
+            Change::Ledger(Decision::Claim { call, .. }) => call.signature.is_some(),
+            change => matches!(change, Change::Ledger(Decision::Replay { .. })),
+        }
+    }
+
     /// The feature that has introduced this kind of record, from level 7 on.
     fn own_feature(&self) -> Option<Feature> {
         match self {

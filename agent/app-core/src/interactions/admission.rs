@@ -53,6 +53,7 @@ impl CallLog {
         let known = self.call(role, key);
         let is_recorded = step.begin
             || track.is_exposed
+            || step.signature().is_some()
             || step.call.as_ref().is_some_and(|it| it.readonly || it.unordered || !it.tokens.is_empty())
             || self.state.effects_of(role).is_some_and(|it| !it.displaced.is_empty());
         if known.is_some() || !is_recorded {
@@ -241,8 +242,11 @@ impl CallLog {
 fn continuation(mut call: Call, key: &str, leftover: &Displaced, has_happened: bool) -> Call {
     let earlier = leftover.call.clone();
     call.origin = Some(earlier.origin.unwrap_or_else(|| leftover.key.clone())).filter(|origin| origin != key);
-    (call.name, call.execution) = (earlier.name, earlier.execution);
-    if has_happened {
+    call.execution = earlier.execution;
+    if !(leftover.is_loose && earlier.kind == Some(Kind::Timer)) {
+        call.name = earlier.name;
+    }
+    if has_happened && !leftover.is_loose {
         call.first_order = earlier.first_order.or(leftover.success().map(|outcome| outcome.order));
         (call.rank, call.after) = (earlier.rank, earlier.after);
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Record, StepOutcome};
 use rekindle_statemachine::apps::rollback::effects::{Call, Displaced};
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, Withdrawn};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, ReplayNote, Withdrawn};
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
 
@@ -36,8 +36,16 @@ pub(crate) enum Choices {
     Awaited,
 }
 
+/// The first call of each kind that the replays of an assignment have met, with its role. A trial reports them.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) changed: Option<(RoleId, String)>,
+    pub(crate) unchecked: Option<(RoleId, String)>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct CallLog {
+    pub(crate) findings: Findings,
     /// The state that the state machine will have once the queued records are applied, apart from outputs and checkpoints.
     pub(crate) state: Rollbacks,
     /// Why the session has to pause.
@@ -95,6 +103,7 @@ impl CallLog {
                 }
             }
             Change::Call { call: Call { kind: Some(_), .. }, .. }
+            | Change::Ledger(Decision::Replay { note: ReplayNote::Memo { .. }, .. })
             | Change::Stage
             | Change::Commit
             | Change::Stable(_) => {}
@@ -164,6 +173,11 @@ impl CallLog {
     /// The execution of the role's new steps.
     pub(super) fn execution(&self, role: RoleId) -> String {
         self.state.effects_of(role).map(|it| it.execution.clone()).unwrap_or_default()
+    }
+
+    /// Whether an operator has accepted that the role makes its calls in another order.
+    pub(crate) fn may_reorder(&self, role: RoleId) -> bool {
+        self.state.replays_of(role).is_some_and(|it| it.may_reorder)
     }
 
     pub(crate) fn was_cut(&self, role: RoleId) -> bool {

@@ -58,6 +58,10 @@ pub(super) enum Likeness {
 impl Request {
     pub(super) fn compare(&self, leftover: &Displaced) -> Likeness {
         let (own, its, has_same_key) = (&self.call, &leftover.call, self.key == leftover.key);
+        if leftover.is_loose && its.kind() == Kind::Timer {
+            // As in a replay, timers go by their keys.
+            return if has_same_key { Likeness::Equal } else { Likeness::Different };
+        }
         if (own.kind(), own.compensates) != (its.kind(), its.compensates) || (own.name != its.name && !own.is_child) {
             return Likeness::Different;
         }
@@ -65,6 +69,19 @@ impl Request {
             return Likeness::Equal;
         }
         let digests = own.request.zip(its.request).or(own.arguments.zip(its.arguments));
+        let signatures = its.signature.as_deref().zip(own.signature.as_deref());
+        if let Some((recorded, requested)) = signatures.filter(|_| leftover.is_loose || digests.is_none())
+            && let Some(differences) = recorded.differences(requested)
+        {
+            let is_complete = !recorded.opaque && !requested.opaque && recorded.code == requested.code;
+            let has_same_target = !own.is_child || own.request == its.request;
+            if differences.is_empty() && is_complete && has_same_target {
+                return Likeness::Equal;
+            }
+            if !differences.is_empty() && (leftover.is_loose || its.is_unordered) {
+                return Likeness::Different;
+            }
+        }
         match digests {
             _ if own.is_child && own.arguments != its.arguments => Likeness::Different,
             Some((one, other)) if one != other => Likeness::Different,
@@ -197,7 +214,10 @@ impl CallLog {
         let has_ended = leftover.open.is_none() && !leftover.outcomes.is_empty();
         has_ended
             && request.compare(leftover) == Likeness::Equal
-            && (leftover.success().is_some() || !leftover.call.is_idempotent || self.is_needed(role, leftover))
+            && (leftover.success().is_some()
+                || leftover.is_loose
+                || !leftover.call.is_idempotent
+                || self.is_needed(role, leftover))
     }
 
     fn candidate(&self, request: &Request, network: &Network) -> Option<(&LeftoverId, &Displaced)> {
@@ -214,11 +234,15 @@ impl CallLog {
                 self.is_early(it),
                 is_outdated,
                 it.standing == Standing::Orphaned,
-                it.key != request.key,
+                it.key != request.key && !it.is_loose,
                 rank(it),
             )
         };
-        let own = index.at_key(request.role, &request.key).iter().chain(of(request.role));
+        let own = index
+            .at_key(request.role, &request.key)
+            .iter()
+            .chain(of(request.role))
+            .chain(index.loose(request.role, &request.call));
         own.filter_map(offered).take(CANDIDATES).min_by_key(preference).or_else(|| {
             similar?;
             let peers = pool_of(request.role, network).iter().flat_map(|peer| of(*peer));
@@ -239,6 +263,7 @@ impl CallLog {
         let can_use = if role == request.role {
             // A worker that sends no `request` cannot run a step under another key.
             let has_its_key = request.call.request.is_some()
+                || request.call.signature.is_some()
                 || *leftover.call.origin.as_ref().unwrap_or(&leftover.key) == request.key;
             !leftover.has_expired(round_of(&request.key)) && (has_its_key || self.has_answer(request, role, leftover))
         } else {

@@ -10,8 +10,8 @@ use rekindle_statemachine::apps::timeline::preview;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::INTENT_BYTES;
 
-use super::instance::{Cause, Step};
-use crate::journal::{Recorder, Track, digest};
+use super::instance::{Cause, Sleep, Step};
+use crate::journal::{Recorder, Track, digest, digests};
 
 /// The maximum length of a call's arguments in the reason for a pause.
 const SHOWN_BYTES: usize = 256;
@@ -44,6 +44,7 @@ pub(super) fn step(track: &Track, step: &Step, execution: String) -> Call {
     let has_intent = call.has_compensation && info.intent.len() <= INTENT_BYTES;
     Call {
         request: info.request.clone().map(digest_of),
+        signature: info.signature.clone(),
         is_opaque: info.opaque,
         is_unordered: info.unordered,
         is_readonly: info.readonly && !call.has_compensation,
@@ -55,18 +56,19 @@ pub(super) fn step(track: &Track, step: &Step, execution: String) -> Call {
 
 /// The fields of a child that feature level 6 has.
 pub(super) fn released_child(track: &Track, request: &ChildRequest) -> Call {
-    let arguments = Some(digest_of(format!("{} {:?} {}", request.app, request.sizes, digest(&request.input, true))));
+    let arguments = Some(digests::of_child(&request.app, &request.sizes, &request.input));
     Call { name: request.id.0.clone(), arguments, position: track.progress.position, is_child: true, ..Call::default() }
 }
 
 /// `is_callback` returns whether the session has a callback of this name.
 pub(super) fn sleep(
     track: &Track,
-    key: &str,
+    Sleep { call: key, signature, listen, .. }: &Sleep,
     cause: &Cause,
     timeline: &Recorder,
     is_callback: Option<impl Fn(&str) -> bool>,
 ) -> Call {
+    let key = key.as_str();
     let own = |kind, name: &str, arguments| Call {
         kind: Some(kind),
         name: name.to_owned(),
@@ -79,17 +81,22 @@ pub(super) fn sleep(
         Cause::Timer { duration_ms, .. } => {
             own(Kind::Timer, if key.ends_with(BACKOFF_KEY) { key } else { "" }, *duration_ms)
         }
-        Cause::Signal(_) => own(Kind::Wait, "", 0),
+        Cause::Signal(_) => {
+            let about = listen.as_ref().and_then(|it| it.listener.about.as_ref()).filter(|_| signature.is_some());
+            let shown = about.map(|it| timeline.arguments(Some(&preview(it, SHOWN_BYTES)))).unwrap_or_default();
+            Call { signature: signature.clone(), shown, ..own(Kind::Wait, "", 0) }
+        }
         Cause::Child(request, _) => {
             // The SDKs put the child's own key between the round and the occurrence.
             let own_key = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/')).map_or(key, |(name, _)| name);
             let words =
                 request.input.data.split(|byte| !byte.is_ascii_hexdigit()).filter(|it| it.len() == TOKEN_CHARACTERS);
             let names = words.map(|word| callback_name(&String::from_utf8_lossy(word)));
-            // Only a child that a failure can roll back is shown in a discrepancy.
-            let shown = track.is_exposed.then(|| format!("{}, {}", request.app, preview(&request.input, SHOWN_BYTES)));
+            let is_compared = track.is_exposed || signature.is_some();
+            let shown = is_compared.then(|| format!("{}, {}", request.app, preview(&request.input, SHOWN_BYTES)));
             Call {
                 kind: Some(Kind::Child),
+                signature: signature.clone(),
                 shown: excerpt(&timeline.arguments(shown.as_deref()), SHOWN_BYTES),
                 request: Some(digest_of(
                     serde_json::json!([own_key, request.flow.key, request.detached, request.on_start.is_some()])

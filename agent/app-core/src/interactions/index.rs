@@ -38,6 +38,8 @@ pub(crate) struct Index {
     pub(super) claimed: Predecessors,
     by_request: BTreeMap<(Kind, String, Option<u64>), ByRole>,
     by_key: BTreeMap<(RoleId, String), Vec<LeftoverId>>,
+    /// The leftovers that are compared by their signatures, by role and name.
+    loose: BTreeMap<(RoleId, String), Ranked>,
 }
 
 impl Index {
@@ -59,7 +61,8 @@ impl Index {
                     index.unsettled.extend((it.open.is_some() && it.call.has_compensation).then_some(id));
                 }
                 Standing::Kept | Standing::Orphaned => {
-                    index.has_loose_reads |= it.class() == Class::ReadOnly && !it.precedes(role, &foundation);
+                    index.has_loose_reads |=
+                        it.class() == Class::ReadOnly && !it.is_loose && !it.precedes(role, &foundation);
                     index.offer(id, it);
                 }
                 Standing::Undoing => {}
@@ -78,10 +81,13 @@ impl Index {
             self.consented.extend((it.consent == Consent::Given).then(|| id.clone()));
         } else if it.standing == Standing::Orphaned {
             self.orphans.entry(role).or_default().insert(entry.clone());
-            self.undisturbed.extend((!it.is_disturbed).then_some(role));
+            self.undisturbed.extend((!it.is_disturbed && !it.is_loose).then_some(role));
+        }
+        if it.is_loose && it.call.signature.is_some() {
+            self.loose.entry((role, request_of(&it.call).1)).or_default().insert(entry.clone());
         }
         self.by_request.entry(request_of(&it.call)).or_default().entry(role).or_default().insert(entry);
-        self.readers.extend((it.class() == Class::ReadOnly).then_some(role));
+        self.readers.extend((it.class() == Class::ReadOnly && !it.is_loose).then_some(role));
         for (sender, number) in it.call.after.iter().filter(|_| it.class().is_effect()).flat_map(|after| &after.sends) {
             self.followers.entry(*sender).or_default().insert((*number, id.clone()));
         }
@@ -90,6 +96,9 @@ impl Index {
 
     pub(super) fn note_claim(&mut self, id: &LeftoverId, leftover: &Displaced) {
         let entry = (rank(leftover), id.clone());
+        if let Some(loose) = self.loose.get_mut(&(id.0, request_of(&leftover.call).1)) {
+            loose.remove(&entry);
+        }
         let equal = self.by_request.get_mut(&request_of(&leftover.call));
         for sets in [&mut self.owed, &mut self.orphans].into_iter().chain(equal) {
             if sets.get_mut(&id.0).is_some_and(|own| own.remove(&entry) && own.is_empty()) {
@@ -119,6 +128,10 @@ impl Index {
     /// The leftovers that may equal a call.
     pub(super) fn similar(&self, call: &Call) -> Option<&ByRole> {
         self.by_request.get(&request_of(call))
+    }
+
+    pub(super) fn loose<'a>(&'a self, role: RoleId, call: &Call) -> impl Iterator<Item = &'a LeftoverId> + use<'a> {
+        self.loose.get(&(role, request_of(call).1)).into_iter().flatten().map(|(_, id)| id)
     }
 
     pub(super) fn at_key(&self, role: RoleId, key: &str) -> &[LeftoverId] {

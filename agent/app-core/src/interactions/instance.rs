@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use rekindle_statemachine::apps::inbox::{Listener, Note};
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::shared::{Listed, Listing};
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 
 use super::claims::Contests;
+use super::matching::Matcher;
 use super::permits::Limited;
 use super::swaps::Swaps;
 use crate::channels::Receive;
@@ -28,7 +30,8 @@ pub(crate) struct Instance {
     pub(crate) sleeps: Listing<Sleep>,
     pub(crate) steps: Listing<Step>,
     pub(crate) contests: Contests,
-    pub(crate) swaps: Swaps,
+    pub(crate) matcher: Matcher,
+    pub(super) swaps: Swaps,
     /// The cluster may have timers and waits of earlier instances that this one does not request.
     pub(crate) needs_sweep: bool,
     /// It has shown something or run a step, so it does not continue the timers and waits of an earlier instance.
@@ -151,11 +154,22 @@ pub(crate) struct Sleep {
     pub(crate) is_child: bool,
     /// Set if a signal ends it too.
     pub(crate) listen: Option<Box<Listen>>,
+    /// Set for a child or a question, until its call is recorded.
+    pub(super) signature: Option<Box<Signature>>,
 }
 
 impl Sleep {
     pub(super) fn new(request: u64, key: String, cause: Option<Cause>) -> Self {
-        Sleep { request, call: key.clone(), key, is_admitted: false, cause, is_child: false, listen: None }
+        Sleep {
+            request,
+            call: key.clone(),
+            key,
+            is_admitted: false,
+            cause,
+            is_child: false,
+            listen: None,
+            signature: None,
+        }
     }
 }
 
@@ -201,13 +215,15 @@ pub(crate) enum Cause {
 pub(crate) struct Step {
     pub(crate) request: u64,
     pub(crate) attempt: Attempt,
+    /// The step's key, if the worker has asked for another.
+    pub(super) assigned: Option<String>,
     pub(crate) begin: bool,
     pub(crate) compensates: Option<u64>,
     pub(super) grace_ms: Option<u64>,
     pub(crate) timeout_ms: Option<u64>,
     pub(crate) call: Option<Box<CallInfo>>,
     /// Its arguments, for display.
-    pub(super) shown: String,
+    pub(crate) shown: String,
     pub(crate) limited: Option<Limited>,
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
@@ -217,6 +233,10 @@ pub(crate) struct Step {
 }
 
 impl Step {
+    pub(super) fn signature(&self) -> Option<&Signature> {
+        self.call.as_ref()?.signature.as_deref()
+    }
+
     pub(super) fn is_compensable(&self) -> bool {
         self.call.as_ref().map_or(self.begin && self.grace_ms.is_none(), |it| it.compensable)
     }
@@ -256,7 +276,7 @@ pub(crate) struct Grant {
 
 impl Instance {
     pub(crate) fn pending(&self) -> usize {
-        self.receives.len() + self.sleeps.len() + self.steps.len()
+        self.receives.len() + self.sleeps.len() + self.steps.len() + self.matcher.held()
     }
 
     /// Whether it waits for messages and for nothing else.
@@ -316,9 +336,11 @@ impl Instance {
         self.sleeps.clear();
         self.steps.clear();
         self.contests.clear();
+        self.matcher.forget_requests();
     }
 
-    pub(crate) fn send_cancel(&mut self, reason: String) {
+    pub(crate) fn send_cancel(&mut self, reason: String, position: u64) {
+        self.matcher.cancel(position);
         self.forget_requests();
         self.actions.retain(|action| matches!(action, Action::Done { compensations: false, .. }));
         (self.cancel, self.has_returned) = (Cancel::Sent, false);

@@ -8,6 +8,7 @@ mod describe;
 mod index;
 mod instance;
 mod level6;
+pub(crate) mod matching;
 mod permits;
 mod pipelining;
 pub(crate) mod prompts;
@@ -17,7 +18,7 @@ mod steps;
 mod swaps;
 pub(crate) mod timers;
 
-pub(crate) use self::calls::{CallLog, Choices};
+pub(crate) use self::calls::{CallLog, Choices, Findings};
 pub(crate) use self::instance::{Action, Cancel, Expected, FailedStep, Instance, Relocation, Sleep, StepTag};
 pub(crate) use self::permits::Permits;
 pub(crate) use self::signals::Inbox;

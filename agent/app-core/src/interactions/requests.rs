@@ -14,9 +14,9 @@ use rekindle_wire::frames::FromWorker;
 
 use super::instance::{Cause, Step};
 use super::permits::{Limited, bounded_key};
-use super::{Action, Instance, Sleep, signals};
+use super::{Action, CallLog, Instance, Sleep, signals};
 use crate::channels::{Receive, family_named};
-use crate::journal::{Env, Recorder, Track, digest};
+use crate::journal::{Env, Recorder, Reporter, Track, digest};
 
 const MAX_PENDING_REQUESTS: usize = 10_000;
 /// The length of the hash that replaces the end of an overlong child id.
@@ -54,11 +54,11 @@ pub(crate) fn send(
     }));
 }
 
-/// Queues an instance's request. `input` is the body of a `call` or `listen`.
+/// Handles an instance's request. `input` is the body of a `call` or `listen`.
 pub(crate) fn accept(
     (track, instance): (&Track, &mut Instance),
     env: &Env,
-    timeline: &Recorder,
+    (reporter, calls): (&Reporter, &mut CallLog),
     request: FromWorker,
     input: Payload,
 ) -> Result<(), String> {
@@ -67,6 +67,44 @@ pub(crate) fn accept(
             "it has {MAX_PENDING_REQUESTS} steps, timers, calls and receives pending, which is the limit"
         ));
     }
+    instance.matcher.offer((request, input), track, env, reporter)?;
+    queue_matched((track, instance), env, reporter, calls)
+}
+
+/// Queues the requests that wait for their records.
+pub(crate) fn settle(
+    (track, instance): (&Track, &mut Instance),
+    env: &Env,
+    reporter: &Reporter,
+    calls: &mut CallLog,
+) -> Result<(), String> {
+    instance.matcher.settle(reporter)?;
+    queue_matched((track, instance), env, reporter, calls)
+}
+
+fn queue_matched(
+    (track, instance): (&Track, &mut Instance),
+    env: &Env,
+    reporter: &Reporter,
+    calls: &mut CallLog,
+) -> Result<(), String> {
+    if let Some(call) = instance.matcher.unchecked.as_ref().filter(|_| calls.findings.unchecked.is_none()) {
+        calls.findings.unchecked = Some((track.role, call.clone()));
+    }
+    for request in std::mem::take(&mut instance.matcher.ready) {
+        instance.swaps.check_frame((&request.header, &request.body), |key| calls.call(track.role, key))?;
+        queue((track, instance), env, &reporter.timeline, (request.header, request.body), request.assigned)?;
+    }
+    Ok(())
+}
+
+fn queue(
+    (track, instance): (&Track, &mut Instance),
+    env: &Env,
+    timeline: &Recorder,
+    (request, input): (FromWorker, Payload),
+    assigned: Option<String>,
+) -> Result<(), String> {
     match request {
         FromWorker::Step { key, name, .. } | FromWorker::Call { key, name, .. }
             if key.len().max(name.len()) > limits::KEY_BYTES =>
@@ -106,6 +144,7 @@ pub(crate) fn accept(
             instance.steps.push(Step {
                 request,
                 attempt,
+                assigned,
                 begin,
                 compensates,
                 grace_ms,
@@ -118,7 +157,9 @@ pub(crate) fn accept(
                 started: None,
             });
         }
-        FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, trace, flow, .. } => {
+        FromWorker::Call {
+            started, request, key, name, app, timeout_ms, sizes, trace, flow, mut signature, ..
+        } => {
             let span = trace.and_then(|it| TraceContext::parse(&it.traceparent, &it.tracestate));
             let span = span.filter(|_| timeline.is_enabled());
             let waits = [started.map(|it| (it, format!("{key}{STARTED_KEY}"))), request.map(|it| (it, key.clone()))];
@@ -135,6 +176,7 @@ pub(crate) fn accept(
                 instance.sleeps.push(Sleep {
                     key: own,
                     is_child: true,
+                    signature: signature.take(),
                     ..Sleep::new(request, key.clone(), cause.take())
                 });
             }

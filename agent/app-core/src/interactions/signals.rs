@@ -106,7 +106,9 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
         return Err(format!("a published value, reply or question has {size} bytes, and the limit is {limit}"));
     }
     let note = match frame {
-        FromWorker::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, saved, .. } => {
+        FromWorker::Listen {
+            request, key, name, callback, timeout_ms, type_name, exclusive, saved, signature, ..
+        } => {
             if !callback {
                 check_name(&name).map_err(|refusal| refusal.to_string())?;
             }
@@ -115,10 +117,11 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
             let listener = Listener { key: key.clone(), name, type_name, about };
             let cause = Some(Cause::Signal(Box::new(Note::Listen { listener: listener.clone(), timeout_ms })));
             let listen = Some(Box::new(Listen { listener, is_withdrawn: false, is_saved: saved }));
-            instance.sleeps.push(Sleep { listen, ..Sleep::new(request, key, cause) });
+            instance.sleeps.push(Sleep { listen, signature, ..Sleep::new(request, key, cause) });
             return Ok(());
         }
         FromWorker::Withdraw { key } => {
+            let key = instance.matcher.key_of_wait(key);
             let withdraw = |sleep: &mut Sleep| sleep.listen.iter_mut().for_each(|listen| listen.is_withdrawn = true);
             instance.sleeps.update_all(|sleep| sleep.call == key, withdraw);
             return Ok(());

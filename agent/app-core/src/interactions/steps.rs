@@ -189,11 +189,19 @@ impl StepLog {
                     (was_open, reporter.push_now(record))
                 }
                 None if pipelining::starts_early(track, &step, env) => (false, reporter.flush_cuts()),
-                None => (false, reporter.flush_choices()),
+                None => (false, store_request(&step, env, reporter)),
             };
             step.granted = Some(Grant { unknown, time: env.now });
             let timed_out = self.timed_out.contains(&step.attempt.key);
-            let run = ToWorker::Run { request: step.request, unknown, timed_out, reruns, execution, key };
+            let run = ToWorker::Run {
+                request: step.request,
+                unknown,
+                timed_out,
+                reruns,
+                execution,
+                key,
+                assigned: step.assigned.clone(),
+            };
             instance.outbox.write_after(ticket, run, bytes::Bytes::new());
         }
     }
@@ -221,7 +229,12 @@ impl StepLog {
     }
 
     /// Gives the first optional step an empty result, which is not recorded. Returns whether there was one.
-    pub(crate) fn skip_optional(&self, track: &mut Track, instance: &mut Instance) -> bool {
+    pub(crate) fn skip_optional(&self, track: &mut Track, instance: &mut Instance, calls: &CallLog) -> bool {
+        // An SDK that signs its calls also records the optional ones.
+        let next = track.recorded().and_then(Event::outcome).and_then(|it| calls.call(track.role, it.attempt.step()));
+        if next.is_some_and(|call| call.signature.is_some()) {
+            return false;
+        }
         let is_optional = |step: &Step| step.call.as_ref().is_some_and(|call| call.optional && call.readonly);
         let at = instance.steps.tagged(StepTag::Waiting).find(|(_, step)| is_optional(step)).map(|(at, _)| at);
         let Some(step) = at.filter(|_| instance.is_idle()).map(|at| instance.steps.remove(at)) else { return false };
@@ -316,7 +329,8 @@ impl StepLog {
             instance.failed_steps.push(FailedStep { order, is_repeatable: verdict == Verdict::Error && !step.begin });
         }
         let (request, now) = (step.request, track.advance_clock(time));
-        let header = ToWorker::Result { request, outcome: verdict, order, content_type, now };
+        let header =
+            ToWorker::Result { request, assigned: step.assigned.clone(), outcome: verdict, order, content_type, now };
         instance.outbox.write_after(self.recorded, header, data);
     }
 
@@ -362,6 +376,17 @@ impl StepLog {
             }
         }
     }
+}
+
+/// Reports the request of a step that records no start. Returns the ticket for which the step waits.
+fn store_request(step: &Step, env: &Env, reporter: &mut Reporter) -> Ticket {
+    let has_effect = step.attempt.number == 1 && step.call.as_ref().is_some_and(|it| !it.readonly);
+    match step.signature().filter(|_| has_effect) {
+        Some(signature) if signature.pauses && !Mutant::EffectOutrunsRequest.is_injected() => reporter.mark_choice(),
+        Some(_) => reporter.flush_shortly(env.now),
+        None => {}
+    }
+    reporter.flush_choices()
 }
 
 /// Records the call of an interrupted step that has needed no record so far, so that the session can report it.

@@ -1,22 +1,50 @@
-//! Detects a replay that makes a recorded call under the key of another.
+//! Detects a replay that makes a recorded call under the key of another, where the record or the request has no signature. Only the
+//! journals and workers of feature level 7 need this, so it is frozen.
 //!
 //! Steps of one name are numbered in the order of their calls. Arguments that merely differ in a replay, such as a timestamp, are allowed.
 
 use std::collections::BTreeSet;
 
+use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_wire::frames::CallInfo;
+use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::{CallInfo, FromWorker};
 
-use crate::journal::digest;
+use crate::journal::{digest, digests};
 
 /// The names and argument digests of the recorded calls whose keys an instance has used for other calls.
 #[derive(Debug, Default)]
 pub(crate) struct Swaps(BTreeSet<(String, u64)>);
 
 impl Swaps {
+    /// `call_at` returns the recorded call with a key.
+    pub(super) fn check_frame<'a>(
+        &mut self,
+        (header, body): (&FromWorker, &Payload),
+        call_at: impl Fn(&str) -> Option<&'a Call>,
+    ) -> Result<(), String> {
+        let unmatched = |key: &str, is_signed: bool| call_at(key).filter(|it| !is_signed || it.signature.is_none());
+        match header {
+            FromWorker::Step { call: Some(call), key, name, .. } if !call.marker => {
+                let recorded = key.rsplit_once('/').and_then(|(step, _)| unmatched(step, call.signature.is_some()));
+                self.check(name, call, recorded)
+            }
+            FromWorker::Call { key, app, sizes, signature, .. } => {
+                let recorded = unmatched(key, signature.is_some()).filter(|it| it.kind.is_some());
+                let app = excerpt(app, limits::LABEL_BYTES);
+                self.check_child(
+                    &app,
+                    || Some(digests::of_child(&app, sizes, body)),
+                    recorded.and_then(|it| it.arguments),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// `recorded` is the call that has the step's key.
-    pub(crate) fn check(&mut self, name: &str, info: &CallInfo, recorded: Option<&Call>) -> Result<(), String> {
+    fn check(&mut self, name: &str, info: &CallInfo, recorded: Option<&Call>) -> Result<(), String> {
         let unordered = recorded.filter(|it| it.is_unordered);
         // A call with a value that cannot be encoded may have only `request`, which covers its other values.
         let digest_of = |call: &Call| if info.digest.is_some() { call.arguments } else { call.request };
@@ -43,7 +71,7 @@ impl Swaps {
     }
 
     /// The same for a child, given the digests of its request and of the recorded one with its key.
-    pub(super) fn check_child(
+    fn check_child(
         &mut self,
         app: &str,
         request: impl FnOnce() -> Option<u64>,

@@ -4,14 +4,18 @@ use rekindle_statemachine::apps::inbox::Note;
 use rekindle_statemachine::apps::journal::{ChildOutcome, Event, FiredTimer, Record};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::Decision;
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_statemachine::shared::{Listing, Place};
 use rekindle_wire::frames::ToWorker;
 
+use super::claims::Ruling;
 use super::instance::{Cause, SleepTag};
 use super::{CallLog, Inbox, Instance, Sleep, describe};
 use crate::journal::{Env, Reporter, Track};
+
+/// The name of a leftover that stands for a fired timer or a timed-out wait. Its `arguments` are the time of that event.
+pub(crate) const ELAPSED: &str = "elapsed";
 
 /// Gives the requests of a replaying instance the ids that they had before.
 pub(crate) fn recall(track: &Track, instance: &mut Instance, env: &Env, calls: &CallLog) {
@@ -22,23 +26,13 @@ pub(crate) fn recall(track: &Track, instance: &mut Instance, env: &Env, calls: &
             Some(call) => identify(sleep, call),
             // A role that no failure can roll back records no call for a timer or a wait.
             None => {
-                sleep.is_admitted =
-                    !track.is_exposed && !sleep.is_child && calls.last_displaced(track.role, &sleep.call).is_none();
+                sleep.is_admitted = !track.is_exposed
+                    && !sleep.is_child
+                    && sleep.signature.is_none()
+                    && calls.last_displaced(track.role, &sleep.call).is_none();
             }
         }
     }
-}
-
-/// Fails if the child that the instance has just requested under `key` was recorded under another.
-pub(crate) fn check_child(track: &Track, instance: &mut Instance, key: &str, calls: &CallLog) -> Result<(), String> {
-    // A child takes up to two waits.
-    let request = instance.sleeps.iter().rev().take(2).find_map(|sleep| match &sleep.cause {
-        Some(Cause::Child(request, _)) if sleep.call == key => Some(request),
-        _ => None,
-    });
-    let Some(request) = request else { return Ok(()) };
-    let recorded = calls.call(track.role, key).filter(|it| it.kind.is_some()).and_then(|it| it.arguments);
-    instance.swaps.check_child(&request.app, || describe::released_child(track, request).arguments, recorded)
 }
 
 /// Enters the timers, waits and children of a live instance into the ledger.
@@ -47,13 +41,14 @@ pub(crate) fn admit(
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
-    inbox: &Inbox,
+    inbox: &mut Inbox,
 ) {
     let (role, Instance { sleeps, contests, has_acted, .. }) = (track.role, instance);
     let mut cursor = Place::default();
     while let Some(at) = sleeps.next_tagged(SleepTag::Unadmitted, &mut cursor) {
         let sleep = &mut *sleeps.get_mut(at);
-        if !env.has_ledger || !(sleep.is_child || track.is_exposed || calls.was_cut(role)) {
+        if !env.has_ledger || !(sleep.is_child || sleep.signature.is_some() || track.is_exposed || calls.was_cut(role))
+        {
             if let (true, Some(Cause::Child(request, _))) = (env.has_extensions, &mut sleep.cause) {
                 calls.admit_child_by_key(track, &sleep.call, request, reporter);
             }
@@ -65,13 +60,17 @@ pub(crate) fn admit(
         }
         if let Some(cause) = &sleep.cause {
             let is_callback = calls.has_callbacks.then_some(|name: &str| calls.has_callback(name));
-            let mut call = describe::sleep(track, &sleep.call, cause, &reporter.timeline, is_callback);
+            let mut call = describe::sleep(track, sleep, cause, &reporter.timeline, is_callback);
             match calls.call(role, &sleep.call) {
                 None => {
                     if calls.was_cut(role) {
                         call.execution = calls.execution(role);
                     }
                     if let Some((request, ruling)) = calls.hear((track, contests), &sleep.call, call, env) {
+                        if let Some(timer) = elapsed(&ruling, calls) {
+                            sleep.cause = None;
+                            inbox.fired.push_back((role, timer));
+                        }
                         calls.enter(request, &ruling, env, reporter);
                     }
                 }
@@ -104,6 +103,13 @@ pub(crate) fn admit(
     }
 }
 
+fn elapsed(ruling: &Ruling, calls: &CallLog) -> Option<FiredTimer> {
+    let Ruling::Take(id) = ruling else { return None };
+    let call = &calls.state.leftover(id)?.call;
+    let time = call.arguments.filter(|_| call.kind() == Kind::Timer && call.name == ELAPSED)?;
+    Some(FiredTimer { key: id.1.clone(), time: EntryTime(time), outcome: None })
+}
+
 /// Replaces the worker's key with the id of the call.
 fn identify(sleep: &mut Sleep, call: &Call) {
     let id = call.id(&sleep.call);
@@ -124,7 +130,7 @@ fn identify(sleep: &mut Sleep, call: &Call) {
         }
         Some(Cause::Timer { .. }) | None => {}
     }
-    sleep.is_admitted = true;
+    (sleep.is_admitted, sleep.signature) = (true, None);
 }
 
 /// Ends the timers and waits of earlier instances, once this one has made all its requests.

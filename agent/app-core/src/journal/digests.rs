@@ -1,5 +1,7 @@
 //! The digests by which a replayed message is compared with the recorded one.
 
+use std::collections::BTreeMap;
+
 use rekindle_statemachine::apps::payload::Payload;
 
 /// This many bytes at each end of a payload are hashed. The bytes between them get a checksum, which is many times faster.
@@ -15,6 +17,11 @@ pub(crate) fn digest(payload: &Payload, covers_middle: bool) -> u64 {
         hasher.update(&crc32fast::hash(middle).to_le_bytes());
     }
     u64::from_le_bytes(hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default())
+}
+
+/// The digest of a child's app, family sizes and input.
+pub(crate) fn of_child(app: &str, sizes: &BTreeMap<String, u32>, input: &Payload) -> u64 {
+    digest(&Payload::json(format!("{app} {sizes:?} {}", digest(input, true))), true)
 }
 
 /// Whether a payload with this `own` digest is the recorded one. The journal may be from feature level 5.

@@ -4,16 +4,20 @@ use std::sync::Arc;
 
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::Record;
-use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::Reshape;
 use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
 use rekindle_statemachine::shared::Shared;
 
 use super::Reporter;
 
+const CLAIM_TIMEOUT_MS: u64 = 5_000;
+
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "one for each feature level")]
 pub(crate) struct Env {
     pub(crate) generation: Generation,
+    pub(crate) revision: RevisionId,
     pub(crate) spec: Arc<RevisionSpec>,
     pub(crate) id: SessionId,
     pub(crate) network: Shared<Network>,
@@ -29,6 +33,8 @@ pub(crate) struct Env {
     pub(crate) has_extensions: bool,
     /// Whether it has feature level 7.
     pub(crate) has_ledger: bool,
+    /// Whether it has feature level 8.
+    pub(crate) has_matching: bool,
     /// A pending resize or upgrade, and the loops at whose head it can take effect.
     pub(crate) reshape: Option<Box<Reshape>>,
     pub(crate) borders: Vec<String>,
@@ -37,6 +43,11 @@ pub(crate) struct Env {
 impl Env {
     pub(crate) fn real_time(&self) -> EntryTime {
         EntryTime(self.now.0.saturating_add(self.lag_ms))
+    }
+
+    /// How long a request waits for the requests of other tasks and roles.
+    pub(crate) fn claim_timeout_ms(&self) -> u64 {
+        self.spec.claim_timeout_ms.unwrap_or(CLAIM_TIMEOUT_MS)
     }
 
     /// Fails the session, unless it is already stopping.

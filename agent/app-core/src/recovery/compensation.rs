@@ -161,6 +161,7 @@ pub(crate) fn accept(
                 reruns: 0,
                 execution,
                 key: None,
+                assigned: None,
             };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }

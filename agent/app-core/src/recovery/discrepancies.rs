@@ -14,12 +14,10 @@ use crate::interactions::CallLog;
 use crate::interactions::claims::{Request, Ruling, pool_of};
 use crate::journal::Env;
 
-const CLAIM_TIMEOUT_MS: u64 = 5_000;
-
 fn timeout_of(role: &Role, env: &Env) -> Option<EntryTime> {
     let since =
         role.instance.contests.values().map(|it| it.since).min().filter(|_| role.lifecycle == Lifecycle::Running)?;
-    Some(EntryTime(since.0.saturating_add(env.spec.claim_timeout_ms.unwrap_or(CLAIM_TIMEOUT_MS))))
+    Some(EntryTime(since.0.saturating_add(env.claim_timeout_ms())))
 }
 
 /// When the next request stops waiting for other claims.

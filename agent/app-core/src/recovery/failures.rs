@@ -4,6 +4,7 @@ use rekindle_statemachine::apps::journal::{Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, ReplayNote};
 use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::role::Setback;
@@ -41,6 +42,14 @@ impl Failure {
     }
 }
 
+/// An exception that follows the result of another request is not the app's fault, so the replay stops for that change instead.
+pub(crate) fn blame_changes(slot: &mut Slot, env: &Env, failure: Failure) -> Failure {
+    let is_exception = matches!(failure, Failure::Exception { .. }) && !env.cuts_replay;
+    let matcher =
+        slot.role.as_mut().map(|it| &mut it.instance.matcher).filter(|it| is_exception && it.has_wrong_result());
+    matcher.and_then(|it| it.check_changes().err()).map_or(failure, Failure::Violation)
+}
+
 /// Handles a failure. Returns a pause if the session cannot continue.
 pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) -> Option<Release> {
     let role = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running)?;
@@ -76,11 +85,15 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         dependencies::restart_uncharged((id, role), provider, &cause, env, &mut stores.reporter, &stores.channels);
         return None;
     }
-    let accepts_divergence = track.policy == Policy::ReplayOrRollBack || stores.calls.state.accepts_divergence;
-    let was_replaying = track.recorded().is_some() || role.steps.has_open_attempts();
+    let (dispute, position) = role.instance.matcher.dispute.take().map(|it| *it).unzip();
+    let reorders = matches!(dispute, Some(Dispute::Order | Dispute::Changes(_))) && stores.calls.may_reorder(id);
+    let accepts_divergence =
+        reorders || track.policy == Policy::ReplayOrRollBack || stores.calls.state.accepts_divergence;
+    let position = position.map_or(track.progress.position, |it| it.max(track.base().position));
+    let was_replaying = dispute.is_some() || track.recorded().is_some() || role.steps.has_open_attempts();
     if kind == RestartKind::Violation && accepts_divergence && was_replaying && !env.cuts_replay {
         (role.restart, role.setback) =
-            (Some(Restart::new(kind, &cause)), Some(Setback::Diverged(track.progress.position, cause.clone())));
+            (Some(Restart::new(kind, &cause)), Some(Setback::Diverged(position, cause.clone())));
         role.restart_at(now);
         stores.reporter.report_recovery(id, cause, stores.channels.is_closed(id), env);
         return None;
@@ -113,6 +126,9 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         let retry = Retry { role: id, steps: slot.track.retractable(failed_steps.iter().map(|step| step.order)) };
         slot.role.iter_mut().for_each(|role| role.failures.is_violation = kind == RestartKind::Violation);
         record(slot, &mut stores.reporter, Vec::new());
+        if let Some(note) = dispute.filter(|_| env.has_matching).map(ReplayNote::Dispute) {
+            stores.calls.decide(Decision::Replay { role: id, note }, env, &mut stores.reporter);
+        }
         return Some(Release::Paused { reason: truncated(reason), retry: Some(retry) });
     } else {
         let repeatable = failed_steps.iter().filter(|step| step.is_repeatable && is_running);
@@ -152,7 +168,7 @@ pub(crate) fn cut_replay(
         return false;
     }
     let skipped = track.skip_to_cancellation();
-    role.instance.send_cancel(env.stop.clone().unwrap_or_default());
+    role.instance.send_cancel(env.stop.clone().unwrap_or_default(), track.progress.position);
     if track.recorded().is_some() {
         track.pass(None);
         return true;

@@ -2,15 +2,18 @@
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::OpenWaits;
 use rekindle_statemachine::apps::journal::{Attempt, Failures, Record, StepOutcome};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::apps::rollback::ledger::{round_of, split_id};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FromWorker, Restart, Settle, ToWorker};
 
 use super::{Candidate, CheckpointDemand, Checkpointer};
 use crate::channels::Channels;
+use crate::interactions::matching::Matcher;
 use crate::interactions::{CallLog, FailedStep, Instance, Sleep, StepLog};
 use crate::journal::{Env, Reporter, Track};
 
@@ -53,6 +56,8 @@ pub(crate) struct Role {
     /// The number of consecutive failed attempts to compensate a step after a rollback.
     pub(super) failed_compensations: u32,
     pub(crate) steps: StepLog,
+    /// The timers and waits that earlier instances have registered. Some may have ended since.
+    pub(crate) waits: OpenWaits,
     pub(crate) failures: Failures,
     /// The position of its last exception, and the failed steps that may have caused it.
     blamed: (u64, Vec<FailedStep>),
@@ -150,6 +155,20 @@ impl Role {
         std::mem::take(&mut self.instance)
     }
 
+    /// The matcher for an instance that starts at the track's position.
+    pub(crate) fn matcher(&self, track: &Track, env: &Env, calls: &CallLog) -> Matcher {
+        Matcher::new(track, env, calls, &self.steps.reruns, &self.waits)
+    }
+
+    fn remember_waits(&mut self, instance: &Instance) {
+        let registered = instance.sleeps.iter().filter(|it| it.cause.is_none() && !it.is_child);
+        let subject = |sleep: &Sleep| sleep.listen.as_ref().and_then(|it| it.listener.about.clone());
+        self.waits.extend(registered.map(|sleep| (sleep.key.clone(), subject(sleep))));
+        let round = |id: &String| round_of(split_id(id).1);
+        let last = self.waits.keys().map(round).max();
+        self.waits.retain(|id, _| Some(round(id)) == last);
+    }
+
     pub(crate) fn schedule_checkpoint(&mut self, now: EntryTime) {
         self.checkpoint_at = next_checkpoint(self.checkpoint_interval_ms, now);
     }
@@ -190,6 +209,7 @@ impl Role {
         self.instance.is_rolled_back = !matches!(self.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished);
         (self.instance.held, self.has_run, self.retracts_stream, self.repeats_logs) = (false, false, true, false);
         self.waited_at = None;
+        self.waits.clear();
         self.steps.take_open_attempts()
     }
 
@@ -297,6 +317,7 @@ impl Role {
         let instance = self.replace_instance();
         if instance.pending() > 0 && track.recorded().is_none() && !instance.is_rolled_back && !instance.is_abandoned {
             self.waited_at = Some(track.end());
+            self.remember_waits(&instance);
         }
         self.steps.abandon(track.role, &instance, env, reporter);
         self.lifecycle = match self.lifecycle {
@@ -312,6 +333,7 @@ impl Role {
         for Sleep { key, .. } in self.instance.sleeps.extract(|sleep| sleep.is_admitted && !sleep.is_child) {
             reporter.push(Record::DropTimer { role: track.role, key });
         }
+        self.waits.clear();
         self.give_up_steps(track, env, reporter);
         self.instance.forget_requests();
         (self.instance.is_abandoned, self.instance.held) = (true, false);

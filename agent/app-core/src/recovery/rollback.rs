@@ -11,7 +11,7 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record};
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, ReplayNote};
 use rekindle_statemachine::apps::rollback::plan::Bound;
 use rekindle_statemachine::apps::rollback::{
     Change, Cut, Origin, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
@@ -19,7 +19,7 @@ use rekindle_statemachine::apps::rollback::{
 use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::role::Setback;
-use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, stability};
+use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, reordering, stability};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
 use crate::journal::{Env, Track};
@@ -95,7 +95,17 @@ fn rewind(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
 fn diverge(slots: &mut [Slot], env: &Env, stores: &mut Stores, at: usize, (position, cause): (u64, String)) {
     let role = slots[at].track.role;
     let bound = Bound { role, position: position.min(slots[at].track.end()), reason: Reason::Diverged };
-    if let Err(why) = roll_back(slots, env, stores, &[bound], (Origin::Divergence, cause.clone()))
+    let reorders = stores.calls.may_reorder(role) && !Mutant::ReorderingRollsBack.is_injected();
+    if reorders {
+        reordering::record_timers(&slots[at], bound.position, stores);
+    }
+    let outcome = roll_back(slots, env, stores, &[bound], (Origin::Divergence, cause.clone()));
+    if reorders && outcome.is_ok() {
+        stores.calls.decide(Decision::Replay { role, note: ReplayNote::Reordered }, env, &mut stores.reporter);
+        stores.reporter.mark_cut();
+        stores.reporter.flush();
+    }
+    if let Err(why) = outcome
         && let Some(own) = &mut slots[at].role
     {
         own.failures.is_violation = true;

@@ -6,7 +6,7 @@ use rekindle_wire::frames::{Restart, RestartKind};
 use super::Output;
 use crate::interactions::{CallLog, Expected};
 use crate::journal::{Env, Marks, Reporter, Stamp, Track};
-use crate::recovery::{Lifecycle, Role, Slot, compensation};
+use crate::recovery::{Lifecycle, Role, Slot, Stores, compensation};
 
 pub(super) fn send_marks(role: &mut Role, track: &Track, reporter: &Reporter, out: &mut Vec<Output>) {
     if let Some(marks) = &mut role.instance.marks {
@@ -32,12 +32,13 @@ pub(super) fn continues_from(slot: &Slot, env: &Env, calls: &CallLog, stamp: Sta
 }
 
 /// Adopts an inherited instance for the role, at the instance's checkpoint with this number.
-pub(super) fn inherit(slot: &mut Slot, env: &Env, reporter: &mut Reporter, saved: u64) {
+pub(super) fn inherit(slot: &mut Slot, env: &Env, stores: &mut Stores, saved: u64) {
     let Slot { track, role: Some(role), .. } = slot else { return };
     role.replace_instance();
     (role.lifecycle, role.restart) = (Lifecycle::Running, None);
     role.instance.marks = Some(Box::new(Marks::new(track, saved)));
-    reporter.log(track.role, "info", "its worker has outlived the session's previous agent".to_owned(), env);
+    role.instance.matcher = role.matcher(track, env, &stores.calls);
+    stores.reporter.log(track.role, "info", "its worker has outlived the session's previous agent".to_owned(), env);
 }
 
 /// Replaces an inherited instance, which is no failure of its role. Returns whether it was running.

@@ -5,7 +5,8 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 
 use super::runner::Violation;
-use crate::interactions::{Action, CallLog, Cancel, Instance, StepTag, requests, signals, timers};
+use crate::interactions::matching::memos;
+use crate::interactions::{Action, CallLog, Cancel, Instance, StepTag, requests, signals};
 use crate::journal::{Env, Reporter, Track};
 use crate::recovery::{Lifecycle, Role};
 
@@ -36,6 +37,15 @@ pub(super) fn accept(
     data: Bytes,
 ) -> Result<(), Violation> {
     let instance = &mut role.instance;
+    // The copies of a replicated role send their memos at any time, so one must not end its idleness.
+    if matches!(header, FromWorker::Memo { .. }) {
+        let counts = env.has_matching && role.lifecycle == Lifecycle::Running;
+        return if counts {
+            memos::accept((track, &mut instance.matcher), env, reporter, calls, header)
+        } else {
+            Ok(())
+        };
+    }
     instance.outbox.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
     instance.spent += credit_cost(&header, &data);
     if env.spec.is_attached() {
@@ -50,6 +60,10 @@ pub(super) fn accept(
         FromWorker::Idle { .. } | FromWorker::Log { .. } | FromWorker::Stream { .. } | FromWorker::Complete { .. }
     ) {
         instance.failed_steps.clear();
+    }
+    // These refer to the requests before them.
+    if instance.matcher.held() > 0 && matches!(header, FromWorker::Checkpoint { .. } | FromWorker::Withdraw { .. }) {
+        requests::settle((track, instance), env, reporter, calls)?;
     }
     let payload = |content_type: Option<String>| Payload { content_type: content_type.unwrap_or_default(), data };
     let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
@@ -100,15 +114,13 @@ pub(super) fn accept(
             role.schedule_checkpoint(env.now);
             Action::Checkpoint { state: logged(payload(content_type), "a checkpoint")?, abandoned }
         }
-        FromWorker::Call { ref content_type, ref key, .. } => {
+        FromWorker::Call { ref content_type, .. } => {
             let input = logged(payload(content_type.clone()), "the input of a child session")?;
-            let key = key.clone();
-            requests::accept((track, instance), env, &reporter.timeline, header, input)?;
-            return timers::check_child(track, instance, &key, calls);
+            return requests::accept((track, instance), env, (reporter, calls), header, input);
         }
         FromWorker::Listen { ref content_type, .. } => {
             let about = payload(content_type.clone());
-            return requests::accept((track, instance), env, &reporter.timeline, header, about);
+            return requests::accept((track, instance), env, (reporter, calls), header, about);
         }
         FromWorker::Publish { ref content_type } | FromWorker::Reply { ref content_type, .. } => {
             let value = payload(content_type.clone());
@@ -123,16 +135,11 @@ pub(super) fn accept(
             return signals::accept(instance, env, header, Payload::default());
         }
         FromWorker::Step { call: Some(ref call), .. } if call.marker && env.has_ledger => {
-            requests::accept((track, instance), env, &reporter.timeline, header, Payload::default())?;
+            requests::accept((track, instance), env, (reporter, calls), header, Payload::default())?;
             role.steps.mark((track, instance), env, reporter, calls);
             return Ok(());
         }
-        FromWorker::Step { call: Some(ref call), ref key, ref name, .. } => {
-            let recorded = key.rsplit_once('/').and_then(|(step, _)| calls.call(track.role, step));
-            instance.swaps.check(name, call, recorded)?;
-            return requests::accept((track, instance), env, &reporter.timeline, header, Payload::default());
-        }
-        request => return requests::accept((track, instance), env, &reporter.timeline, request, Payload::default()),
+        request => return requests::accept((track, instance), env, (reporter, calls), request, Payload::default()),
     };
     role.instance.actions.push_back(action);
     Ok(())

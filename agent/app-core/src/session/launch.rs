@@ -8,8 +8,9 @@ use rekindle_wire::frames::{FamilyInfo, LedgerInfo, Restart, ToWorker, Trace, Un
 use rekindle_wire::machine::Machine;
 
 use super::{Output, lineage};
-use crate::journal::{Env, Marks};
-use crate::recovery::{Duty, Gate, Lifecycle, Slot, Stores, compensation};
+use crate::interactions::matching::{Matcher, memos};
+use crate::journal::{Env, Marks, Track};
+use crate::recovery::{Compensation, Duty, Gate, Lifecycle, Role, Slot, Stores, compensation};
 
 /// The session's parameters that every `start` frame carries.
 #[derive(Debug)]
@@ -64,18 +65,9 @@ pub(super) fn launch(
         let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
         let joined = track.base().joined;
         let effects = stores.calls.state.effects_of(track.role);
-        let ledger = env.has_ledger.then(|| {
-            Box::new(LedgerInfo {
-                extended: true,
-                fork: lineage::info(track, &stores.calls.state, network, &prompts),
-                callbacks: effects.map(|it| it.callback_executions.clone()).unwrap_or_default(),
-                nondeterministic: track.is_nondeterministic(),
-                settle: compensation.as_ref().and_then(|it| match &it.duty {
-                    Duty::Settle(step) => Some(step.clone()),
-                    Duty::Undo(_) => None,
-                }),
-            })
-        });
+        let matcher = if compensation.is_none() { role.matcher(track, env, &stores.calls) } else { Matcher::default() };
+        let ledger =
+            env.has_ledger.then(|| ledger((track, role, &matcher), compensation.as_deref(), env, stores, &prompts));
         let start = ToWorker::Start {
             session: env.id.0.clone(),
             generation: env.generation.0,
@@ -121,6 +113,7 @@ pub(super) fn launch(
             Some(step) => role.start_compensation(step, start, identity.input.data.clone()),
             None => role.start(track, start, identity.input.data.clone()),
         }
+        role.instance.matcher = matcher;
         role.instance.needs_sweep = env.has_ledger
             && effects.is_some_and(|it| it.was_cut || (track.is_nondeterministic() && !it.calls.is_empty()));
         if env.has_extensions && env.spec.survives_its_home() {
@@ -128,4 +121,25 @@ pub(super) fn launch(
         }
         out.push(Output::Launch(track.role));
     }
+}
+
+fn ledger(
+    (track, role, matcher): (&Track, &Role, &Matcher),
+    compensation: Option<&Compensation>,
+    env: &Env,
+    Stores { calls, .. }: &Stores,
+    prompts: &lineage::Prompts,
+) -> Box<LedgerInfo> {
+    let messages = || lineage::recorded(track, track.end(), &env.network, prompts);
+    Box::new(LedgerInfo {
+        extended: true,
+        fork: lineage::info(track, &calls.state, &env.network, prompts),
+        callbacks: calls.state.effects_of(track.role).map(|it| it.callback_executions.clone()).unwrap_or_default(),
+        nondeterministic: track.is_nondeterministic(),
+        settle: compensation.and_then(|it| match &it.duty {
+            Duty::Settle(step) => Some(step.clone()),
+            Duty::Undo(_) => None,
+        }),
+        matching: env.has_matching.then(|| memos::info(track, matcher, calls, &role.waits, messages())),
+    })
 }

@@ -1,4 +1,4 @@
-//! Tells the instances of a fork which of their events are those of its originals.
+//! Tells an instance how many of its events are recorded and, in a fork, which are those of its originals.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use rekindle_statemachine::apps::model::Original;
 use rekindle_statemachine::apps::rollback::{Origin, Rollbacks};
 use rekindle_statemachine::ids::Epoch;
 use rekindle_wire::frames::{Borrowed, ForkInfo, Restart, RestartKind};
+use rekindle_wire::matching::Recorded;
 
 use crate::journal::{Env, Track};
 use crate::recovery::{Role, Slot, Stores, coded_roles, rollback};
@@ -17,7 +18,7 @@ use crate::recovery::{Role, Slot, Stores, coded_roles, rollback};
 const FIRST_EPOCH: Epoch = Epoch(2);
 
 /// The sends that the agent has made for roles, by role and position.
-type Prompts = BTreeSet<(RoleId, u64)>;
+pub(super) type Prompts = BTreeSet<(RoleId, u64)>;
 
 /// Why the first instance of a role that the fork has taken back starts.
 pub(super) fn first_restart(role: RoleId, state: &Rollbacks, network: &Network, epoch: Epoch) -> Option<Restart> {
@@ -27,10 +28,10 @@ pub(super) fn first_restart(role: RoleId, state: &Rollbacks, network: &Network, 
     Some(Restart::new(RestartKind::Rollback, &cut.reason.describe(name)))
 }
 
-/// Empty unless an instance of a fork is about to start.
+/// Empty unless an instance is about to start.
 pub(super) fn prompts(slots: &[Slot], env: &Env, stores: &Stores) -> Prompts {
     let is_needed = env.spec.has_prompts
-        && !stores.calls.state.originals.is_empty()
+        && slots.iter().any(|slot| slot.track.len() > 0)
         && coded_roles(slots).filter_map(Role::start_time).any(|at| at <= env.now);
     if !is_needed {
         return Prompts::new();
@@ -50,7 +51,12 @@ pub(super) fn info(track: &Track, state: &Rollbacks, network: &Network, prompts:
 }
 
 fn borrowed(track: &Track, original: &Original, network: &Network, prompts: &Prompts) -> Borrowed {
-    let end = original.end_of(track.role);
+    let Recorded { answers, peer, sends, .. } = recorded(track, original.end_of(track.role), network, prompts);
+    Borrowed { session: original.id.0.clone(), answers, peer, sends }
+}
+
+/// The answers and sends that a new instance repeats before this position.
+pub(super) fn recorded(track: &Track, end: u64, network: &Network, prompts: &Prompts) -> Recorded {
     let (mut answers, mut receivers) = (0, Vec::new());
     for (position, event) in track.numbered_from(track.progress.position).take_while(|(position, _)| *position < end) {
         match event {
@@ -60,10 +66,10 @@ fn borrowed(track: &Track, original: &Original, network: &Network, prompts: &Pro
         }
     }
     let peer = receivers.last();
-    Borrowed {
-        session: original.id.0.clone(),
+    Recorded {
         answers,
         peer: peer.map(|peer| network.role_name(*peer).to_owned()).unwrap_or_default(),
         sends: receivers.iter().filter(|to| Some(*to) == peer).count(),
+        ..Recorded::default()
     }
 }

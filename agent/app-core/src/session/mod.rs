@@ -12,6 +12,7 @@ mod output;
 mod relocation;
 mod reshaping;
 mod residence;
+mod review;
 mod runner;
 mod trial;
 
@@ -66,7 +67,7 @@ pub(crate) struct PendingRestart {
 }
 
 impl Session {
-    pub(crate) fn new(assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime, lag_ms: u64) -> Self {
+    pub(crate) fn new(mut assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime, lag_ms: u64) -> Self {
         let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
         let network = assignment.network.unwrap_or_else(|| spec.network.clone());
         let restart = assignment.loss.map(|cause| Restart::new(RestartKind::Agent, &cause));
@@ -97,6 +98,7 @@ impl Session {
                 Some(role) => {
                     role.restart = restart.clone().or_else(|| lineage::first_restart(id, &rollbacks, &network, epoch));
                     role.repeats_logs = assignment.follows_eviction;
+                    role.waits = assignment.waits.remove(&id).unwrap_or_default();
                     role.steps.reruns = assignment.reruns.of_role(id);
                     let was_in_step = role.steps.has_open_attempts() || role.steps.reruns.is_pending(track.events());
                     // A lost agent cannot tell, but roles spend nearly all their time waiting.
@@ -132,6 +134,7 @@ impl Session {
         };
         let env = Env {
             generation,
+            revision: assignment.revision,
             spec,
             id,
             network,
@@ -141,6 +144,7 @@ impl Session {
             cuts_replay: false,
             has_extensions: assignment.level.has(Feature::Extensions),
             has_ledger: assignment.level.has(Feature::Ledger),
+            has_matching: assignment.level.has(Feature::Matching),
             reshape: None,
             borders: Vec::new(),
         };
@@ -196,14 +200,15 @@ impl Session {
 
     /// The result of a trial, once there is one.
     pub(crate) fn finding(&mut self) -> Option<Finding> {
-        let finding = self.trial.as_mut()?.finding(&self.slots);
+        let finding = self.trial.as_mut()?.finding(&self.slots, &self.env);
         let is_replayed = self.slots.iter().all(|slot| slot.track.recorded().is_none());
-        finding.or_else(|| match &self.residence.stage {
+        let finding = finding.or_else(|| match &self.residence.stage {
             Stage::Running => None,
             _ if is_replayed => Some(Finding::Compatible),
             Stage::Releasing(Release::Paused { reason, .. }) => Some(Finding::Unchecked(reason.clone())),
             Stage::Releasing(_) | Stage::Closed => Some(Finding::Unchecked("its replay ended early".to_owned())),
-        })
+        })?;
+        Some(trial::qualify(finding, &self.stores.calls.findings, &self.env))
     }
 
     /// Whether an instance that was at this stamp under an earlier home agent can continue.
@@ -215,7 +220,7 @@ impl Session {
     /// Continues with an instance that [`Session::continues_from`] has accepted at its checkpoint with this number.
     pub(crate) fn inherit(&mut self, role: RoleId, checkpoint: u64, now: EntryTime) {
         self.env.now = now;
-        inheritance::inherit(&mut self.slots[role.index()], &self.env, &mut self.stores.reporter, checkpoint);
+        inheritance::inherit(&mut self.slots[role.index()], &self.env, &mut self.stores, checkpoint);
     }
 
     /// Replaces an inherited instance. Returns whether it was running.
@@ -463,6 +468,7 @@ impl Session {
         if !self.residence.is_running() {
             return;
         }
+        let failure = failures::blame_changes(&mut self.slots[id.index()], &self.env, failure);
         // The crash of a shared process may be another session's fault, so the instance is replaced as usual.
         if let Some(trial) = self.trial.as_mut().filter(|_| !matches!(failure, Failure::Process { charged: false, .. }))
         {
@@ -628,13 +634,14 @@ impl Session {
         let held = self.slots.iter().filter(|slot| slot.is_held() || slot.has_stopped());
         let checkpoints = held.filter_map(|slot| slot.candidate.as_ref()?.deadline(self.env.now));
         let evacuations = coded_roles(&self.slots).filter_map(|role| role.instance.evacuation_deadline());
+        let reviews = coded_roles(&self.slots).filter_map(|role| role.instance.matcher.deadline);
         let own = restarts
             .chain(checkpoints)
             .chain(commit)
             .chain(discrepancies::deadline(&self.slots, &self.env))
             .chain(self.residence.drain_time(&self.env))
             .chain(self.residence.eviction_time(&self.slots, &self.env, &self.stores.calls))
-            .chain(evacuations.filter(|at| *at > self.env.now))
+            .chain(evacuations.chain(reviews).filter(|at| *at > self.env.now))
             .min()
             .filter(|_| self.residence.is_running());
         let suspects = coded_roles(&self.slots).filter_map(|role| role.outage_state.deadline());

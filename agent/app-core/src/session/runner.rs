@@ -9,12 +9,11 @@ use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 
+use super::review;
 use crate::channels::{Receiver, receives, request_for};
 use crate::interactions::{Action, Cancel, Expected, Instance, StepLog, prompts, signals, timers};
 use crate::journal::{Env, Track, describe, digests};
 use crate::recovery::{Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores, branches};
-
-const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
 
 /// How the instance broke the protocol or differs from its journal, as the end of a sentence about the role.
 pub(super) type Violation = String;
@@ -88,18 +87,25 @@ impl Runner<'_> {
             if self.track.recorded().is_some() && !std::mem::replace(&mut has_recalled, true) {
                 timers::recall(self.track, self.instance, self.env, &self.stores.calls);
             }
+            let is_admitted = self.is_admitted()?;
             let moved = match self.instance.actions.front() {
+                _ if !is_admitted => false,
                 Some(action) if action.is_unrecorded() => self.act(network)?,
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
-                _ if self.track.recorded().is_some() => self.replay(network)?,
+                _ if self.track.recorded().is_some() => self.replay(network).map_err(|it| self.differ(&it))?,
                 Some(_) => self.act(network)?,
                 None => self.cancel() || self.answer(network, &mut skipped_timers),
             };
-            if !moved {
+            if moved {
+                self.instance.matcher.deadline = None;
+            } else if self.settle()? {
+                has_recalled = false;
+            } else {
                 break;
             }
         }
         let is_muted = self.instance.held
+            || !review::is_complete(self.track, self.instance, self.env)
             || self.instance.awaits_provider
             || self.instance.has_stopped()
             || (self.track.was_ended() && self.env.stop.is_none());
@@ -116,6 +122,26 @@ impl Runner<'_> {
         Ok(RunOutcome::Blocked)
     }
 
+    fn is_admitted(&mut self) -> Result<bool, Violation> {
+        Ok(self.track.recorded().is_some() || review::admits(self.track, self.instance, self.env, self.stores)?)
+    }
+
+    fn settle(&mut self) -> Result<bool, Violation> {
+        if self.awaits_sender() {
+            return Ok(false);
+        }
+        let matcher = &self.instance.matcher;
+        if self.track.recorded().is_none() && matcher.has_unrepeated() && matcher.held() == 0 && !self.track.was_ended()
+        {
+            self.check_claims()?;
+        }
+        review::settle(self.track, self.instance, self.env, self.stores)
+    }
+
+    fn differ(&mut self, text: &str) -> Violation {
+        self.instance.matcher.differ(text, self.track.progress.position)
+    }
+
     fn answer(&mut self, network: &Network, skipped_timers: &mut usize) -> bool {
         let Stores { reporter, calls, inbox, .. } = &mut *self.stores;
         if !self.track.was_ended() || self.env.stop.is_some() {
@@ -126,15 +152,15 @@ impl Runner<'_> {
 
     /// Detects an idle instance that requests a new step instead of an interrupted one. It will not request the interrupted step any more,
     /// and must not run another in its place.
-    fn check_claims(&self) -> Result<(), Violation> {
+    fn check_claims(&mut self) -> Result<(), Violation> {
         let is_settled = self.instance.is_idle() && !self.instance.is_out_of_credit() && self.env.stop.is_none();
         let new =
             self.instance.steps.iter().take_while(|_| is_settled).find(|step| !self.steps.is_open(&step.attempt.key));
         match new.and_then(|new| Some((&new.attempt.name, self.steps.unclaimed(self.instance)?))) {
-            Some((new, open)) => Err(format!(
+            Some((new, open)) => Err(self.differ(&format!(
                 "its replay differs: step `{open}` was interrupted and may have had its effect, but the role does not \
-                 return to that call and requests a new step `{new}`; {NONDETERMINISM_HINT}"
-            )),
+                 return to that call and requests a new step `{new}`"
+            ))),
             None => Ok(()),
         }
     }
@@ -144,11 +170,13 @@ impl Runner<'_> {
         let network = &self.env.network.clone();
         loop {
             self.drop_late_actions();
+            let is_admitted = self.is_admitted()?;
             let moved = match (self.track.recorded(), self.instance.actions.front()) {
+                _ if !is_admitted => false,
                 (None, Some(Action::Done { .. })) => return self.finish(network),
                 (recorded, Some(action)) if recorded.is_none() || action.is_unrecorded() => self.act(network)?,
                 (Some(Event::Sent { .. } | Event::Output), Some(_)) | (Some(Event::Taken(_)), _) => {
-                    self.replay(network)?
+                    self.replay(network).map_err(|it| self.differ(&it))?
                 }
                 _ => false,
             };
@@ -328,6 +356,7 @@ impl Runner<'_> {
             }
             return;
         }
+        self.instance.matcher.pass_checkpoint();
         let node = self.track.progress.cursor.head(machine);
         self.instance.held = self.env.borders.iter().any(|border| machine.loops.get(border).copied() == node);
         if self.stores.checkpointer.has_stable_line {
@@ -378,7 +407,7 @@ impl Runner<'_> {
                 if !digests::is_same(payload, *digest, recorded) {
                     let at = place.as_ref().map(|it| format!(" at {}", excerpt(it, limits::NAME_BYTES)));
                     return Err(format!(
-                        "its replay differs{}: `{label}` to `{to}` has another payload than before; {NONDETERMINISM_HINT}",
+                        "its replay differs{}: `{label}` to `{to}` has another payload than before",
                         at.unwrap_or_default()
                     ));
                 }
@@ -422,8 +451,10 @@ impl Runner<'_> {
             {
                 self.instance.outbox.write_ahead(queued, ToWorker::Due { stop: false });
             }
-        } else if matches!(self.instance.actions.front(), Some(Action::Done { .. }))
-            || (self.is_stuck_in_replay() && !self.steps.skip_optional(self.track, self.instance))
+        } else if self.instance.matcher.held() == 0
+            && (matches!(self.instance.actions.front(), Some(Action::Done { .. }))
+                || (self.is_stuck_in_replay()
+                    && !self.steps.skip_optional(self.track, self.instance, &self.stores.calls)))
         {
             return Err(self.divergence(network));
         }
@@ -433,25 +464,30 @@ impl Runner<'_> {
     /// Whether the instance is idle and so will never reach its next recorded event. Waiting for a sender that is also replaying does not
     /// count.
     fn is_stuck_in_replay(&self) -> bool {
-        let awaits_sender = match self.track.recorded() {
-            Some(Event::Received { from, .. }) => {
-                request_for(&self.instance.receives, &self.env.network, *from).is_some()
-            }
-            _ => false,
-        };
         // An instance that has returned sends no `idle`.
         let has_returned = self.instance.actions.iter().any(|action| matches!(action, Action::Done { .. }));
-        !awaits_sender && (has_returned || (self.instance.is_idle() && !self.instance.is_out_of_credit()))
+        !self.awaits_sender() && (has_returned || (self.instance.is_idle() && !self.instance.is_out_of_credit()))
+    }
+
+    fn awaits_sender(&self) -> bool {
+        let Some(Event::Received { from, .. }) = self.track.recorded() else { return false };
+        request_for(&self.instance.receives, &self.env.network, *from).is_some()
     }
 
     fn divergence(&self, network: &Network) -> Violation {
+        let steps = self.track.recorded().and_then(Event::outcome).zip(self.instance.steps.iter().next());
+        let has_same_name = steps.is_some_and(|(recorded, step)| recorded.attempt.name == step.attempt.name);
         let before = match self.track.recorded() {
             Some(Event::Sent { to, edge, .. }) => {
                 let mut transitions = self.track.progress.cursor.transitions_with(self.track.machine(network), *to);
                 transitions.nth(usize::from(*edge)).map(|it| describe(network, it.edge)).unwrap_or_default()
             }
             Some(Event::Received { from, .. }) => format!("receive from `{}`", network.role_name(*from)),
-            Some(Event::Step(outcome)) => format!("run step `{}`", outcome.attempt.name),
+            Some(Event::Step(outcome)) => {
+                let recorded = self.stores.calls.call(self.track.role, outcome.attempt.step());
+                let shown = recorded.filter(|_| has_same_name).map_or("", |call| &call.shown);
+                format!("run step `{}{shown}`", outcome.attempt.name)
+            }
             Some(Event::Fired(timer)) if timer.outcome.is_some() => "call a child session".to_owned(),
             Some(Event::Fired(timer)) => format!("wait for the timer `{}`", timer.key),
             Some(Event::Output) => "emit an output".to_owned(),
@@ -462,15 +498,19 @@ impl Runner<'_> {
             (Some(Action::Send { to, label, .. }), _) => format!("sends `{label}` to `{to}`"),
             (Some(Action::Output(_)), _) => "emits an output".to_owned(),
             (Some(_), _) => "returns".to_owned(),
+            (None, Some(step)) if has_same_name => {
+                format!("runs step `{}{}`", step.attempt.name, excerpt(&step.shown, limits::LABEL_BYTES))
+            }
             (None, Some(step)) => format!("runs step `{}`", step.attempt.name),
             (None, None) if self.instance.sleeps.is_empty() => "receives".to_owned(),
             (None, None) => match self.instance.sleeps.iter().find_map(|sleep| sleep.listen.as_ref()) {
                 Some(listen) => format!("waits for the signal `{}`", listen.listener.label()),
+                None if self.instance.sleeps.iter().any(|it| it.is_child) => "calls another child session".to_owned(),
                 None => "sleeps".to_owned(),
             },
         };
         let position = self.track.progress.position + 1;
-        format!("its replay differs at event {position}: it has to {before}, but it {instead}; {NONDETERMINISM_HINT}")
+        format!("its replay differs at event {position}: it has to {before}, but it {instead}")
     }
 
     fn receiver(&mut self) -> Receiver<'_> {
@@ -519,6 +559,6 @@ impl Runner<'_> {
     }
 
     fn send_cancel(&mut self) {
-        self.instance.send_cancel(self.env.stop.clone().unwrap_or_default());
+        self.instance.send_cancel(self.env.stop.clone().unwrap_or_default(), self.track.progress.position);
     }
 }

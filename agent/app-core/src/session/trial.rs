@@ -9,6 +9,8 @@ use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
 
+use super::review;
+use crate::interactions::Findings;
 use crate::journal::Env;
 use crate::recovery::{Failure, Lifecycle, NEVER, Slot};
 
@@ -25,7 +27,8 @@ impl Trial {
     pub(super) fn note_failure(&mut self, slot: &mut Slot, env: &Env, failure: Failure) {
         let Slot { track, role: Some(role), .. } = slot else { return };
         role.restart_at(NEVER);
-        if track.recorded().is_none() && (role.failures.count > 0 || track.was_ended()) {
+        let is_replayed = track.recorded().is_none() && role.instance.matcher.dispute.is_none();
+        if is_replayed && (role.failures.count > 0 || track.was_ended()) {
             self.failing.insert(track.role);
             return;
         }
@@ -44,7 +47,7 @@ impl Trial {
     }
 
     /// The trial's result. `None` until every role has replayed its journal and has shown its next action.
-    pub(super) fn finding(&mut self, slots: &[Slot]) -> Option<Finding> {
+    pub(super) fn finding(&mut self, slots: &[Slot], env: &Env) -> Option<Finding> {
         if self.difference.is_some() {
             return self.difference.take();
         }
@@ -53,11 +56,25 @@ impl Trial {
             let Some(role) = role.as_ref().filter(|_| !self.failing.contains(&track.role)) else { continue };
             let position = track.progress.position;
             let continues = track.recorded().is_none()
+                && review::is_complete(track, &role.instance, env)
                 && (*self.ends.entry(track.role).or_insert(position) < position
                     || role.is_blocked()
                     || role.instance.runs_a_step());
             is_settled &= continues || role.is_dormant() || role.lifecycle == Lifecycle::Finished;
         }
         is_settled.then_some(Finding::Compatible)
+    }
+}
+
+/// Adds what the replays have reported, or could not compare, to the result of a trial that has passed.
+pub(super) fn qualify(finding: Finding, Findings { changed, unchecked }: &Findings, env: &Env) -> Finding {
+    let describe =
+        |(role, text): &(RoleId, String)| truncated(format!("role `{}`: {text}", env.network.role_name(*role)));
+    match (finding, changed, unchecked) {
+        (Finding::Compatible, Some(change), _) => Finding::Changed(describe(change)),
+        (Finding::Compatible, None, Some(call)) => {
+            Finding::Unverified(format!("{} cannot be compared completely with its record", describe(call)))
+        }
+        (finding, ..) => finding,
     }
 }

@@ -177,6 +177,8 @@ pub enum Action {
     Delete,
     /// Resumes the session and accepts a divergent replay: the role continues on its new path, and its dependants roll back.
     ResumeWithRollback,
+    /// Resumes the session and accepts the changes that its pause has named.
+    ResumeWithChanges,
 }
 
 /// Records that these sessions are in a segment, which is complete and synced.

@@ -7,6 +7,7 @@ pub mod inbox;
 pub mod ledger;
 pub mod permits;
 pub(crate) mod shown;
+pub mod signature;
 mod subject;
 pub(crate) mod successor;
 pub(crate) mod timers;

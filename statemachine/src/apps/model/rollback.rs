@@ -145,6 +145,7 @@ impl Rollbacks {
     pub(crate) fn give_consent(&mut self) {
         let steps = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
         steps.filter(|step| step.consent == Consent::Asked).for_each(|step| step.consent = Consent::Given);
+        self.all_replays().for_each(|replays| replays.dispute = None);
     }
 
     /// Stages a checkpoint if it has to wait for [`Change::Commit`], and returns whether it did.
@@ -191,7 +192,9 @@ impl Rollbacks {
     pub(crate) fn bytes(&self) -> usize {
         let calls = self.effects.values().flat_map(|effects| effects.calls.values()).map(Call::bytes);
         let replies = self.replies.iter().filter_map(|held| held.reply.as_ref().ok());
-        calls.chain(self.values().chain(replies).map(Payload::size)).sum()
+        let memos = self.effects.values().flat_map(|it| &it.replays).flat_map(|it| &it.memos);
+        let memos = memos.map(|(key, memo)| key.len() + memo.value.len());
+        calls.chain(memos).chain(self.values().chain(replies).map(Payload::size)).sum()
     }
 }
 

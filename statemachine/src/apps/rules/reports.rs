@@ -185,7 +185,10 @@ fn apply_record(
             {
                 reshaping::complete(session, spec, (*number, border), leaving);
             }
-            session.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.accepts_divergence = false);
+            if let Some(rollbacks) = &mut session.rollbacks {
+                rollbacks.accepts_divergence = false;
+                rollbacks.all_replays().for_each(|replays| replays.may_reorder &= *release == Release::Moved);
+            }
             session.lifecycle.phase = phase_after(session, release);
         }
         Record::ChildTrace { id, context } if session.children.has_unstarted(id) => {

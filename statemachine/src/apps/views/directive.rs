@@ -1,7 +1,7 @@
 //! The messages between the leader and an agent about applications. Directives are derived from the state, so losing or repeating one is
 //! harmless.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use super::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
 use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
-    AppSession, Cut, DelegationId, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations, Report, Reruns,
-    Reshape, Resources, RevisionId, RevisionSpec, Rollbacks, Signal, TraceContext,
+    AppSession, Cut, DEADLINE_KEY, DelegationId, Event, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations,
+    Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollbacks, Signal, TraceContext,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
@@ -99,6 +99,10 @@ pub enum Finding {
     Differs(String),
     /// The session was not replayed, for this reason.
     Unchecked(String),
+    /// The replay continues, and reports this change. Only an assignment with [`Feature::Matching`] has this or the next finding.
+    Changed(String),
+    /// The replay continues, but this call could not be compared with its record.
+    Unverified(String),
 }
 
 /// Provisional output, which goes to the leader and not into the log.
@@ -150,6 +154,22 @@ pub struct Assignment {
     pub trace: Option<TraceContext>,
     /// Set from [`Feature::Ledger`] on.
     pub reruns: Reruns,
+    /// Set from [`Feature::Matching`] on.
+    pub waits: BTreeMap<RoleId, OpenWaits>,
+}
+
+/// The ids of a role's timers and waits that have no event yet. A question has its subject.
+pub type OpenWaits = BTreeMap<String, Option<Payload>>;
+
+fn open_waits(session: &AppSession) -> BTreeMap<RoleId, OpenWaits> {
+    let mut waits = BTreeMap::<RoleId, OpenWaits>::new();
+    for timer in session.timers.iter().filter(|it| it.outcome.is_none() && !it.key.starts_with(DEADLINE_KEY)) {
+        waits.entry(timer.role).or_default().insert(timer.key.clone(), None);
+    }
+    for wait in session.signals.waits() {
+        waits.entry(wait.role).or_default().insert(wait.listener.key.clone(), wait.listener.about.clone());
+    }
+    waits
 }
 
 impl From<&AppSession> for Assignment {
@@ -188,11 +208,21 @@ impl From<&AppSession> for Assignment {
             } else {
                 Reruns::default()
             },
+            waits: if session.placement.level.has(Feature::Matching) { open_waits(session) } else { BTreeMap::new() },
         }
     }
 }
 
 impl Assignment {
+    /// The assignment for a trial in a cluster at this level. A waiting session may last have run at a lower one.
+    pub fn at_level(session: &AppSession, level: Level) -> Self {
+        if !level.has(Feature::Matching) {
+            return session.into();
+        }
+        let reruns = session.activity.reruns.clone();
+        Assignment { level, rollbacks: session.rollbacks(), reruns, waits: open_waits(session), ..session.into() }
+    }
+
     /// Whether its journals refer to blobs.
     pub fn has_blobs(&self) -> bool {
         let displaced = self.rollbacks.iter().flat_map(|rollbacks| rollbacks.values());
@@ -204,9 +234,17 @@ impl Assignment {
         // A trial runs no step, so it would wait forever for a settlement or a compensation.
         if let Some(rollbacks) = &mut self.rollbacks {
             rollbacks.request = None;
-            rollbacks.effects.values_mut().for_each(|effects| effects.displaced.clear());
+            rollbacks.effects.values_mut().for_each(|effects| effects.displaced.retain(|_, it| it.is_loose));
         }
         for cut in cuts {
+            self.waits.remove(&cut.role);
+            if let Some((rollbacks, journal)) = self.rollbacks.as_mut().zip(self.journals.get(cut.role.index())) {
+                let calls = &mut rollbacks.of(cut.role).calls;
+                calls.retain(|_, call| call.signature.is_none() || call.position < cut.to);
+                for outcome in journal.events[journal.index_of(cut.to)..].iter().filter_map(Event::outcome) {
+                    calls.remove(outcome.attempt.step());
+                }
+            }
             for (role, journal) in (0..).map(RoleId).zip(&mut self.journals) {
                 journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(role));
                 if role == cut.role {

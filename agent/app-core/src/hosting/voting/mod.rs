@@ -98,8 +98,8 @@ impl Voter {
             ToWorker::Restore { .. } => self.transcript.base.restore = Some((header, body)),
             ToWorker::Adopt { .. } => self.transcript.base.adopted.push((header, body)),
             ToWorker::Start { .. } => self.start = Some((header, body)),
-            ToWorker::Run { request, unknown, execution, key, reruns, .. } => {
-                self.steps.grant(request, unknown, (execution, key, reruns));
+            ToWorker::Run { request, unknown, execution, key, reruns, assigned, .. } => {
+                self.steps.grant(request, unknown, (execution, key, reruns, assigned));
             }
             ToWorker::Credit { bytes } => self.return_credit(bytes),
             ToWorker::Abort { .. } => {
@@ -143,6 +143,7 @@ impl Voter {
         }
         match header {
             FromWorker::Undone { .. } => self.actions.push(Action::Accept(header, body)),
+            FromWorker::Memo { .. } if is_voting => self.actions.push(Action::Accept(header, body)),
             FromWorker::Log { .. } if self.steps.runs_in(seat) => self.actions.push(Action::Accept(header, body)),
             _ if !is_voting
                 || matches!(header, FromWorker::Complete { .. } | FromWorker::Stream { step: Some(_), .. }) => {}

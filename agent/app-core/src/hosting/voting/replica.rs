@@ -50,8 +50,11 @@ impl Replica {
         for (header, outcome) in base.adopted.iter().cloned() {
             replica.write(header, outcome);
         }
-        if let ToWorker::Start { now, .. } = &mut start {
+        if let ToWorker::Start { now, ledger, .. } = &mut start {
             *now = base.now.max(*now);
+            if let Some(matching) = ledger.as_mut().and_then(|it| it.matching.as_mut()) {
+                matching.recorded.take_if(|_| base.position > 0);
+            }
         }
         replica.write(start, input);
         replica

@@ -12,13 +12,15 @@ use super::replica::Replica;
 #[derive(Debug, Default)]
 pub(super) struct Steps(BTreeMap<u64, Step>);
 
+/// The `execution`, `key`, `reruns` and `assigned` of a `run` frame.
+type Identity = (String, Option<String>, u32, Option<String>);
+
 #[derive(Debug)]
 struct Step {
     /// Whether an interruption has to be reported as `unknown`.
     begin: bool,
     is_compensation: bool,
-    /// The `execution`, the `key` and the `reruns` of its `run` frame.
-    identity: (String, Option<String>, u32),
+    identity: Identity,
     state: State,
 }
 
@@ -44,7 +46,7 @@ impl Steps {
         self.0.insert(request, Step { begin, is_compensation, identity: <_>::default(), state: State::Requested });
     }
 
-    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: (String, Option<String>, u32)) {
+    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: Identity) {
         self.0.entry(request).and_modify(|step| (step.state, step.identity) = (State::Granted { unknown }, identity));
     }
 
@@ -65,9 +67,9 @@ impl Steps {
         for (request, step) in &mut self.0 {
             if let (&State::Granted { unknown }, Some(&own)) = (&step.state, replica.requests.get(request)) {
                 step.state = State::Running { seat, own, unknown, has_streamed: false };
-                let (execution, key, reruns) = step.identity.clone();
+                let (execution, key, reruns, assigned) = step.identity.clone();
                 replica.write(
-                    ToWorker::Run { request: own, unknown, timed_out: false, reruns, execution, key },
+                    ToWorker::Run { request: own, unknown, timed_out: false, reruns, execution, key, assigned },
                     Bytes::new(),
                 );
             }

@@ -105,11 +105,12 @@ fn compared(header: &FromWorker) -> FromWorker {
         FromWorker::Step { preview, call, .. } => {
             *preview = None;
             if let Some(call) = call {
-                (call.intent, call.request) = (String::new(), None);
+                (call.intent, call.request, call.signature) = (String::new(), None, None);
             }
         }
         FromWorker::Send { place, .. } => *place = None,
-        FromWorker::Call { trace, .. } => *trace = None,
+        FromWorker::Call { trace, signature, .. } => (*trace, *signature) = (None, None),
+        FromWorker::Listen { signature, .. } => *signature = None,
         _ => {}
     }
     header
@@ -139,6 +140,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Callback { .. }
         | FromWorker::Expect { .. }
         | FromWorker::Unread { .. }
+        | FromWorker::Memo { .. }
         | FromWorker::Straggling { .. }
         | FromWorker::Output { .. }
         | FromWorker::Stream { .. }

@@ -135,6 +135,7 @@ impl Ctx {
     pub(super) async fn signal(&self, name: &str, about: Option<u64>, withdraws: bool) -> Option<Value> {
         let (request, key) = self.request();
         let listen = FromWorker::Listen {
+            signature: None,
             saved: false,
             request,
             key: key.clone(),
@@ -270,6 +271,7 @@ impl Ctx {
             let content_type = content_type();
             self.emit(
                 FromWorker::Call {
+                    signature: None,
                     trace: None,
                     flow: <_>::default(),
                     started: None,

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Class, Kind, Predecessors, Standing, interaction_id};
+use super::ledger::{Class, Kind, Predecessors, Replays, Standing, interaction_id};
+use super::signature::Signature;
 use crate::apps::model::{Attempt, Checkpoint, Cut, Event, Origin, Payload, Status, StepOutcome, Verdict, limits};
 use crate::encoding::is_default;
 
@@ -33,6 +34,8 @@ pub struct Effects {
     /// The stable return of a nondeterministic role, with its result. The journal stays, for compensations, rewinds and forks.
     #[serde(skip_serializing_if = "is_default")]
     pub returned: Option<Box<Checkpoint>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) replays: Option<Box<Replays>>,
 }
 
 impl Effects {
@@ -202,6 +205,9 @@ pub struct Call {
     /// The id that the child got, if an earlier session with its parent's id had taken the requested one.
     #[serde(skip_serializing_if = "is_default")]
     pub started_as: Option<String>,
+    /// What a replay has to request. Absent below level 8, and from the workers of earlier releases.
+    #[serde(skip_serializing_if = "is_default")]
+    pub signature: Option<Box<Signature>>,
 }
 
 /// The numbers of a session's rollbacks and of a role's messages so far.
@@ -214,7 +220,11 @@ pub struct Moment {
 
 impl Call {
     pub fn bytes(&self) -> usize {
-        size_of::<u64>() * 16 + self.name.len() + self.shown.len() + self.intent.len()
+        size_of::<u64>() * 16 + self.name.len() + self.shown.len() + self.intent.len() + self.signature_bytes()
+    }
+
+    pub(crate) fn signature_bytes(&self) -> usize {
+        self.signature.as_deref().map_or(0, Signature::bytes)
     }
 
     pub fn kind(&self) -> Kind {
@@ -254,6 +264,7 @@ impl Call {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "a stored format")]
 pub struct Displaced {
     pub call: Call,
     /// The outcomes of its attempts past the line.
@@ -283,6 +294,9 @@ pub struct Displaced {
     /// It belongs to the run that has stopped. It needs no report, and the cleanup may still claim it.
     #[serde(skip_serializing_if = "is_default")]
     pub is_final: bool,
+    /// An operator has accepted new code with another order, so an equal request claims it at any point.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_loose: bool,
 }
 
 impl Displaced {
@@ -370,6 +384,8 @@ pub enum Fate {
     Repeated,
     /// Its effect stays, and it may run again.
     Uncompensated,
+    /// No rollback is involved: a replay has requested it differently, and has continued.
+    Changed,
 }
 
 impl Fate {
@@ -380,6 +396,7 @@ impl Fate {
             Fate::Kept => "kept",
             Fate::Repeated => "repeated",
             Fate::Uncompensated => "uncompensated",
+            Fate::Changed => "changed",
         }
     }
 }

@@ -230,7 +230,7 @@ pub struct Delivery {
 
 impl Signal {
     /// If it is bound to a wait: that wait's key, and the digest of its subject, which is empty without one.
-    pub(crate) fn answered(&self) -> Option<(&str, &str)> {
+    pub fn answered(&self) -> Option<(&str, &str)> {
         self.label.split_once(ADDRESS_SEPARATOR)?.1.rsplit_once(ADDRESS_SEPARATOR)
     }
 

@@ -10,12 +10,14 @@
 mod causality;
 mod decisions;
 mod displacement;
+mod replays;
 mod reports;
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 pub use self::causality::{Link, Predecessors};
+pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 use super::effects::Displaced;
 use crate::apps::model::{Call, Checkpoint};
 use crate::ids::SessionId;
@@ -85,6 +87,8 @@ pub enum Decision {
     Return { role: RoleId, checkpoint: Box<Checkpoint> },
     /// The last cut was made while the session was stopping, so its finished irreversible effects belong to the run that has stopped.
     Stop,
+    /// From feature level 8 on.
+    Replay { role: RoleId, note: ReplayNote },
 }
 
 impl Decision {
@@ -98,6 +102,7 @@ impl Decision {
             | Decision::Overtake(role)
             | Decision::Cancel { leftover: (role, _), .. }
             | Decision::Sweep { role, .. }
+            | Decision::Replay { role, .. }
             | Decision::Return { role, .. } => vec![*role],
         }
     }
@@ -108,6 +113,7 @@ impl Decision {
             Decision::Claim { call, .. } => call.bytes(),
             Decision::Accept(leftovers) => leftovers.iter().map(|(_, id)| id.len()).sum(),
             Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
+            Decision::Replay { note, .. } => note.bytes(),
             Decision::Return { checkpoint, .. } => checkpoint.state.size(),
             Decision::Doubt(_) | Decision::Pivot | Decision::Stop | Decision::Overtake(_) | Decision::Cancel { .. } => {
                 0

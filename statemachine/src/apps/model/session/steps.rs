@@ -41,6 +41,11 @@ impl Reruns {
         Reruns(self.0.iter().filter(|it| it.role == role).cloned().collect())
     }
 
+    /// Whether an outcome of the step with this key was deleted.
+    pub fn has_step(&self, key: &str) -> bool {
+        self.0.iter().any(|it| it.attempt.step() == key)
+    }
+
     /// Whether the attempt that was deleted last has no new outcome among these events.
     pub fn is_pending(&self, events: &[Event]) -> bool {
         self.0.last().is_some_and(|last| events.iter().filter_map(Event::outcome).all(|it| it.attempt != last.attempt))

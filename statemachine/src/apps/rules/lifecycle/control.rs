@@ -24,7 +24,7 @@ pub(crate) fn control(
     }
     let session = unfinished(context, id)?;
     let generation = session.generation;
-    if matches!(action, Action::Cancel | Action::Resume | Action::ResumeWithRollback) {
+    if matches!(action, Action::Cancel | Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges) {
         remnants::check_vacated(context, session)?;
     }
     match action {
@@ -45,19 +45,26 @@ pub(crate) fn control(
             }
             session.notify(effects);
         })?,
-        Action::Resume | Action::ResumeWithRollback if session.lifecycle.pause.is_none() => {
+        Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges
+            if session.lifecycle.pause.is_none() =>
+        {
             return Err(Refusal::NotPaused(id.clone()));
         }
-        Action::Resume | Action::ResumeWithRollback => context.change(generation, |session, _, effects| {
-            if action == Action::ResumeWithRollback {
-                session.rollbacks_mut().accepts_divergence = true;
-            }
-            if let Some(retry) = lift_pause(session).and_then(|pause| pause.retry) {
-                retract(session, retry.role, &retry.steps);
-            }
-            session.lifecycle.resume();
-            session.notify(effects);
-        })?,
+        Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges => {
+            context.change(generation, |session, _, effects| {
+                if action == Action::ResumeWithRollback {
+                    session.rollbacks_mut().accepts_divergence = true;
+                }
+                if let Some(rollbacks) = session.rollbacks.as_mut().filter(|_| action == Action::ResumeWithChanges) {
+                    rollbacks.accept_disputes();
+                }
+                if let Some(retry) = lift_pause(session).and_then(|pause| pause.retry) {
+                    retract(session, retry.role, &retry.steps);
+                }
+                session.lifecycle.resume();
+                session.notify(effects);
+            })?
+        }
         Action::Upgrade => return upgrade(context, generation),
     }
     Ok(AppReply::Done)

@@ -62,10 +62,12 @@ impl Rollbacks {
             Decision::Accept(leftovers) => self.accept(leftovers),
             Decision::Overtake(role) => {
                 for leftover in self.of(*role).displaced.values_mut() {
-                    leftover.is_disturbed |= leftover.standing == Standing::Orphaned;
+                    leftover.is_disturbed |= leftover.standing == Standing::Orphaned && !leftover.is_loose;
                 }
                 let foundation = self.foundation();
-                self.select(|its, it| it.class() == Class::ReadOnly && (its == *role || !it.precedes(its, &foundation)))
+                self.select(|its, it| {
+                    it.class() == Class::ReadOnly && !it.is_loose && (its == *role || !it.precedes(its, &foundation))
+                })
             }
             Decision::Cancel { leftover, .. } => vec![leftover.clone()],
             Decision::Stop => {
@@ -77,6 +79,10 @@ impl Rollbacks {
                 Vec::new()
             }
             Decision::Sweep { .. } => Vec::new(),
+            Decision::Replay { role, note } => {
+                self.note_replay(*role, note.clone());
+                Vec::new()
+            }
             Decision::Return { role, checkpoint } => {
                 self.of(*role).returned = Some(checkpoint.clone());
                 Vec::new()
@@ -89,6 +95,9 @@ impl Rollbacks {
     pub fn pass_checkpoint(&mut self, role: RoleId, checkpoint: &Checkpoint) -> Vec<Withdrawn> {
         let Some(effects) = self.effects.get_mut(&role) else { return Vec::new() };
         effects.returned.take_if(|_| checkpoint.progress.down);
+        if let Some(replays) = &mut effects.replays {
+            replays.memos.retain(|_, memo| memo.position.is_none_or(|at| at >= checkpoint.progress.position));
+        }
         let passed = effects.calls.extract_if(.., |_, call| call.position < checkpoint.progress.position);
         let round = passed.map(|(key, _)| round_of(&key)).max().unwrap_or(0);
         effects.callback_executions.retain(|key, _| round_of(key) >= round);

@@ -1,0 +1,162 @@
+//! The differences that a replay has found, until they are reported or stop it.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::rollback::effects::Call;
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Kind, ReplayNote};
+use rekindle_statemachine::apps::rollback::signature::Signature;
+use rekindle_statemachine::printable::excerpt;
+
+use super::records::{Record, State};
+use super::request::{Request, split_key};
+use crate::interactions::calls::CallLog;
+use crate::journal::{Env, Reporter};
+
+/// Stand for the differences that concern no argument, in [`Signature::accepted`].
+pub(super) const OMITTED: &str = "@omitted";
+const SHIFTED: &str = "@shifted";
+/// A pause names the changes of at most so many names, and so many bytes of their keys.
+const MAX_NAMED: usize = 3;
+const MAX_DISPUTED_BYTES: usize = 256 << 10;
+const SHOWN_BYTES: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Change {
+    key: String,
+    name: String,
+    differences: Vec<String>,
+    /// Completes a sentence about the role.
+    pub(super) text: String,
+    /// The recorded and the new arguments, for the list of orphans.
+    summary: String,
+    pub(super) position: u64,
+    pub(super) stops: bool,
+    pub(super) state: State,
+    /// The new signature and arguments of a call that is made again in its changed form.
+    renewal: Option<(Signature, String)>,
+}
+
+impl Record {
+    /// The name of the step, the key of the child, or the signal.
+    pub(super) fn name(&self) -> &str {
+        let from_key = || split_key(&self.key).0.splitn(3, '/').last().unwrap_or_default();
+        if self.call.kind() == Kind::Step { &self.call.name } else { from_key() }
+    }
+
+    pub(super) fn describe(&self, shown: &str) -> String {
+        let kind = match self.call.kind() {
+            Kind::Step => "step",
+            Kind::Child => "child",
+            Kind::Timer | Kind::Wait | Kind::Callback => "question",
+        };
+        format!("{kind} `{}{shown}`", excerpt(self.name(), SHOWN_BYTES))
+    }
+}
+
+impl Change {
+    fn new(record: &Record, differences: Vec<String>, (text, summary): (String, String), is_strict: bool) -> Self {
+        let is_accepted =
+            record.signature().is_some_and(|it| differences.iter().all(|name| it.accepted.contains(name)));
+        Change {
+            key: record.key.clone(),
+            name: record.name().to_owned(),
+            differences,
+            text,
+            summary,
+            position: record.call.position,
+            // Correcting the arguments of a step that has failed is how a session gets out of its pause.
+            stops: is_strict && !is_accepted && record.state != State::Retracted,
+            state: record.state,
+            renewal: None,
+        }
+    }
+
+    /// `None` if no argument differs.
+    pub(super) fn of_arguments(record: &Record, request: &Request, reporter: &Reporter) -> Option<Self> {
+        let (recorded, requested) = (record.signature()?, request.signature()?);
+        let names: Vec<String> = recorded.differences(requested)?.iter().map(|it| it.0.clone()).collect();
+        names.first()?;
+        let listed = excerpt(&names.join("`, `"), SHOWN_BYTES);
+        let before = &record.call.shown;
+        let now = excerpt(&reporter.timeline.arguments(request.preview().as_deref()), SHOWN_BYTES);
+        let mut text = format!(
+            "it requests {} with other arguments than the recorded `{}{before}`: `{listed}` changed",
+            record.describe(&now),
+            excerpt(record.name(), SHOWN_BYTES)
+        );
+        let is_hashed = request.step().is_some_and(|it| it.hashed);
+        if is_hashed {
+            text += "; the order of a set differs between processes unless PYTHONHASHSEED is fixed";
+        }
+        let pauses = if Mutant::JudgedByNewSetting.is_injected() { requested.pauses } else { recorded.pauses };
+        let summary = format!("{before}, now with another `{listed}` {now}").trim_end().to_owned();
+        let is_renewed = record.state == State::Retracted || (request.is_wait() && record.is_open());
+        let renewal = is_renewed.then(|| (requested.clone(), now));
+        Some(Change { renewal, ..Change::new(record, names, (text, summary), pauses || is_hashed) })
+    }
+
+    pub(super) fn omission(record: &Record) -> Self {
+        let shown = &record.call.shown;
+        let text =
+            format!("it does not return to {}, which had begun and may have had its effect", record.describe(shown));
+        let texts = (text, format!("{shown}, which had begun and was not requested again in its place"));
+        Change::new(record, vec![OMITTED.to_owned()], texts, record.signature().is_some_and(|it| it.pauses))
+    }
+
+    pub(super) fn shift(record: &Record) -> Self {
+        let text = format!(
+            "its concurrent calls of {} cannot be told apart, and one may have got the outcome of another; declare the step with \
+             arguments that differ, or give each call its own name",
+            record.describe("")
+        );
+        let texts = (text, format!("{}, whose concurrent calls may have shifted", record.call.shown));
+        Change::new(record, vec![SHIFTED.to_owned()], texts, record.signature().is_some_and(|it| it.pauses))
+    }
+
+    /// Lists it, unless a change of its name is listed already.
+    pub(super) fn report(self, role: RoleId, advice: &str, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
+        if let Some(((signature, shown), call)) = self.renewal.zip(calls.call(role, &self.key)) {
+            let call = Call { signature: Some(Box::new(signature)), shown, ..call.clone() };
+            calls.record(role, &self.key, call, reporter);
+        }
+        if !calls.state.lists_change(role, &self.name) {
+            let text = format!("its replay continues with a change: {}; {advice}", self.text);
+            reporter.log(role, "warning", text, env);
+            let note = ReplayNote::Changed { key: self.key, name: self.name, description: truncated(self.summary) };
+            calls.decide(Decision::Replay { role, note }, env, reporter);
+            reporter.mark_choice();
+        }
+        calls.findings.changed.get_or_insert((role, self.text));
+    }
+}
+
+/// The text of a pause for the changes that stop the replay, and what accepting it covers: all that are like the named ones.
+pub(super) fn dispute(changes: &[Change]) -> Option<(String, Dispute)> {
+    let (mut named, mut covered, mut bytes) = (Vec::<&Change>::new(), Vec::new(), 0);
+    for change in changes.iter().filter(|it| it.stops) {
+        let is_named = named.iter().any(|it| (&it.name, &it.differences) == (&change.name, &change.differences));
+        if bytes < MAX_DISPUTED_BYTES && (is_named || named.len() < MAX_NAMED) {
+            named.extend((!is_named).then_some(change));
+            bytes += change.differences.iter().chain([&change.key]).map(String::len).sum::<usize>();
+            covered.push((change.key.clone(), change.differences.clone()));
+        }
+    }
+    let mut text = named.iter().map(|it| it.text.as_str()).collect::<Vec<_>>().join("; ");
+    if covered.len() > named.len() {
+        text += &format!(" ({} calls in all)", covered.len());
+    }
+    (!covered.is_empty()).then_some((text, Dispute::Changes(covered)))
+}
+
+/// Says whether the code has changed since the record, if that is known, and what to do in that case.
+pub(super) fn advice(has_new_code: Option<bool>, is_about_arguments: bool) -> String {
+    const EDIT: &str = "restore it, or keep the old calls for running sessions with `ctx.patched`";
+    const NONDETERMINISM: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps; iterate over a set with `sorted(...)`";
+    let advice = match has_new_code {
+        Some(true) => format!("the code has changed since the record: {EDIT}"),
+        Some(false) => format!("the code has not changed since the record: {NONDETERMINISM}"),
+        None => format!("if the code has changed, {EDIT}; otherwise {NONDETERMINISM}"),
+    };
+    if is_about_arguments { advice + "; list an argument that may differ in the step's `varies`" } else { advice }
+}

@@ -1,0 +1,318 @@
+//! Gives each request of one instance its key in the journal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::directive::OpenWaits;
+use rekindle_statemachine::apps::journal::Reruns;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::ledger::{Dispute, Kind};
+use rekindle_statemachine::apps::rollback::signature::{Concurrency, Signature};
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::FromWorker;
+
+use super::changes::{self, Change, OMITTED};
+use super::records::{self, Fit, Group, Record, State};
+use super::request::{Request, split_key};
+use crate::interactions::calls::CallLog;
+use crate::journal::{Env, Reporter, Track};
+
+#[derive(Debug, Default)]
+pub(crate) struct Matcher {
+    groups: BTreeMap<String, Group>,
+    /// The keys of the effects that had begun, and that the instance has not requested.
+    unrepeated: BTreeSet<String>,
+    /// Requests without an equal record. They are new if other requests take the records that remain.
+    held: Vec<Request>,
+    /// Requests that have their keys, and that the instance has yet to queue.
+    pub(crate) ready: Vec<Request>,
+    changes: Vec<Change>,
+    /// The assigned keys of waits, by the worker's.
+    waits: BTreeMap<String, String>,
+    /// A call that could not be compared.
+    pub(crate) unchecked: Option<String>,
+    /// Identifies the instance's code.
+    pub(super) build: Option<u64>,
+    /// Why the replay has stopped, and the position from which it differs.
+    pub(crate) dispute: Option<Box<(Dispute, u64)>>,
+    /// When to stop waiting for the instance to report that it is blocked.
+    pub(crate) deadline: Option<EntryTime>,
+    /// That deadline has passed once. The role may have a task that never blocks.
+    pub(crate) is_overdue: bool,
+}
+
+impl Matcher {
+    /// For an instance that starts at the track's position.
+    pub(crate) fn new(track: &Track, env: &Env, calls: &CallLog, reruns: &Reruns, waits: &OpenWaits) -> Self {
+        let mut matcher = Matcher { build: (!env.spec.is_attached()).then_some(env.revision.0), ..Matcher::default() };
+        if !env.has_matching || track.is_nondeterministic() || track.progress.down {
+            return matcher;
+        }
+        for record in records::collect(track, calls.state.effects_of(track.role), reruns, waits) {
+            let is_owed = record.signature().is_some() && record.state == State::Open && record.call.is_effect();
+            if is_owed && !Mutant::OmissionIgnored.is_injected() {
+                matcher.unrepeated.insert(record.key.clone());
+            }
+            matcher.groups.entry(split_key(&record.key).0.to_owned()).or_default().add(record);
+        }
+        matcher
+    }
+
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.groups.values().flat_map(|group| group.records.values())
+    }
+
+    pub(super) fn has_unsigned_steps(&self) -> bool {
+        self.records().any(|it| it.call.kind() == Kind::Step && it.signature().is_none())
+    }
+
+    pub(super) fn open_keys(&self) -> impl Iterator<Item = &str> {
+        let is_dropped = |it: &Record| it.signature().is_some_and(|it| it.accepted.iter().any(|it| it == OMITTED));
+        self.records().filter(move |it| it.is_open() && !is_dropped(it)).map(|it| it.key.as_str())
+    }
+
+    pub(crate) fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(crate) fn has_unrepeated(&self) -> bool {
+        !self.unrepeated.is_empty()
+    }
+
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    /// Whether a change has given the role a result on which it must not act.
+    pub(crate) fn has_wrong_result(&self) -> bool {
+        self.changes.iter().any(|it| it.stops && it.state != State::Failed)
+    }
+
+    /// The journal's key for one of the worker's waits.
+    pub(crate) fn key_of_wait(&mut self, key: String) -> String {
+        self.waits.remove(&key).unwrap_or(key)
+    }
+
+    /// Matches a request, or holds it.
+    pub(crate) fn offer(
+        &mut self,
+        (header, body): (FromWorker, Payload),
+        track: &Track,
+        env: &Env,
+        reporter: &Reporter,
+    ) -> Result<(), String> {
+        let request = Request::new(header, body, env, self.build)?;
+        let (name, own) = split_key(request.key());
+        let Some(group) = self.groups.get_mut(name) else {
+            self.ready.push(request);
+            return Ok(());
+        };
+        group.requested = own.max(group.requested);
+        let signature = request.signature().filter(|_| own > 0 && !Mutant::MatchesByCount.is_injected());
+        let is_unchecked = group.free_record(own).is_some_and(|it| signature.and_then(|own| it.fit(own)).is_none());
+        let count =
+            if is_unchecked { Some(own) } else { signature.and_then(|it| group.equal(it, track.progress.position)) };
+        if let Some(count) = count {
+            let exhausted = (group.free.len() == 1 && !self.held.is_empty()).then(|| name.to_owned());
+            self.take(request, count, Fit::default(), reporter);
+            if let Some(name) = exhausted {
+                let new: Vec<_> = self.held.extract_if(.., |it| it.group() == name).collect();
+                new.into_iter().try_for_each(|request| self.issue(request))?;
+            }
+        } else if signature.is_none() && !request.is_wait() {
+            // A worker that sends no signature cannot run a step under another key.
+            self.ready.push(request);
+        } else if signature.is_none() || group.free.is_empty() {
+            self.issue(request)?;
+        } else {
+            self.held.push(request);
+            if Mutant::ChangedBeforeBlocked.is_injected() {
+                self.settle(reporter)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The role is blocked, so no equal request will take the free records. Gives them to the held requests that fit them best.
+    pub(crate) fn settle(&mut self, reporter: &Reporter) -> Result<(), String> {
+        let held = std::mem::take(&mut self.held);
+        let pairs = self.pair(&held);
+        for (at, request) in held.into_iter().enumerate() {
+            match pairs.get(&at) {
+                Some(&(count, fit)) => {
+                    self.check_place(&request, Some(fit))?;
+                    self.take(request, count, fit, reporter);
+                }
+                None => self.issue(request)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The count and the fit of the record for each request that has changed, by the request's index.
+    fn pair(&self, held: &[Request]) -> BTreeMap<usize, (u64, Fit)> {
+        let mut by_group = BTreeMap::<&str, Vec<(usize, &Signature)>>::new();
+        for (at, request) in held.iter().enumerate() {
+            by_group.entry(request.group()).or_default().extend(request.signature().map(|it| (at, it)));
+        }
+        let mut pairs = BTreeMap::new();
+        for (group, requests) in by_group.iter().filter_map(|(name, it)| Some((self.groups.get(*name)?, it))) {
+            let due: Vec<u64> = group.free.range(..=group.requested).copied().collect();
+            let mut options = Vec::new();
+            for (rank, &(at, signature)) in requests.iter().enumerate() {
+                let own = split_key(held[at].key()).1;
+                // If no call was added or removed, equal requests have only moved the others' counts.
+                let moved = due.get(rank).copied().filter(|_| due.len() == requests.len());
+                for count in group.similar(signature).chain(moved).chain([own]) {
+                    let fit = group.free_record(count).and_then(|record| record.fit(signature));
+                    options.extend(fit.map(|fit| (fit, count != moved.unwrap_or(own), count, at)));
+                }
+            }
+            options.sort_unstable();
+            let mut taken = BTreeSet::new();
+            for (fit, _, count, at) in options {
+                if !pairs.contains_key(&at) && taken.insert(count) {
+                    pairs.insert(at, (count, fit));
+                }
+            }
+        }
+        pairs
+    }
+
+    fn take(&mut self, mut request: Request, count: u64, fit: Fit, reporter: &Reporter) {
+        self.check_shift(&request, Some(count));
+        let Some(group) = self.groups.get_mut(request.group()) else { return };
+        let record = group.take(count, fit);
+        self.unrepeated.remove(&record.key);
+        let signatures = record.signature().zip(request.signature());
+        let is_compared = signatures.is_some_and(|(its, own)| its.version == own.version && !its.opaque && !own.opaque);
+        let has_arguments = request.signature().is_some()
+            || !(request.is_wait() || request.step().is_some_and(|it| it.marker || it.optional));
+        if has_arguments && (!is_compared || fit.has_other_code) && self.unchecked.is_none() {
+            self.unchecked = Some(record.describe(""));
+        }
+        if fit.differences > 0 {
+            self.changes.extend(Change::of_arguments(record, &request, reporter));
+        } else if let Some(subject) = record.subject.as_ref().filter(|_| is_compared) {
+            // With another text, such as an added field, it would be a new question, and lose its answer and its deadline.
+            request.body = subject.clone();
+        }
+        self.release(request, count);
+    }
+
+    fn issue(&mut self, request: Request) -> Result<(), String> {
+        self.check_place(&request, None)?;
+        self.check_shift(&request, None);
+        let (name, own) = split_key(request.key());
+        let count = self.groups.get_mut(name).filter(|_| own > 0).map_or(own, |group| group.issue(own));
+        self.release(request, count);
+        Ok(())
+    }
+
+    fn release(&mut self, mut request: Request, count: u64) {
+        let (name, own) = split_key(request.key());
+        if count != own {
+            let key = format!("{name}/{count}");
+            self.waits.extend(request.is_wait().then(|| (request.key().to_owned(), key.clone())));
+            request.assign(key);
+        }
+        self.ready.push(request);
+    }
+
+    /// Fails if an earlier request has taken this one's record. `fit` is that of the record which it would take instead.
+    fn check_place(&mut self, request: &Request, fit: Option<Fit>) -> Result<(), String> {
+        let group = self.groups.get(request.group()).filter(|_| !Mutant::BetterFitIgnored.is_injected());
+        let misplaced = group.zip(request.signature()).and_then(|(group, signature)| group.misplaced(signature));
+        let Some((record, _)) = misplaced.filter(|(_, its)| fit.is_none_or(|fit| *its < fit)) else { return Ok(()) };
+        if record.call.is_readonly && !record.call.is_unordered && !record.signature().is_some_and(|it| it.pauses) {
+            return Ok(());
+        }
+        let text = format!(
+            "its replay differs: it requests {} in another order than before, so another call has got its outcome",
+            record.describe(&record.call.shown)
+        );
+        Err(self.differ(&text, record.call.position))
+    }
+
+    /// Notes an opaque call that may have changed places with the one before it. `count` is that of its record.
+    fn check_shift(&mut self, request: &Request, count: Option<u64>) {
+        let signature = request.signature().filter(|it| it.opaque && !Mutant::ShiftIgnored.is_injected());
+        let Some((signature, group)) = signature.zip(self.groups.get(request.group())) else { return };
+        let Some(sibling) = group.last_taken.map(|it| &group.records[&it]) else { return };
+        let recorded = count.and_then(|count| group.records[&count].signature()?.order);
+        let has_raced = [signature.order, recorded].contains(&Some(Concurrency::Raced));
+        // The recorded run made all calls of a batch before any of them ended.
+        let is_added = count.is_none() && signature.order.is_some() && !sibling.is_open() && !request.is_limited();
+        if (has_raced || is_added) && sibling.equals(signature) {
+            self.changes.push(Change::shift(sibling));
+        }
+        if count.is_none() {
+            self.groups.get_mut(request.group()).into_iter().for_each(|group| group.last_taken = None);
+        }
+    }
+
+    /// The instance will not request the remaining effects that had begun.
+    pub(crate) fn note_omissions(&mut self) {
+        for key in std::mem::take(&mut self.unrepeated) {
+            let (name, count) = split_key(&key);
+            self.changes.extend(self.groups.get(name).and_then(|it| it.records.get(&count)).map(Change::omission));
+        }
+    }
+
+    /// Fails if a change stops the replay.
+    pub(crate) fn check_changes(&mut self) -> Result<(), String> {
+        let Some((text, dispute)) = changes::dispute(&self.changes) else { return Ok(()) };
+        self.dispute = Some(Box::new((dispute, self.first_deviation(u64::MAX))));
+        let advice = self.advice(true);
+        Err(format!(
+            "its replay differs: {text}; {advice}; `session resume --accept-changes` keeps the recorded outcomes"
+        ))
+    }
+
+    pub(crate) fn report_changes(&mut self, role: RoleId, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
+        let advice = self.advice(true);
+        std::mem::take(&mut self.changes).into_iter().for_each(|it| it.report(role, &advice, env, reporter, calls));
+    }
+
+    /// Notes that the order of the calls differs at this position, and completes the message.
+    pub(crate) fn differ(&mut self, text: &str, position: u64) -> String {
+        self.dispute = Some(Box::new((Dispute::Order, self.first_deviation(position))));
+        let change = self.changes.last().map(|it| format!("; before that, {}", it.text)).unwrap_or_default();
+        format!(
+            "{text}{change}; {}; `session resume --accept-changes` reuses the outcomes of equal calls, and runs all others",
+            self.advice(false)
+        )
+    }
+
+    fn first_deviation(&self, position: u64) -> u64 {
+        self.changes.iter().filter(|it| it.stops).map(|it| it.position).fold(position, u64::min)
+    }
+
+    fn advice(&self, is_about_arguments: bool) -> String {
+        let builds = self.records().filter_map(|it| it.signature()?.build.zip(self.build));
+        changes::advice(builds.map(|(recorded, own)| recorded != own).max(), is_about_arguments)
+    }
+
+    /// The role is cancelled at this position. Its cleanup must not take the records of the calls that it did not get to repeat.
+    pub(crate) fn cancel(&mut self, position: u64) {
+        for group in self.groups.values_mut() {
+            let skipped = group.free.iter().copied().filter(|count| group.records[count].call.position <= position);
+            for count in skipped.collect::<Vec<_>>() {
+                group.take(count, Fit::default());
+            }
+            group.last_taken = None;
+        }
+    }
+
+    pub(crate) fn forget_requests(&mut self) {
+        self.held.clear();
+        self.unrepeated.clear();
+        self.deadline = None;
+    }
+
+    /// Frees the records once the role has saved a checkpoint past all of them.
+    pub(crate) fn pass_checkpoint(&mut self) {
+        self.groups.retain(|_, group| !group.free.is_empty());
+    }
+}

@@ -1,0 +1,88 @@
+//! Stores what an SDK notes for later replays, and tells each new instance what its predecessors have left.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::directive::OpenWaits;
+use rekindle_statemachine::apps::journal::{BACKOFF_KEY, Event};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote, split_id};
+use rekindle_wire::frames::FromWorker;
+use rekindle_wire::matching::{CODE_MEMO, MatchingInfo, PATCH_MEMO, Recorded};
+
+use super::matcher::Matcher;
+use super::request::split_key;
+use crate::interactions::calls::CallLog;
+use crate::journal::{Env, Reporter, Track, digest};
+
+const MAX_VALUE_BYTES: usize = 4096;
+/// Of a role's lasting memos, of its other ones, and of its open keys. All go into the header of a `start` frame.
+const MAX_TOTAL_BYTES: usize = 128 << 10;
+/// Counted for each memo in addition to its text.
+const ENTRY_BYTES: usize = 32;
+
+/// Handles a `memo` frame.
+pub(crate) fn accept(
+    (track, matcher): (&Track, &mut Matcher),
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+    frame: FromWorker,
+) -> Result<(), String> {
+    let FromWorker::Memo { key, value, lasting, disputed } = frame else { return Ok(()) };
+    if key.len() > limits::KEY_BYTES || value.len() > MAX_VALUE_BYTES {
+        return Err(format!("a memo exceeds {} bytes of key or {MAX_VALUE_BYTES} of value", limits::KEY_BYTES));
+    }
+    let memos = calls.state.replays_of(track.role).map(|it| &it.memos);
+    if key == CODE_MEMO {
+        matcher.build = Some(digest(&Payload::json(value), true));
+    } else if disputed {
+        matcher.dispute = Some(Box::new((Dispute::Memo { key, value }, track.progress.position)));
+    } else if !memos.is_some_and(|it| it.contains_key(&key)) {
+        let similar = memos.into_iter().flatten().filter(|(_, memo)| memo.position.is_none() == lasting);
+        if similar.map(|(key, memo)| ENTRY_BYTES + key.len() + memo.value.len()).sum::<usize>() > MAX_TOTAL_BYTES {
+            let text = format!("its patches and other lasting memos exceed {MAX_TOTAL_BYTES} bytes");
+            return if lasting { Err(text) } else { Ok(()) };
+        }
+        let is_patch = key.starts_with(PATCH_MEMO);
+        let note = ReplayNote::Memo { key, memo: Memo { value, position: (!lasting).then(|| track.end()) } };
+        calls.decide(Decision::Replay { role: track.role, note }, env, reporter);
+        if is_patch {
+            reporter.mark_choice();
+        }
+    }
+    Ok(())
+}
+
+/// `messages` has the answers and the sends that the instance repeats.
+pub(crate) fn info(
+    track: &Track,
+    matcher: &Matcher,
+    calls: &CallLog,
+    waits: &OpenWaits,
+    messages: Recorded,
+) -> MatchingInfo {
+    let leftovers = calls.state.effects_of(track.role).into_iter().flat_map(|it| it.displaced.values());
+    let owed = leftovers.filter(|it| it.is_owed() || it.is_loose).map(|it| it.key.as_str());
+    let waits = waits.keys().filter(|id| !id.ends_with(BACKOFF_KEY)).map(|id| split_id(id).1);
+    let mut last = BTreeMap::new();
+    for key in matcher.open_keys().chain(owed).chain(waits).filter(|_| !Mutant::PatchPassesOpenRequests.is_injected()) {
+        let (group, count) = split_key(key);
+        let known = last.entry(group).or_insert((count, key));
+        *known = (count, key).max(*known);
+    }
+    let mut bytes = 0;
+    let keys = last.into_values().map(|(_, key)| key.to_owned()).take_while(|key| {
+        bytes += key.len();
+        bytes <= MAX_TOTAL_BYTES
+    });
+    let outputs = track.numbered_from(track.progress.position).filter(|(_, event)| **event == Event::Output).count();
+    let recorded = Recorded { outputs, keys: keys.collect(), ..messages };
+    let memos = calls.state.replays_of(track.role).into_iter().flat_map(|it| &it.memos);
+    MatchingInfo {
+        memos: memos.map(|(key, memo)| (key.clone(), memo.value.clone())).collect(),
+        unsigned: matcher.has_unsigned_steps(),
+        recorded: Some(recorded).filter(|it| *it != Recorded::default()),
+    }
+}

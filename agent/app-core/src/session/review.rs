@@ -1,0 +1,82 @@
+//! Keeps an instance from doing anything new until its replay has been judged.
+//!
+//! A changed request takes its record at first, even if the change stops the replay. The rest of the replay has no effect, and shows
+//! whether an argument or the order has changed. So a pause can name the true difference, and all of its occurrences.
+
+use rekindle_statemachine::ids::EntryTime;
+
+use crate::interactions::{Action, Instance, requests};
+use crate::journal::{Env, Track};
+use crate::recovery::Stores;
+
+/// Whether the instance has passed all calls that it could repeat.
+fn has_moved_on(instance: &Instance) -> bool {
+    instance.actions.iter().any(|it| matches!(it, Action::Done { .. }))
+}
+
+/// Whether a live instance has yet to return to an effect that had begun.
+fn awaits_repetition(track: &Track, instance: &Instance, env: &Env) -> bool {
+    instance.matcher.has_unrepeated()
+        && track.recorded().is_none()
+        && !track.was_ended()
+        && env.stop.is_none()
+        // An inherited instance makes its next request only after the answer that it expects.
+        && instance.expects.is_none()
+        && (!instance.matcher.is_overdue || has_moved_on(instance))
+}
+
+/// Whether the replay has been judged.
+pub(super) fn is_complete(track: &Track, instance: &Instance, env: &Env) -> bool {
+    instance.matcher.held() == 0 && !instance.matcher.has_changes() && !awaits_repetition(track, instance, env)
+}
+
+/// Whether a live instance may take its next action, or get answers. Reports its changes first, or fails for them.
+pub(super) fn admits(track: &Track, instance: &mut Instance, env: &Env, stores: &mut Stores) -> Result<bool, String> {
+    let next = instance.actions.front();
+    if is_complete(track, instance, env) || matches!(next, Some(Action::Log { .. })) {
+        return Ok(true);
+    }
+    if instance.matcher.held() > 0 {
+        return Ok(false);
+    }
+    if awaits_repetition(track, instance, env) {
+        // Such an action may have preceded the request, and holds credit.
+        let is_repeated = |it: &Action| matches!(it, Action::Stream(_) | Action::Note(_) | Action::Callback { .. });
+        return Ok(next.is_some_and(is_repeated) && !instance.matcher.has_changes());
+    }
+    // Its next request may show that the order has changed.
+    if next.is_none() && instance.pending() == 0 {
+        return Ok(true);
+    }
+    if !env.cuts_replay {
+        instance.matcher.check_changes()?;
+    }
+    instance.matcher.report_changes(track.role, env, &mut stores.reporter, &mut stores.calls);
+    Ok(true)
+}
+
+/// Decides what is undecided about an instance that cannot advance, once it is blocked. Returns whether it did.
+pub(super) fn settle(track: &Track, instance: &mut Instance, env: &Env, stores: &mut Stores) -> Result<bool, String> {
+    let has_held = instance.matcher.held() > 0;
+    if !has_held && !awaits_repetition(track, instance, env) {
+        instance.matcher.deadline = None;
+        return Ok(false);
+    }
+    // These are frames that only the agent's next move can follow.
+    let is_stopped =
+        instance.has_stopped() || instance.expects.is_some() || (instance.is_idle() && instance.is_out_of_credit());
+    let is_blocked = (instance.is_idle() && !is_stopped) || has_moved_on(instance);
+    let matcher = &mut instance.matcher;
+    let deadline = *matcher.deadline.get_or_insert(EntryTime(env.now.0.saturating_add(env.claim_timeout_ms())));
+    matcher.is_overdue |= !is_blocked && (is_stopped || deadline <= env.now);
+    if !is_blocked && !matcher.is_overdue {
+        return Ok(false);
+    }
+    matcher.deadline = None;
+    if has_held {
+        requests::settle((track, instance), env, &stores.reporter, &mut stores.calls)?;
+    } else if is_blocked {
+        matcher.note_omissions();
+    }
+    Ok(true)
+}
