@@ -34,6 +34,7 @@ class App:
         protocol: The Scribble file, relative to the file that creates the app, or a `Protocol`. Default: the name plus
             `.scr`. An app that has only workflows needs none.
         global_protocol: Which global protocol of that file, if it has several.
+        edition: 2 stands for `on_orphan="pause", on_change="pause", commit="pipelined"`. Explicit options win.
         timeout: Cancels a session that has not finished in this time.
         keep: How long finished sessions are kept. Default: 7 days.
         max_concurrent: Further sessions are queued.
@@ -50,6 +51,8 @@ class App:
         spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
         on_orphan: What a session does if it does not repeat an effect that a rollback could not undo. "pause" waits
             for an operator. "report", the default, continues and lists the effect in `orphaned_steps`.
+        on_change: What a session does if a replay requests a recorded call with other arguments. "pause" waits for an
+            operator. "report", the default, uses the recorded outcome and lists the call in `orphaned_steps`.
         claim_timeout: How long a new effect waits for other tasks and roles to repeat such effects. Default: 5 s.
         keep_checkpoints: How many earlier checkpoints a session keeps, so that their rounds can be forked.
         commit: With "pipelined", a role sees a step's result before it is durable, which saves commits. Nothing leaves
@@ -65,6 +68,7 @@ class App:
         protocol: Protocol | str | os.PathLike[str] | None = None,
         *,
         global_protocol: str | None = None,
+        edition: Literal[1, 2] = 1,
         timeout: Duration | None = None,
         keep: Duration | None = None,
         max_concurrent: int | None = None,
@@ -80,6 +84,7 @@ class App:
         record_prompts: bool = True,
         spread: bool | str = False,
         on_orphan: Literal["pause", "report"] | None = None,
+        on_change: Literal["pause", "report"] | None = None,
         claim_timeout: Duration | None = None,
         keep_checkpoints: int | None = None,
         commit: Literal["sync", "pipelined"] | None = None,
@@ -114,8 +119,14 @@ class App:
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
         durations["stall_timeout"] = stall_timeout
         durations["claim_timeout"] = claim_timeout
-        if on_orphan not in (None, "pause", "report"):
-            raise AppError(f'`on_orphan` must be "pause" or "report", but is {on_orphan!r}')
+        if type(edition) is not int or edition not in (1, 2):
+            raise AppError(f"`edition` must be 1 or 2, but is {edition!r}")
+        for option, value in (("on_orphan", on_orphan), ("on_change", on_change)):
+            if value not in (None, "pause", "report"):
+                raise AppError(f'`{option}` must be "pause" or "report", but is {value!r}')
+        if edition == 2:
+            on_orphan, on_change, commit = on_orphan or "pause", on_change or "pause", commit or "pipelined"
+        self.on_change = on_change
         if commit not in (None, "sync", "pipelined"):
             raise AppError(f'`commit` must be "sync" or "pipelined", but is {commit!r}')
         self.settings = _present(

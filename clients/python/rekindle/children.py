@@ -12,6 +12,7 @@ from .durations import Duration, milliseconds
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
 from .errors import printable
 from .signatures import Result
+from .worker.steps import signatures
 from .worker.transport.introspection import Answer
 
 if TYPE_CHECKING:
@@ -94,6 +95,7 @@ def request(
     # No key may look like another one with a suffix.
     name = name.replace("~", "~~") + suffix
     header: dict[str, Any] = {"type": "call", "key": unique, "name": name, "app": app, "timeout_ms": timeout_ms}
+    header |= signatures.of_value(run, "input", input)
     if sizes:
         header["sizes"] = {str(family): size for family, size in sizes.items()}
     if run.span is not None and (trace := run.span.for_child()):

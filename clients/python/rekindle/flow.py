@@ -17,6 +17,8 @@ OPTIONAL = "optional"
 """The value of `READONLY` for a step that an earlier release did not record. In such a replay, it returns None."""
 UNTRACKED = "__rekindle_untracked__"
 """Marks a step that promises not to change its arguments."""
+VARIES = "__rekindle_varies__"
+"""Names the arguments of a step that may differ in a replay."""
 DECORATED = "__rekindle_limit__"
 """The keyword by which `rekindle.step` passes its `limit` and `limit_key`, apart from the function's own arguments."""
 

@@ -16,6 +16,7 @@ from . import callbacks, codecs
 from .callbacks import CallbackRequest, Verify
 from .durations import Duration, seconds
 from .errors import PayloadError, PayloadTooLarge, UsageError, printable
+from .worker.steps import signatures
 
 if TYPE_CHECKING:
     from .worker.replay.run import RoleRun
@@ -361,6 +362,7 @@ class Signals:
                     "`deterministic=False`, a reply is sent at the next `ctx.checkpoint`"
                 )
         subject = None if about is _UNSET else _encode(about, "`about`")
+        signature = {} if about is _UNSET else signatures.of_value(run, "about", about)
         if isinstance(timeout, datetime):
             if timeout.utcoffset() is None:
                 raise UsageError(f"`ctx.{call}` needs a time zone for {timeout}: set `tzinfo`, or add to `ctx.now()`")
@@ -375,7 +377,7 @@ class Signals:
             if is_saved and run.has_ledger:
                 fields["saved"] = True
                 is_saved = False
-            if (delivery := await run.inbox.wait(name, label, fields, subject)) is None:
+            if (delivery := await run.inbox.wait(name, label, fields | signature, subject)) is None:
                 return None
             header, body = delivery
             try:

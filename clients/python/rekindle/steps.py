@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
 from . import flow
@@ -13,7 +13,7 @@ from .durations import Duration
 from .errors import UsageError
 from .retry import Retry
 from .worker.scope import role_context
-from .worker.steps import DirectCall, current_attempt, direct_call
+from .worker.steps import DirectCall, current_attempt, direct_call, signatures
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -43,6 +43,7 @@ def step(
     idempotent: bool = False,
     readonly: bool = False,
     track_arguments: bool = True,
+    varies: Collection[str] = (),
     unknown: Callable[..., Any] | None = None,
     compensate: Callable[..., Any] | None = None,
     limit: str | None = None,
@@ -61,6 +62,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
             `Context.step`. `readonly=True` declares that the function has no effect, like a query or a model call.
             It implies `idempotent`, and a rollback may drop the step without a report.
             `track_arguments=False` promises that it does not change its arguments, which saves comparing large ones.
+            `varies=["body"]` names parameters, or fields such as "order.note", that may differ in a replay.
     """
     from .context import Context
 
@@ -70,13 +72,14 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     if not isinstance(limit[0], str) and limit != (None, None):
         raise UsageError(f"`limit` must name a limit that `app.limit` declares, but is {limit[0]!r}")
     is_tracked = options.pop("track_arguments", True)
+    varies = options.pop("varies", ())
     readonly = options.pop("readonly", False)
     if not isinstance(readonly, bool):
         raise UsageError(f"`readonly` must be True or False, but is {readonly!r}")
     if readonly and options.get("compensate") is not None:
         raise UsageError("a step with `readonly=True` has no effect to compensate: remove `readonly` or `compensate`")
     if unknown := [option for option in options if option not in known]:
-        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments"])
+        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies"])
         raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
     options[flow.DECORATED] = limit
     if readonly:
@@ -88,6 +91,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
         if not callable(function):
             raise UsageError(f'`rekindle.step` takes a function, not {function!r}; give a name as `name="..."`')
         key = name or getattr(function, "__name__", type(function).__name__)
+        own = options | {flow.VARIES: signatures.check_varies(varies, function)} if varies else options
 
         def call(*args: Any, **kwargs: Any) -> Any:
             if (ctx := role_context()) is None:
@@ -96,7 +100,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
             # The function's own `timeout` is not that of the step.
             bound = {keyword: kwargs.pop(keyword) for keyword in known if keyword in kwargs}
             target = functools.partial(function, **bound) if bound else function
-            return ctx.step(key, target, *args, **options, **kwargs)
+            return ctx.step(key, target, *args, **own, **kwargs)
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
             if role_context() is None:

@@ -18,7 +18,7 @@ LAYERS = {
     "client.apps_pb2",
     "transport": "worker.transport",
     "replay": "worker.replay",
-    "steps": "worker.steps",
+    "steps": "worker.steps worker.released",
     "diagnostics": "worker.diagnostics",
     "api": "",
     "instance": "worker",

@@ -14,7 +14,7 @@ from ..errors import NotExecuted, UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
 from ..worker.scope import current_instance, role_context
-from ..worker.steps import current_attempt, previews
+from ..worker.steps import current_attempt, previews, signatures
 from . import state as states
 from .failures import AttemptFailed, RecordedRetry, is_transient
 from .timeline import Preview
@@ -155,6 +155,8 @@ async def run(
     call = _Call(body, lookup, retry, state, recorder or Recorder())
     call.describe(preview or Preview(), argument)
     keywords = {**options, "retry": retry, "unknown": call.look_up if lookup and options.get("unknown") else None}
+    # The arguments are prompts, or follow from recorded replies.
+    keywords[flow.VARIES] = signatures.ALL
     # A model with tools of its own may have effects, which `"idempotent": False` declares.
     if (readonly := keywords.pop("readonly", False)) and options.get("idempotent"):
         keywords[flow.READONLY] = readonly

@@ -55,6 +55,8 @@ class Messages(Base):
                 fields += f',"place":{quote(place)}'
         run.progress.note_call()
         run.position.note_send(to, label)
+        if run.recorded.is_replaying:
+            run.recorded.note_send(to)
         if run.lineage.originals:
             run.lineage.note_send(to)
         return run.credit.emit(fields, encoded, run.tasks.is_concurrent)

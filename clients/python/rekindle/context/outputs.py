@@ -22,6 +22,7 @@ class Outputs(Base):
         run = self._enter("output")
         encoded = codecs.check_size(codecs.encode(value), "the output")
         run.progress.note_call()
+        run.recorded.outputs -= 1
         await run.credit.emit('"type":"output"', encoded, run.tasks.is_concurrent)
 
     async def stream(self, value: Any) -> None:

@@ -102,6 +102,7 @@ class Steps(Base):
         if not name.isascii():
             name = printable(name)
         limit_field, readonly, is_untracked = "", False, False
+        is_declared, varies = flow.DECORATED in kwargs, kwargs.pop(flow.VARIES, ())
         if kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
             limit_field = flow.take_limit(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
@@ -109,6 +110,7 @@ class Steps(Base):
         call = Call(run, run.progress.key(f"step/{key}"), name, fn, args)
         call.keywords, call.idempotent, call.unknown = kwargs, idempotent, unknown
         call.limit_field, call.is_untracked = limit_field, is_untracked
+        call.is_declared, call.varies = is_declared, varies
         if readonly:
             call.readonly = call.idempotent = True
             call.is_optional = str(readonly) == flow.OPTIONAL

@@ -24,6 +24,7 @@ from ..worker.loading import Loader
 from ..worker.replay.resources import MAX_THREADS
 from ..worker.transport import loops
 from ..worker.transport.lease import Lease
+from . import code
 from .connection import LeasedConnection
 from .threads import DaemonThreads
 
@@ -95,6 +96,7 @@ class RoleThread:
         host = Host(self._app, self._loop, connection.write)
         host.loader, host.on_exception = self._loader, _log_exception
         host.resources.lease, host.resources.threads = connection.lease, self._threads
+        host.resources.code = code.digest(self._app.source)
         connection.closed.add_done_callback(lambda _: host.abandon())
         connection.listen(host.receive)
 

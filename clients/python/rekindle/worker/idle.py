@@ -1,8 +1,9 @@
-"""Reports the instances that can do nothing until the agent answers, so that it can evict them."""
+"""Reports the instances that can do nothing until the agent answers, so that it can judge their replays and evict them."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Container
 from contextvars import Context
 
 from .instance import Instance
@@ -11,6 +12,9 @@ from .transport import introspection
 
 _SWEEP_INTERVAL = 0.1
 _SWEEPS_AFTER_ACTIVITY = 100
+# A replay with a changed request stands still until the report. Its sweeps take at most this share of the time.
+_REPLAY_INTERVAL = 0.001
+_MAX_REPLAY_SHARE = 0.05
 
 
 class IdleSweeper:
@@ -22,12 +26,18 @@ class IdleSweeper:
         self._context = context
         self._remaining_sweeps: dict[int, int] = {}
         self._scheduled = False
+        self._replaying: set[int] = set()
+        self._replay_interval = _REPLAY_INTERVAL
 
     def watch(self, id: int) -> None:
         """Notes activity of an instance."""
         self._remaining_sweeps[id] = _SWEEPS_AFTER_ACTIVITY
         if not self._scheduled:
             self._schedule()
+        if (instance := self._instances.get(id)) is not None and instance.run.recorded.is_replaying:
+            if not self._replaying:
+                self._loop.call_later(self._replay_interval, self._sweep_replays, context=self._context)
+            self._replaying.add(id)
 
     def _schedule(self) -> None:
         self._scheduled = True
@@ -35,20 +45,35 @@ class IdleSweeper:
 
     def _sweep(self) -> None:
         self._scheduled = False
-        busy = introspection.runnable(self._loop, current_run) | introspection.with_timers(self._loop, current_run)
+        busy = self._busy()
         watched, self._remaining_sweeps = self._remaining_sweeps, {}
         for id, remaining in watched.items():
-            if (instance := self._instances.get(id)) is None:
-                continue
-            instance.link.is_active = False
-            # A later frame in either direction brings such an instance back.
-            if not instance.run.has_requests() or instance.steps.attempts.open:
-                continue
-            if any(straggler.call.compensation is not None for straggler in instance.steps.attempts.stragglers):
-                continue
-            if instance.run not in busy and instance.is_blocked():
-                instance.link.write(f'{{"type":"idle","seen":{instance.seen}}}')
-            elif remaining > 1:
+            if (instance := self._instances.get(id)) is not None and not _report(instance, busy) and remaining > 1:
                 self._remaining_sweeps[id] = remaining - 1
         if self._remaining_sweeps:
             self._schedule()
+
+    def _sweep_replays(self) -> None:
+        began, busy = self._loop.time(), self._busy()
+        watched, self._replaying = self._replaying, set()
+        for instance in filter(None, map(self._instances.get, watched)):
+            # The tasks of an agent framework also look blocked while they wait briefly for a thread.
+            if not instance.run.tasks.framework_waits and _report(instance, busy):
+                self._remaining_sweeps.pop(instance.link.id, None)
+        self._replay_interval = min(max(_REPLAY_INTERVAL, (self._loop.time() - began) / _MAX_REPLAY_SHARE), _SWEEP_INTERVAL)
+
+    def _busy(self) -> Container[object]:
+        return introspection.runnable(self._loop, current_run) | introspection.with_timers(self._loop, current_run)
+
+
+def _report(instance: Instance, busy: Container[object]) -> bool:
+    """Reports the instance if it is blocked. Returns False if it has to be examined again even without a frame."""
+    instance.link.is_active = False
+    if not instance.run.has_requests() or instance.steps.attempts.open:
+        return True
+    if any(straggler.call.compensation is not None for straggler in instance.steps.attempts.stragglers):
+        return True
+    if instance.run in busy or not instance.is_blocked():
+        return False
+    instance.link.write(f'{{"type":"idle","seen":{instance.seen}}}')
+    return True

@@ -18,7 +18,7 @@ from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary, terminal_error
 from ..roles import Role
 from .diagnostics import mistakes
-from .replay import hash_order
+from .released import hash_order
 from .replay.cancellation import Cancellation
 from .replay.mailbox import Delivery
 from .replay.observation import Observation, describe, log_failure
@@ -117,7 +117,10 @@ class Instance:
             run.cursor.note_frame(kind)
         if run.lineage.originals:
             run.lineage.note_frame(kind)
+        if run.recorded.is_replaying:
+            run.recorded.note_frame(kind)
         if kind != "run":
+            run.delivered += 1
             run.tasks.woken_by_timer = None
         if kind == "message":
             if "taken" in header:
@@ -138,6 +141,7 @@ class Instance:
         elif kind == "cancel":
             # A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
             run.now_ms = max(run.now_ms, run.start["now"])
+            run.recorded.note_cancel()
             self._cancel(header.get("reason") or "the session was cancelled")
         elif kind == "spread" and self._cancellation is not None:
             self._cancellation.spread()
@@ -280,8 +284,7 @@ class Instance:
         except PayloadError as error:
             raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
         self.run.progress.source = role.source
-        if self.run.resources.lease is not None:
-            hash_order.watch(self.run.tasks, role)
+        self._prepare_matching(role)
         restored = None
         if checkpoint is not None:
             restored, saved, self.run.now_ms = self.run.progress.restore(*checkpoint)
@@ -315,6 +318,16 @@ class Instance:
             return codecs.check_size(codecs.encode(value), "it")
         except PayloadError as error:
             raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
+
+    def _prepare_matching(self, role: Role) -> None:
+        run, on_change = self.run, self._app.on_change or self._host.app.on_change
+        run.pauses_on_change = on_change == "pause"
+        if run.pauses_on_change and not run.memos.is_supported:
+            self.link.warn('`on_change="pause"` has no effect until all nodes and agents are upgraded')
+        if run.signs and run.resources.code:
+            self.link.write(f'{{"type":"memo","key":"code","value":"{run.resources.code}"}}')
+        if run.resources.lease is not None and (on_change is None or run.has_unsigned):
+            hash_order.watch(run.tasks, role)
 
     def _start_span(self) -> None:
         if tracing.has_provider():

@@ -160,7 +160,8 @@ impl Group {
         record
     }
 
-    /// The first free record that equals the request. Exempt arguments decide among those that were pending at this position.
+    /// The first free record that equals the request. Exempt arguments decide among those that were pending at this position or, if
+    /// nothing else is compared, among all.
     pub(super) fn equal(&self, request: &Signature, position: u64) -> Option<u64> {
         let is_equal = |count: &u64| self.records[count].equals(request);
         if Mutant::EqualRequestsReversed.is_injected() {
@@ -169,7 +170,7 @@ impl Group {
         if request.arguments.iter().any(|it| request.exempts(&it.0)) {
             let is_identical = |count: &u64| {
                 let record = &self.records[count];
-                record.call.position <= position
+                (record.call.position <= position || request.exempts("*"))
                     && record.signature().is_some_and(|it| it.arguments == request.arguments)
             };
             if let Some(count) = self.similar(request).filter(is_identical).filter(is_equal).min() {

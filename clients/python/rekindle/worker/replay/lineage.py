@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..transport import Header
 
-_ANSWERS = frozenset(("message", "result", "fired", "child", "signal"))
+ANSWERS = frozenset(("message", "result", "fired", "child", "signal"))
 
 
 class Lineage:
@@ -27,13 +27,13 @@ class Lineage:
     def note_frame(self, kind: str) -> None:
         """Counts a frame that the role is about to see."""
         for original in self.originals:
-            original["answers"] -= kind in _ANSWERS
+            original["answers"] -= kind in ANSWERS
         self._drop_ended()
 
     def note_send(self, to: str) -> None:
         """Counts a send."""
         for original in self.originals:
-            original["sends"] -= _reaches(to, original["peer"])
+            original["sends"] -= reaches(to, original["peer"])
         self._drop_ended()
 
     def callback(self, key: str) -> tuple[str, str]:
@@ -51,7 +51,7 @@ class Lineage:
         self.originals = [it for it in self.originals if (it["answers"], it["sends"]) > (0, 0)]
 
 
-def _reaches(to: str, peer: str) -> bool:
+def reaches(to: str, peer: str) -> bool:
     """Whether a send to `W`, `W[*]`, `W[2]` or `W[2..5]` reaches this role."""
     family, _, members = to.removesuffix("]").partition("[")
     its_family, _, index = peer.removesuffix("]").partition("[")

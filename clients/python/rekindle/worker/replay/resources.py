@@ -32,6 +32,8 @@ class Resources:
         self.source = source
         self.lease: Lease | None = None
         """Only an attached worker has one."""
+        self.code = ""
+        """A digest of the app's source, which only an attached worker has to tell the agent."""
         self.mocks: Mocks | None = None
         """Is set in a test."""
         self.has_injected_crash = False

@@ -17,6 +17,8 @@ from .cursor import Cursor
 from .inbox import Inbox
 from .lineage import Lineage
 from .mailbox import Batch, Delivery, Mailbox
+from .memos import Memos
+from .patches import Recorded
 from .position import Position
 from .resources import Resources
 from .tasks import Tasks
@@ -60,6 +62,16 @@ class RoleRun:
         self.has_ledger = "ledger" in start
         self.is_extended = self.has_ledger and "extended" in start["ledger"]
         """The agent accepts `expect`, `unread` and `straggling`."""
+        matching = start["ledger"].get("matching") if self.has_ledger else None
+        self.signs = matching is not None and "nondeterministic" not in start["ledger"]
+        """Its requests carry signatures."""
+        self.has_unsigned = matching is None or "unsigned" in matching
+        """The agent compares some of its calls as release 0.4 did."""
+        self.pauses_on_change = False
+        self.memos = Memos(link, matching)
+        self.recorded = Recorded(matching)
+        self.delivered = 0
+        """The number of answers that the role has seen."""
         self.loop = loop
         self.resources = resources
         self.now_ms: int = start["now"]

@@ -78,6 +78,10 @@ class Tasks:
             return all(map(introspection.is_suspended, (main, *self.running)))
         return all(introspection.waits_for_agent(task, self.running, self._owns) for task in (main, *self.running))
 
+    def waits_for_process(self, task: asyncio.Task[Any]) -> bool:
+        """Whether it waits for a thread, a timer of asyncio or I/O, whose timing a replay does not repeat."""
+        return introspection.is_suspended(task) and not introspection.waits_for_agent(task, self.running, self._owns)
+
     def _owns(self, primitive: object) -> bool:
         """Whether only these tasks can release a lock or queue."""
         return getattr(primitive, primitives.OWNER, None) == self._link.id and not self.awaits_foreign_futures

@@ -33,6 +33,9 @@ class Call:
         self.readonly = False
         self.is_untracked = False
         """Its arguments are not watched for changes."""
+        self.is_declared = False
+        """Its function has `@rekindle.step`, so its name identifies it."""
+        self.varies: tuple[str, ...] = ()
         self.is_marker = False
         """It does nothing, and only marks a place in the journal."""
         self.is_optional = False
@@ -57,6 +60,12 @@ class Call:
         """The part of the `step` frame that names its limit."""
         self.grace: float | None = None
         """The session is stopping, and interrupts the code after so many seconds."""
+
+    def assign(self, key: str) -> None:
+        """Takes the key that the agent has given it in the journal."""
+        self.key = key
+        if self.compensation is not None:
+            self.compensation = self.compensation._replace(key=key)
 
     def roots(self) -> tuple[Any, ...]:
         """The objects that the step is given."""

@@ -11,13 +11,13 @@ from ...codecs import Body, exact, failures
 from ...codecs.fields import ClassChanged
 from ...errors import PayloadError
 from .. import undo
+from ..released import swaps
 from ..transport import Header
-from . import intents, mutations, previews
+from . import intents, mutations, previews, signatures
 from .attempt import Attempt, Attempts
 from .call import Call
 from .compensations import Compensation
 from .fingerprint import captured, fingerprint
-from .residents import Residents
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
@@ -36,6 +36,7 @@ class StepTable:
         self.repeated_changes: dict[int, int] = {}
         """See `mutations.repeat`."""
         self.has_new_outcome = False
+        self.opaque_calls: dict[str, signatures.OpaqueCall] = {}
 
     def outlive_round(self) -> None:
         """Tells the attempts without a recorded outcome that the runtime has ended the role's round."""
@@ -74,6 +75,8 @@ class Step:
         self._in_doubt = bool(call.settles)
         """The previous attempt may have taken effect."""
         self._description = ""
+        is_signed = call.run.signs and call.place is not None
+        self._signature = f',"signature":{signatures.of_step(call, table.opaque_calls)}' if is_signed else ""
         self._state: State = "requested"
         self._request = 0
         if not table.has_new_outcome:
@@ -87,6 +90,8 @@ class Step:
             mutations.Unrepeatable, ClassChanged: The replay would differ from the recorded run.
         """
         call = self.call
+        if "assigned" in header:
+            call.assign(header["assigned"])
         if kind == "run":
             self._state = "running"
             call.execution = header.get("execution", "")
@@ -146,8 +151,8 @@ class Step:
             self._enter("requested", run.request("step", fields + self._description))
             return
         if "undo" in run.start and not call.settles:
-            has_digest = begin == "true" or "exposed" in run.start or (run.has_ledger and self._may_swap())
-            if has_digest or call.readonly or run.checkpoint.holds:
+            has_digest = begin == "true" or "exposed" in run.start or swaps.needs_digest(run)
+            if self._signature or has_digest or call.readonly or run.checkpoint.holds:
                 self._description = self._describe_call(has_digest)
                 fields += self._description
         if run.resources.settings.get("record_arguments", True):
@@ -157,11 +162,6 @@ class Step:
         holdback = run.link.holdback
         if holdback is not None and run.has_ledger and not run.tasks.is_unordered:
             holdback.amendments[self._request] = self._describe_again
-
-    def _may_swap(self) -> bool:
-        """Whether a replay could give this call the key of another."""
-        tasks, start = self.call.run.tasks, self.call.run.start
-        return tasks.is_unordered or (tasks.is_concurrent and bool(start.get("replay") or "recovery" in start))
 
     def _describe_again(self, header: str) -> str:
         """A task had raised just before this call."""
@@ -184,15 +184,11 @@ class Step:
 
     def _ledger_fields(self) -> str:
         call, run = self.call, self.call.run
-        fields = ',"readonly":true' if call.readonly else ""
+        fields = self._signature + swaps.fields(call) + ',"readonly":true' * call.readonly
         if call.is_optional:
             fields += ',"optional":true'
         if call.is_marker:
             fields += ',"marker":true'
-        if run.tasks.is_unordered:
-            fields += ',"unordered":true'
-        if run.tasks.has_hash_order and run.start.get("replay") and not self._takes_process_state():
-            fields += ',"hashed":true'
         if call.compensation is not None and (intent := intents.describe(call)):
             fields += f',"intent":{intent}'
         is_exposed = "exposed" in run.start
@@ -207,13 +203,6 @@ class Step:
         if request.tokens:
             fields += f',"tokens":{json.dumps(sorted(request.tokens))}'
         return fields
-
-    def _takes_process_state(self) -> bool:
-        """Whether an argument, such as `ctx.loaded` or a global cache, may rightly differ in another process."""
-        call = self.call
-        known = Residents(call.run, call.function)
-        values = (*call.arguments, *call.keywords.values(), *captured(call.function))
-        return any(type(it).__hash__ is None and (it is call.run.loaded or known.path(it)) for it in values)
 
     def _conclude(self, header: Header, body: Body) -> None:
         """Uses only what was recorded, so that the first run and a replay behave alike."""

@@ -66,6 +66,9 @@ class Progress:
         """The file of the role's function. The lines that a checkpoint names are valid only while it is unchanged."""
         self.crashed: set[str] = set()
         """The members of pools that `ctx.dispatch` has seen crash."""
+        self.patches: tuple[str, ...] = ()
+        """The names for which `ctx.patched` has returned True."""
+        self._patch_calls: dict[str, int] = {}
         self._start = start
         self._occurrences: dict[str, int] = {}
         self._stable_round = 0
@@ -107,12 +110,29 @@ class Progress:
         """Returns the next key for a step or timer."""
         occurrence = self._occurrences[name] = self._occurrences.get(name, 0) + 1
         if not name.isascii() or len(name) > _MAX_NAME_BYTES:
-            name = printable(name)
-            if len(name.encode()) > _MAX_NAME_BYTES:
-                name = self._digest(name).hex()
+            name = self._key_name(name)
         # A hidden round has used the keys that the next one would have.
         round = f"{self._round()}.{self.taken}" if self.taken else self._round()
         return f"{round}/{name}/{occurrence}"
+
+    def _key_name(self, name: str) -> str:
+        name = printable(name)
+        return self._digest(name).hex() if len(name.encode()) > _MAX_NAME_BYTES else name
+
+    def has_passed(self, key: str) -> bool:
+        """Whether the role has used this key, or is in a later round."""
+        round, _, rest = key.partition("/")
+        name, _, occurrence = rest.rpartition("/")
+        round = round.partition(".")[0]
+        if not (round.isdecimal() and occurrence.isdecimal()):
+            return True
+        counts = (count for its, count in self._occurrences.items() if self._key_name(its) == name)
+        return (int(round), int(occurrence)) <= (self._round(), self._occurrences.get(name) or next(counts, 0))
+
+    def count_patch(self, name: str) -> tuple[int, int]:
+        """Returns the place of a call of `ctx.patched`."""
+        self._patch_calls[name] = self._patch_calls.get(name, 0) + 1
+        return self.checkpoint_calls, self._patch_calls[name]
 
     def task_hash(self) -> int:
         """Returns the hash of the role's next task. It differs between roles, because asyncio has a set of all tasks."""
@@ -162,6 +182,7 @@ class Progress:
         Returns False if it repeats the call that saved the restored checkpoint, or one on the way there.
         """
         self._tasks = 0
+        self._patch_calls.clear()
         if self._start.get("stable_keys") and (self._occurrences or not self._stable_round):
             self._stable_round += 1
             self._occurrences.clear()
@@ -237,6 +258,8 @@ class Progress:
             "random": random,
             "compensations": compensations,
         }
+        if self.patches:
+            record["patches"] = sorted(self.patches)
         if self._start.get("stable_keys"):
             record["round"] = self._stable_round
         content_type, parts = codecs.check_size(exact.encode(record, set_order=True), "the checkpoint")
@@ -251,6 +274,7 @@ class Progress:
         record = exact.decode(content_type, body)
         self._stable_round = record.get("round", record["calls"])
         self.checkpoint_calls = self._saved_calls = record["calls"]
+        self.patches = tuple(record.get("patches", ()))
         self.crashed = set(record.get("crashed", ()))
         self._loop_comes_first = record["loop_comes_first"]
         self.taken, self.dispatching = record["taken"], record["dispatching"]

@@ -8,13 +8,16 @@ import sys
 from functools import lru_cache
 
 from ...roles import Role
-from .tasks import Tasks
+from ..replay.tasks import Tasks
 
 _SET_NAMES = frozenset(("set", "frozenset", "Set", "FrozenSet", "AbstractSet"))
 
 
 def watch(tasks: Tasks, role: Role) -> None:
-    """Makes the agent stop a replay that swaps two steps or, if the role uses sets, that changes a step's arguments."""
+    """Makes the agent stop a replay that swaps two steps or, if the role uses sets, that changes a step's arguments.
+
+    Release 0.4 did so for attached workers. It applies to its journals, and to apps that do not set `on_change`.
+    """
     is_random, uses_sets = bool(sys.flags.hash_randomization), _uses_sets(role)
     tasks.is_unordered |= is_random or uses_sets
     tasks.has_hash_order = is_random and uses_sets and role.is_deterministic

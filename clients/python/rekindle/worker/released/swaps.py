@@ -1,0 +1,28 @@
+"""The fields by which an agent detects swapped steps in a journal without signatures."""
+
+from __future__ import annotations
+
+from ..replay.run import RoleRun
+from ..steps.call import Call
+from ..steps.fingerprint import captured
+from ..steps.residents import Residents
+
+
+def needs_digest(run: RoleRun) -> bool:
+    """Whether a replay could give a call the key of another, and no signature would show it."""
+    is_replay = bool(run.start.get("replay") or "recovery" in run.start)
+    return run.has_ledger and run.has_unsigned and (run.tasks.is_unordered or (run.tasks.is_concurrent and is_replay))
+
+
+def fields(call: Call) -> str:
+    """Its part of the `call` object in a `step` frame."""
+    run = call.run
+    is_hashed = run.tasks.has_hash_order and run.start.get("replay") and not _takes_process_state(call)
+    return ',"unordered":true' * run.tasks.is_unordered + ',"hashed":true' * bool(is_hashed)
+
+
+def _takes_process_state(call: Call) -> bool:
+    """Whether an argument, such as `ctx.loaded` or a global cache, may rightly differ in another process."""
+    known = Residents(call.run, call.function)
+    values = (*call.arguments, *call.keywords.values(), *captured(call.function))
+    return any(type(it).__hash__ is None and (it is call.run.loaded or known.path(it)) for it in values)

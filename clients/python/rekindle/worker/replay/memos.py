@@ -1,0 +1,35 @@
+"""Facts that the agent keeps for the role's later instances."""
+
+from __future__ import annotations
+
+import json
+
+from ..transport import Header
+from ..transport.link import Link
+
+
+class Memos:
+    """The first value of a key stays. An agent below feature level 8 keeps none."""
+
+    __slots__ = ("_link", "_values", "is_supported")
+
+    def __init__(self, link: Link, matching: Header | None) -> None:
+        self.is_supported = matching is not None
+        self._link = link
+        self._values: dict[str, str] = (matching or {}).get("memos", {})
+
+    def get(self, key: str) -> str | None:
+        """The value that an earlier instance has stored, or a lasting one of this instance."""
+        return self._values.get(key)
+
+    def put(self, key: str, value: str, lasting: bool = False) -> None:
+        """Stores a value until the role's next checkpoint or, with `lasting`, until the session ends."""
+        if self.is_supported and key not in self._values:
+            if lasting:
+                self._values[key] = value
+            self._link.write(json.dumps({"type": "memo", "key": key, "value": value, "lasting": lasting}))
+
+    def dispute(self, key: str) -> None:
+        """Precedes a stopped replay. Later instances find the key if an operator accepts the change."""
+        if self.is_supported:
+            self._link.write(json.dumps({"type": "memo", "key": key, "value": "accepted", "disputed": True}))

@@ -1,0 +1,62 @@
+"""Decides `ctx.patched` from what the agent says is recorded.
+
+The call sends no request and does not yield, so adding or removing it leaves the order of a role's tasks as it is.
+"""
+
+from __future__ import annotations
+
+from ..transport import Header
+from .checkpoints.progress import Progress
+from .lineage import ANSWERS, reaches
+from .memos import Memos
+
+
+class Recorded:
+    """Counts down what the instance has to repeat."""
+
+    __slots__ = ("_keys", "_peer", "_sends", "answers", "is_replaying", "outputs")
+
+    def __init__(self, matching: Header | None) -> None:
+        recorded = (matching or {}).get("recorded", {})
+        self.is_replaying = bool(recorded)
+        """The agent may be waiting to learn that the instance is blocked."""
+        self.answers: int = recorded.get("answers", 0)
+        self.outputs: int = recorded.get("outputs", 0)
+        self._peer: str = recorded.get("peer", "")
+        self._sends: int = recorded.get("sends", 0)
+        self._keys: list[str] = recorded.get("keys", [])
+
+    def note_frame(self, kind: str) -> None:
+        """Counts a frame that the role is about to see."""
+        if kind in ANSWERS and self.answers:
+            self.answers -= 1
+        elif kind in ANSWERS or kind == "run":
+            self.answers = self.outputs = self._sends = 0
+            self.is_replaying = False
+
+    def note_send(self, to: str) -> None:
+        """Counts a send."""
+        self._sends -= reaches(to, self._peer)
+
+    def note_cancel(self) -> None:
+        """The role's cleanup does not return to the requests that were open."""
+        self._keys = []
+
+    def is_repeated(self, progress: Progress) -> bool:
+        """Whether the role has made every recorded request again."""
+        return max(self.answers, self.outputs, self._sends) <= 0 and all(map(progress.has_passed, self._keys))
+
+
+def is_patched(name: str, progress: Progress, recorded: Recorded, memos: Memos) -> bool:
+    """Records the place of the first call that returns True."""
+    if name not in progress.patches:
+        place, key = progress.count_patch(name), f"patch/{name}"
+        if (marker := memos.get(key)) is not None:
+            if place < tuple(map(int, marker.split("/"))):
+                return False
+        elif memos.is_supported and recorded.is_repeated(progress):
+            memos.put(key, "/".join(map(str, place)), lasting=True)
+        else:
+            return False
+        progress.patches = (*progress.patches, name)
+    return True

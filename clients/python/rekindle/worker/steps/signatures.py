@@ -1,0 +1,184 @@
+"""Signs the requests for steps, children and questions, so that the agent can match a replay with its records."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+from collections.abc import Callable
+from functools import lru_cache, partial
+from itertools import islice
+from types import BuiltinFunctionType, FunctionType, MethodType
+from typing import Any, NamedTuple
+
+from ...errors import UsageError
+from ..replay.run import RoleRun
+from .call import Call
+from .digests import VERSION, Digests, digest, held, is_default
+
+ALL = ("*",)
+"""As `varies`, exempts all arguments."""
+
+_MAX_ENTRIES = 255
+_MAX_NAME_BYTES = 128
+_MAX_EXAMINED_TASKS = 32
+_ABSENT = object()
+_dump = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+
+
+class _Parameters(NamedTuple):
+    positional: tuple[str, ...]
+    rest: str
+    """The name of `*args`."""
+    keyword_only: tuple[str, ...]
+    defaults: dict[str, Any]
+
+
+class OpaqueCall(NamedTuple):
+    """The circumstances of a call whose signature is incomplete."""
+
+    delivered: int
+    racers: frozenset[object]
+    """The tasks that were waiting for a thread, a timer or I/O."""
+
+
+def check_varies(names: object, function: Callable[..., Any]) -> tuple[str, ...]:
+    """Returns the option `varies` of a step.
+
+    Raises:
+        UsageError: It is not a list of the function's parameters, or of their fields.
+    """
+    if not isinstance(names, list | tuple | set | frozenset) or not all(isinstance(name, str) for name in names):
+        raise UsageError(f'`varies` must be a list of parameter names, such as ["body"], but is {names!r}')
+    parameters = inspect.signature(function).parameters
+    known = [*parameters, *(name for name, _ in held(function))]
+    takes_any = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
+    for name in names:
+        if len(name.encode()) > _MAX_NAME_BYTES or not (takes_any or name.partition(".")[0] in known):
+            raise UsageError(f"`varies` names `{name}`, but the step's parameters are: {', '.join(known) or 'none'}")
+    is_all_keywords = any(it.kind is it.VAR_KEYWORD and it.name in names for it in parameters.values())
+    return tuple(sorted(names)) + ("**",) * is_all_keywords
+
+
+def of_value(run: RoleRun, name: str, value: Any) -> dict[str, Any]:
+    """The fields that a child's input or a question's subject adds to its frame."""
+    if not run.signs:
+        return {}
+    digests = Digests(run)
+    digests.add(name, value)
+    return {"signature": _signature(run, digests)}
+
+
+def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> str:
+    """Returns JSON. `opaque_calls` has the instance's last such call of each name."""
+    function, arguments, keywords = call.function, call.arguments, call.keywords
+    while isinstance(function, partial):
+        function, arguments, keywords = function.func, (*function.args, *arguments), function.keywords | keywords
+    digests = Digests(call.run, function, call.varies)
+    _add_arguments(digests, function, arguments, keywords, "**" in call.varies)
+    for name, value in held(function):
+        digests.add_held(name, value)
+    if not isinstance(function, FunctionType | MethodType | BuiltinFunctionType):
+        digests.add_held("self", function)
+    if not call.is_declared:
+        digests.add_code(function)
+    signature = _signature(call.run, digests)
+    if call.varies:
+        signature["varies"] = [*call.varies, *(keywords.keys() - digests.columns.keys() if "**" in call.varies else ())]
+    if call.varies == ALL:
+        signature.pop("opaque", None)
+        signature.pop("code", None)
+    elif digests.is_opaque and call.run.tasks.is_concurrent:
+        signature |= _order(call, opaque_calls)
+    return _dump(signature)
+
+
+def _signature(run: RoleRun, digests: Digests) -> dict[str, Any]:
+    entries = [(_short(name), digest(column), name not in digests.required) for name, column in digests.columns.items()]
+    if len(entries) > _MAX_ENTRIES:
+        entries[_MAX_ENTRIES:] = [("…", digest([entry for entry in entries[_MAX_ENTRIES:] if not entry[2]]), False)]
+    signature: dict[str, Any] = {"version": VERSION, "arguments": entries}
+    if digests.code:
+        signature["code"] = digest(digests.code)
+    if digests.is_opaque:
+        signature["opaque"] = True
+    if run.pauses_on_change:
+        signature["pauses"] = True
+    return signature
+
+
+def _short(name: str) -> str:
+    if name.isascii() and len(name) <= _MAX_NAME_BYTES:
+        return name
+    encoded = name.encode(errors="backslashreplace")
+    return encoded.decode() if len(encoded) <= _MAX_NAME_BYTES else f"{encoded[:100].decode(errors='ignore')}…{digest(name):x}"
+
+
+def _add_arguments(
+    digests: Digests, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any], omits_extra: bool
+) -> None:
+    """By parameter, so that it does not matter how they are passed, or whether a default is spelled out."""
+    positional, rest, keyword_only, defaults = _parameters(function)
+    given = dict(zip(positional, arguments)) | keywords
+    for name in (*positional, *keyword_only):
+        default = defaults.get(name, _ABSENT)
+        if (value := given.pop(name, _ABSENT)) is not _ABSENT:
+            digests.add(name, value, default is not _ABSENT and is_default(value, default))
+        elif default is not _ABSENT and _is_constant(default, function):
+            digests.add_held(name, default)
+    if len(arguments) > len(positional):
+        digests.add(rest, arguments[len(positional) :])
+    for name in () if omits_extra else sorted(given):
+        # The keyword is part of what the function gets.
+        digests.add(name, [name, given[name]])
+
+
+def _is_constant(default: object, function: Any) -> bool:
+    """A nested function binds values through its defaults. Other mutable defaults are state of the process."""
+    return type(default).__hash__ not in (None, object.__hash__) or default is None or "<" in getattr(function, "__qualname__", "")
+
+
+def _parameters(function: Any) -> _Parameters:
+    if isinstance(function, MethodType):
+        unbound = _parameters(function.__func__)
+        return unbound._replace(positional=unbound.positional[1:])
+    if not isinstance(function, FunctionType):
+        return _inspect.__wrapped__(function)
+    if "<" not in function.__qualname__:
+        return _inspect(function)
+    if function.__dict__:
+        return _inspect.__wrapped__(function)
+    # Each call makes a new closure, and `inspect.signature` would cost as much as the rest of the request.
+    code, values = function.__code__, function.__defaults__ or ()
+    positional, end = code.co_varnames[: code.co_argcount], code.co_argcount + code.co_kwonlyargcount
+    rest = code.co_varnames[end] if code.co_flags & inspect.CO_VARARGS else "args"
+    defaults = dict(zip(reversed(positional), reversed(values))) | (function.__kwdefaults__ or {})
+    return _Parameters(positional, rest, code.co_varnames[code.co_argcount : end], defaults)
+
+
+@lru_cache(maxsize=4096)
+def _inspect(function: Callable[..., Any]) -> _Parameters:
+    try:
+        # What a built-in function declares differs between versions of Python.
+        parameters = [] if isinstance(function, BuiltinFunctionType) else [*inspect.signature(function).parameters.values()]
+    except (TypeError, ValueError):
+        parameters = []
+    return _Parameters(
+        tuple(it.name for it in parameters if it.kind <= it.POSITIONAL_OR_KEYWORD),
+        next((it.name for it in parameters if it.kind is it.VAR_POSITIONAL), "args"),
+        tuple(it.name for it in parameters if it.kind is it.KEYWORD_ONLY),
+        {it.name: it.default for it in parameters if it.default is not it.empty},
+    )
+
+
+def _order(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, str]:
+    """How the call relates to the last opaque one of its name."""
+    run = call.run
+    racers = frozenset(filter(run.tasks.waits_for_process, islice(run.tasks.running, _MAX_EXAMINED_TASKS)))
+    last = opaque_calls.pop(call.name, None)
+    opaque_calls[call.name] = OpaqueCall(run.delivered, racers)
+    if len(opaque_calls) > _MAX_ENTRIES:
+        del opaque_calls[next(iter(opaque_calls))]
+    if last is not None and asyncio.current_task(run.loop) in last.racers:
+        return {"order": "raced"}
+    return {"order": "batch"} if last is not None and last.delivered == run.delivered else {}
