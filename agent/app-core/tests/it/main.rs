@@ -4,6 +4,7 @@ mod agent;
 mod attached;
 mod audit;
 mod delegates;
+mod edits;
 mod jobs;
 mod races;
 mod remnants;

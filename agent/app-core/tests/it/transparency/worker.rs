@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use rekindle_statemachine::apps::journal::{BACKOFF_KEY, Verdict};
 use rekindle_statemachine::apps::payload::JSON;
+use rekindle_statemachine::apps::rollback::signature::{Argument, Signature};
 use rekindle_wire::frames::{CallInfo, FromWorker, LedgerInfo, Take, ToWorker, Undo};
 
 use super::outside::{Life, Outside, Path, Request, intern, merge};
@@ -385,7 +386,7 @@ impl Instance {
         if kind == Kind::Child {
             outside.requests.push(call.request.clone());
             let call = FromWorker::Call {
-                signature: None,
+                signature: Some(Box::new(signature(&text))),
                 started: None,
                 request: Some(self.await_answer(Pending::Call(call))),
                 name: key.replace('/', "-"),
@@ -412,6 +413,7 @@ impl Instance {
             readonly: action.kind == Kind::Read,
             intent: outside.requests.len().to_string(),
             tokens: token.iter().cloned().collect(),
+            signature: Some(Box::new(signature(text))),
             ..CallInfo::default()
         };
         outside.requests.push(call.request.clone());
@@ -502,4 +504,10 @@ impl Instance {
     fn emit(&mut self, header: FromWorker, body: &(impl ToString + ?Sized)) {
         self.out.push_back((header, body.to_string().into()));
     }
+}
+
+/// A deterministic role repeats its requests, so any pause for a change is needless.
+fn signature(text: &str) -> Signature {
+    let digest = text.bytes().fold(0_u64, |digest, byte| digest.wrapping_mul(257).wrapping_add(byte.into()));
+    Signature { arguments: vec![Argument("text".to_owned(), digest, false)], pauses: true, ..Signature::default() }
 }
