@@ -505,6 +505,9 @@ pub struct CallInfo {
     /// The role uses sets whose order differs between processes, so a replay must repeat the recorded `digest`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hashed: bool,
+    /// A digest of the attributes that `request` omits as a client's bookkeeping. From feature level 8 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hidden: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub signature: Option<Box<Signature>>,
 }

@@ -193,8 +193,8 @@ impl Record {
     fn uses_matching(&self) -> bool {
         let Record::Rollback(change) = self else { return false };
         match &**change {
-            Change::Call { call, .. } => call.signature.is_some(),
-            Change::Ledger(Decision::Claim { call, .. }) => call.signature.is_some(),
+            Change::Call { call, .. } => call.uses_matching(),
+            Change::Ledger(Decision::Claim { call, .. }) => call.uses_matching(),
             change => matches!(change, Change::Ledger(Decision::Replay { .. })),
         }
     }

@@ -216,12 +216,23 @@ impl CallLog {
             );
             reporter.log(request.role, "warning", text, env);
         }
+        let hidden = request.call.hidden.zip(leftover.call.hidden);
+        let hides_difference = is_effect && hidden.is_some_and(|(own, its)| own != its);
+        if hides_difference {
+            let text = format!(
+                "{} counts as the call before the rollback, and is reported: a client that it uses has other attributes \
+                 now\nhint: pass the values that decide the effect as arguments, and keep clients in the process",
+                request.call.describe()
+            );
+            reporter.log(request.role, "warning", text, env);
+        }
         let overtaken =
             self.before(&index.orphans, leftover).take_while(|_| is_effect && !index.undisturbed.is_empty());
         let overtaken: BTreeSet<RoleId> =
             overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
         let has_happened = is_effect || (is_taken && !self.may_be_retried(id));
-        let keeps_report = is_unverified || leftover.is_disturbed || self.is_overtaken(&request, leftover);
+        let keeps_report =
+            is_unverified || hides_difference || leftover.is_disturbed || self.is_overtaken(&request, leftover);
         let Request { role, key, call, .. } = request;
         let mut call = if role == id.0 { continuation(call, &key, leftover, has_happened) } else { call };
         call.is_reported = is_effect && (keeps_report || leftover.call.is_reported);

@@ -45,6 +45,7 @@ pub(super) fn step(track: &Track, step: &Step, execution: String) -> Call {
     Call {
         request: info.request.clone().map(digest_of),
         signature: info.signature.clone(),
+        hidden: info.hidden.clone().map(digest_of),
         is_opaque: info.opaque,
         is_unordered: info.unordered,
         is_readonly: info.readonly && !call.has_compensation,

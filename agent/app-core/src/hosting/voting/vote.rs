@@ -106,6 +106,7 @@ fn compared(header: &FromWorker) -> FromWorker {
             *preview = None;
             if let Some(call) = call {
                 (call.intent, call.request, call.signature) = (String::new(), None, None);
+                call.hidden = None;
             }
         }
         FromWorker::Send { place, .. } => *place = None,

@@ -26,7 +26,10 @@ impl Request {
     /// Checks the frame's signature, and fills in the parts that the agent provides.
     pub(super) fn new(mut header: FromWorker, body: Payload, env: &Env, build: Option<u64>) -> Result<Self, String> {
         let (slot, app) = match &mut header {
-            FromWorker::Step { call: Some(call), .. } => (&mut call.signature, None),
+            FromWorker::Step { call: Some(call), .. } => {
+                call.hidden.take_if(|_| !env.has_matching);
+                (&mut call.signature, None)
+            }
             FromWorker::Call { signature, app, .. } => (signature, Some(app)),
             FromWorker::Listen { signature, .. } => (signature, None),
             _ => (&mut None, None),

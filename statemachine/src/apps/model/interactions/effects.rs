@@ -208,6 +208,9 @@ pub struct Call {
     /// What a replay has to request. Absent below level 8, and from the workers of earlier releases.
     #[serde(skip_serializing_if = "is_default")]
     pub signature: Option<Box<Signature>>,
+    /// A digest of what `request` omits. A claim with another one is reported. Absent below level 8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hidden: Option<u64>,
 }
 
 /// The numbers of a session's rollbacks and of a role's messages so far.
@@ -221,6 +224,11 @@ pub struct Moment {
 impl Call {
     pub fn bytes(&self) -> usize {
         size_of::<u64>() * 16 + self.name.len() + self.shown.len() + self.intent.len() + self.signature_bytes()
+    }
+
+    /// Whether it has a field of feature level 8.
+    pub(crate) fn uses_matching(&self) -> bool {
+        self.signature.is_some() || self.hidden.is_some()
     }
 
     pub(crate) fn signature_bytes(&self) -> usize {

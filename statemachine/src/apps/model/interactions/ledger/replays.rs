@@ -6,7 +6,7 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::Standing;
-use crate::apps::model::{AffectedStep, Consent, Fate, Rollbacks, limits};
+use crate::apps::model::{AffectedStep, Call, Consent, Fate, Rollbacks, limits};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -83,7 +83,7 @@ impl Rollbacks {
     /// Whether it holds anything that level 7 does not have.
     pub(crate) fn uses_matching(&self) -> bool {
         let calls = self.effects.values().flat_map(|it| it.calls.values());
-        calls.chain(self.leftovers().map(|(.., it)| &it.call)).any(|call| call.signature.is_some())
+        calls.chain(self.leftovers().map(|(.., it)| &it.call)).any(Call::uses_matching)
             || self.effects.values().any(|it| it.replays.is_some())
             || self.reports.iter().any(|it| it.fate == Fate::Changed)
     }
