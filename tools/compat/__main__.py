@@ -9,13 +9,14 @@ from pathlib import Path
 from tools.cluster import ClusterError
 
 from . import record
-from .stored import app_log, data_directories
+from .stored import app_log, data_directories, embedded_directories
 
 
 def check(binary: Path, only: list[str]) -> int:
     """Prints every break, and returns the exit status."""
     checks: dict[str, Callable[[Path], list[str]]] = {name: partial(record.check, name) for name in record.SURFACES}
-    checks.update({f"data-{name}": partial(data_directories.check, name) for name in data_directories.releases()})
+    for kind, stored in (("data", data_directories), ("embedded", embedded_directories)):
+        checks.update({f"{kind}-{name}": partial(stored.check, name) for name in stored.releases()})
     if unknown := set(only) - set(checks):
         sys.exit(f"error: no such check: {', '.join(sorted(unknown))}\nhint: choose from {', '.join(checks)}")
     failed = False
@@ -43,6 +44,7 @@ def main() -> int:
     recording.add_argument("only", nargs="*", help="record only these surfaces")
     writers = {
         "write-data": "have a release write the data directories that `check` opens",
+        "write-embedded": "have a release write the project directory with an embedded cluster that `check` opens",
         "write-log": "have a release write the log of app commands that the state machine's tests replay",
     }
     for name, description in writers.items():
@@ -59,6 +61,8 @@ def main() -> int:
             record.extend(surface, arguments.binary)
     elif arguments.command == "write-log":
         app_log.write(arguments.commit, arguments.binary)
+    elif arguments.command == "write-embedded":
+        embedded_directories.write(arguments.commit, arguments.binary)
     else:
         data_directories.write(arguments.commit, arguments.binary)
     return 0

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from .surfaces import apps, behaviour, cli, files, protobuf, python_sdk, typescript_sdk, workflows
+from .surfaces import apps, attached, behaviour, cli, files, protobuf, python_sdk, sql, typescript_sdk, workflows
 
 DIRECTORY = Path(__file__).parent / "baseline"
 SURFACES: dict[str, Callable[[Path, set[str]], set[str]]] = {
@@ -15,11 +15,13 @@ SURFACES: dict[str, Callable[[Path, set[str]], set[str]]] = {
     "behaviour": behaviour.observe,
     "apps": apps.observe,
     "workflows": workflows.observe,
+    "attached": attached.observe,
+    "sql": sql.observe,
 }
 # An optional key of a live session can depend on the moment of the query. A fact is recorded if every run shows it, and
 # holds if any run does.
-_RECORDING_RUNS = {"behaviour": 8, "apps": 4, "workflows": 4}
-_CHECKING_RUNS = {"behaviour": 3, "apps": 3}
+_RECORDING_RUNS = {"behaviour": 8, "apps": 4, "workflows": 4, "attached": 4}
+_CHECKING_RUNS = {"behaviour": 3, "apps": 3, "workflows": 3, "attached": 3}
 
 
 def load(surface: str) -> set[str]:

@@ -12,7 +12,7 @@ from typing import Any
 from tools.cluster import until
 
 from ..scratch import LONG_LEASE, Scratch, scratch
-from . import app_sessions, node_files, sessions, workflow_sessions
+from . import app_sessions, ledger_sessions, node_files, services, sessions, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[3] / "statemachine/tests/formats/releases"
 _TRACE = {"TRACEPARENT": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "TRACESTATE": "vendor=1"}
@@ -67,6 +67,7 @@ def write(commit: str, binary: Path) -> None:
         _upgrade(cluster, recorder)
         _annex(cluster)
         _workflows(cluster, recorder)
+        _attached(cluster, recorder)
         _protocols(cluster, recorder.snapshot)
         recorder.restart_node("--archive-after=1s")
         node_files.wait_until_archived(cluster)
@@ -148,6 +149,26 @@ def _workflows(cluster: Scratch, recorder: _Recorder) -> None:
         sessions.wait_for_status(cluster, session, "completed")
     for session in ("permit-awaited", "key-queued"):
         sessions.wait_for_status(cluster, session, "completed")
+
+
+def _attached(cluster: Scratch, recorder: _Recorder) -> None:
+    """Takes a snapshot with ledgers and two versions, and then undoes the newer version, whose session moves to the older."""
+    hold = cluster.directory / cluster.write("hold", "")
+    cluster.query("cluster", "token", "create", "billing", "worker-token", "--worker=billing", "--role=draws")
+    services.serve(cluster, "v1")
+    ledger_sessions.create(cluster, ledger_sessions.PYTHON)
+    services.serve(cluster, "v2")
+    sessions.start(cluster, "billing.portable", "portable")
+    sessions.wait_for_question(cluster, "portable")
+    recorder.snapshot()
+
+    cluster.stop("v2")
+    hold.unlink()
+    sessions.approve(cluster, "portable")
+    ledger_sessions.resume(cluster, ledger_sessions.PYTHON, recorder.web)
+    for session in ("portable", *ledger_sessions.PYTHON):
+        sessions.wait_for_status(cluster, session, "completed")
+    cluster.stop("v1")
 
 
 def _protocols(cluster: Scratch, snapshot: Callable[[], None]) -> None:

@@ -1,7 +1,8 @@
 """Data directories that released commits wrote, and the check that a build continues from them.
 
 Each archive holds a node and an agent that were killed with one session completed and another one running. From 9339f13e on
-it also holds the sessions of `app_sessions`, and from be91d4be on those of `workflow_sessions`.
+it also holds the sessions of `app_sessions`, from be91d4be on those of `workflow_sessions`, and from fe7b329e on those of
+`ledger_sessions`.
 """
 
 import errno
@@ -16,13 +17,14 @@ from tempfile import NamedTemporaryFile
 from tools.cluster import until
 
 from ..scratch import LONG_LEASE, WORKLOAD, Scratch, deployment, scratch
-from . import app_sessions, node_files, workflow_sessions
+from . import app_sessions, ledger_sessions, node_files, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[1] / "data"
 # It has no steps, outputs, borders or feature levels.
 FIRST_RELEASE = "2a9648d"
 _WITHOUT_APPS = {FIRST_RELEASE, "ad7c4eb"}
 _WITHOUT_WORKFLOWS = {*_WITHOUT_APPS, "9339f13e"}
+_WITHOUT_LEDGERS = {*_WITHOUT_WORKFLOWS, "be91d4be"}
 # A node's data names its address, so this one is fixed, and checks on one machine take turns.
 _ENDPOINT = "127.85.0.1:17101"
 # For role A to reach its next checkpoint and finish the step after it. `check` fails on an archive for which this was too short.
@@ -30,9 +32,9 @@ _SETTLE_S = 2
 _LOCK_INTERVAL_S = 0.1
 
 
-def releases() -> list[str]:
+def releases(directory: Path = DIRECTORY) -> list[str]:
     """The commits that have an archive."""
-    return sorted(path.name.removesuffix(".tar.xz") for path in DIRECTORY.glob("*.tar.xz"))
+    return sorted(path.name.removesuffix(".tar.xz") for path in directory.glob("*.tar.xz"))
 
 
 def write(commit: str, binary: Path) -> None:
@@ -68,15 +70,24 @@ def write(commit: str, binary: Path) -> None:
             workflow_sessions.create_assistants(cluster)
             workflow_sessions.create(cluster, web)
             names += workflow_sessions.FILES
+        if commit not in _WITHOUT_LEDGERS:
+            workflow_sessions.deploy(cluster, "billing")
+            ledger_sessions.create(cluster, ledger_sessions.PYTHON)
         time.sleep(_SETTLE_S)
         (status,) = cluster.query("cluster", "status")
         for process in processes:
             process.kill()
             process.wait()
         cluster.write("level", str(status.get("level", 1)))
-        with tarfile.open(DIRECTORY / f"{commit}.tar.xz", "w:xz") as archive:
-            for name in names:
-                archive.add(cluster.directory / name, name, filter=_essential)
+        pack(cluster, names, DIRECTORY / f"{commit}.tar.xz")
+
+
+def pack(cluster: Scratch, names: list[str], file: Path) -> None:
+    """Writes an archive with these files and directories of the cluster."""
+    file.parent.mkdir(exist_ok=True)
+    with tarfile.open(file, "w:xz") as archive:
+        for name in names:
+            archive.add(cluster.directory / name, name, filter=_essential)
 
 
 def check(commit: str, binary: Path) -> list[str]:
@@ -109,6 +120,9 @@ def check(commit: str, binary: Path) -> list[str]:
             expectations |= app_sessions.complete(cluster)
         if commit not in _WITHOUT_WORKFLOWS:
             expectations |= workflow_sessions.complete(cluster, web)
+        if commit not in _WITHOUT_LEDGERS:
+            ledger_sessions.resume(cluster, ledger_sessions.PYTHON, web)
+            expectations |= ledger_sessions.judge(cluster, ledger_sessions.PYTHON)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
 
 

@@ -10,11 +10,15 @@ from tools.cluster import until
 from ..scratch import WORKLOAD, Scratch
 
 
-def deploy(cluster: Scratch, file: str, *flags: str) -> None:
-    """Deploys a copy of an app in the workload, so that the upload has nothing else of this checkout."""
-    name = Path(file).parent
+def copy_workload(cluster: Scratch, name: str) -> None:
+    """Copies a directory of the workload to the working directory of the commands."""
     ignored = shutil.ignore_patterns("__pycache__")
     shutil.copytree(WORKLOAD / name, cluster.directory / name, ignore=ignored, dirs_exist_ok=True)
+
+
+def deploy(cluster: Scratch, file: str, *flags: str) -> None:
+    """Deploys a copy of an app in the workload, so that the upload has nothing else of this checkout."""
+    copy_workload(cluster, Path(file).parent.name)
     cluster.query("deploy", file, *flags)
 
 
@@ -42,6 +46,11 @@ def wait_for_question(cluster: Scratch, session: str) -> int:
     """The number of the session's first open question, once it has one."""
     questions = until(lambda: show(cluster, session).get("questions"), f"a question of `{session}`")
     return int(questions[0]["number"])
+
+
+def wait_for_step(cluster: Scratch, session: str, step: str) -> None:
+    """Waits until the file `steps` has this effect."""
+    until(lambda: step in steps(cluster.directory / "steps", session), f"`{step}` in `{session}`")
 
 
 def approve(cluster: Scratch, session: str) -> None:

@@ -1,6 +1,6 @@
 """The sessions of feature level 6 in a release's data directory: how the release leaves them, and how a build must continue them.
 
-Their workers run on the Python that runs the check, with its agent frameworks. One session's rollback needs a lambda that the release
+Their workers run on the Python that runs the check, with its agent frameworks. One session's rollback needs a lambda that be91d4be
 stored as bytecode. Under another minor version of Python, that session must pause and name the cause; all others must still finish.
 """
 
@@ -19,7 +19,7 @@ from ..scratch import Scratch, http
 from . import sessions
 
 # What these sessions add to an archive.
-FILES = ["blobs", "steps", "python-version"]
+FILES = ["blobs", "steps"]
 _PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 _ASSISTANTS = ["pydantic-ai", "openai-agents", "langgraph"]
 _TEAMS = {
@@ -88,7 +88,6 @@ def deploy(cluster: Scratch, app: str, *flags: str) -> None:
     cluster.environment = usual | {"REKINDLE_PYTHON": str(cluster.directory / "python/bin/python3")}
     sessions.deploy(cluster, f"front-desk/{app}.py", *flags)
     cluster.environment = usual
-    cluster.write("python-version", _PYTHON_VERSION)
 
 
 def create_finished(cluster: Scratch, session: str) -> None:
@@ -107,7 +106,7 @@ def create(cluster: Scratch, web: str) -> None:
     for session, variant in _TEAMS.items():
         sessions.start(cluster, "desk.team", session, "--input", json.dumps(variant))
     sessions.start(cluster, "desk.payment", "permit-held", "--key=ada")
-    _wait_for_step(cluster, "permit-held", "charge")
+    sessions.wait_for_step(cluster, "permit-held", "charge")
     sessions.start(cluster, "desk.payment", "permit-awaited", "--key=bob", "--priority=-1")
     sessions.start(cluster, "desk.payment", "key-queued", "--key=ada", "--priority=2")
 
@@ -119,8 +118,8 @@ def create(cluster: Scratch, web: str) -> None:
     sessions.wait_for_status(cluster, "callbacks", "waiting")
     _call_back(cluster, web, 2)
 
-    _wait_for_step(cluster, "rewound", "undo quote")
-    _wait_for_step(cluster, "during-rollback", "undo open")
+    sessions.wait_for_step(cluster, "rewound", "undo quote")
+    sessions.wait_for_step(cluster, "during-rollback", "undo open")
     until(lambda: sessions.outputs(cluster, "at-checkpoint"), "the planner's checkpoint to be stable")
     for session in [*asking, "fork", "at-checkpoint"]:
         sessions.wait_for_question(cluster, session)
@@ -144,7 +143,9 @@ def complete(cluster: Scratch, web: str) -> dict[str, bool]:
         sessions.wait_for_status(cluster, session, "completed", "failed", "cancelled", "paused")
 
     ends = dict(_ENDS)
-    if (recorded := (cluster.directory / "python-version").read_text()) != _PYTHON_VERSION:
+    # Only an archive with bytecode has this file.
+    version = cluster.directory / "python-version"
+    if version.exists() and (recorded := version.read_text()) != _PYTHON_VERSION:
         print(f"note: `lambda-rollback` has bytecode of Python {recorded}, so it must pause under {_PYTHON_VERSION}")
         ends["lambda-rollback"] = _End(_PLANNED, status="paused")
         reason = sessions.show(cluster, "lambda-rollback").get("reason") or ""
@@ -158,7 +159,7 @@ def complete(cluster: Scratch, web: str) -> dict[str, bool]:
 
     effects = sessions.effects(cluster.directory / "steps")
     uses = Counter(key for _, _, key in effects)
-    repeating = sorted({session for session, _, key in effects if uses[key] > 1})
+    repeating = sorted({session for session, _, key in effects if uses[key] > 1 and session in ends})
     interrupted = ["during-rollback", "permit-held"]
     expectations[f"an idempotency key recurs in {interrupted}, not {repeating}"] = repeating == interrupted
     return expectations
@@ -187,10 +188,6 @@ def _resume(cluster: Scratch, web: str) -> dict[str, bool]:
         cluster.query("session", "fork", session, f"--as={session}-fork", "--step=book")
     cluster.query("session", "cancel", "lambda-cancelled")
     return expectations
-
-
-def _wait_for_step(cluster: Scratch, session: str, step: str) -> None:
-    until(lambda: step in sessions.steps(cluster.directory / "steps", session), f"`{step}` in `{session}`")
 
 
 def _add(cluster: Scratch, item: int) -> Any:

@@ -47,6 +47,11 @@ class AppTour(Tour):
         for event, data in re.findall(r"^event: (\w+)\n(?:id: .*\n)?data: (.*)", text, re.MULTILINE):
             self.facts.update(json_facts(f"http `{name}` event `{event}` ", json.loads(data)))
 
+    def start_cluster(self) -> None:
+        """Starts a node and an agent."""
+        self.cluster.add_node("--metrics", self.metrics["node"], "--web", self.web, LONG_LEASE)
+        self.cluster.add_agent("west", "--metrics", self.metrics["agent"])
+
     def deploy(self, name: str, script: str, *files: str) -> None:
         """Starts a node and an agent, and deploys a script of the workload with further files of it."""
         app = self.cluster.directory / "app"
@@ -56,8 +61,7 @@ class AppTour(Tour):
         command = shlex.join([sys.executable, str(WORKLOAD / "raw-frames" / script)])
         (app / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         (app / name).chmod(0o755)
-        self.cluster.add_node("--metrics", self.metrics["node"], "--web", self.web, LONG_LEASE)
-        self.cluster.add_agent("west", "--metrics", self.metrics["agent"])
+        self.start_cluster()
         self.note(f"deploy app/{name}")
 
     def note_metrics(self, awaited: str) -> None:

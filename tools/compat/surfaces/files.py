@@ -65,6 +65,7 @@ otlp = "http://127.0.0.1:3"
 token_rate = 100
 web = "127.0.0.1:4"
 public_url = "http://127.0.0.1:4"
+allow_origin = ["http://127.0.0.1:5"]
 history_budget = "1GiB"
 archive_after = "1d"
 insecure = true

@@ -5,7 +5,7 @@ import pytest
 
 from tools.cluster import binary
 from tools.compat import record
-from tools.compat.stored import data_directories
+from tools.compat.stored import data_directories, embedded_directories
 
 BINARY = binary()
 
@@ -21,4 +21,11 @@ def test_the_recorded_facts_hold(surface):
 @pytest.mark.parametrize("release", data_directories.releases())
 def test_the_stored_sessions_of_a_release_finish(release):
     breaks = data_directories.check(release, BINARY)
+    assert not breaks, "\n".join(breaks)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", embedded_directories.releases())
+def test_the_embedded_sessions_of_a_release_finish(release):
+    breaks = embedded_directories.check(release, BINARY)
     assert not breaks, "\n".join(breaks)

@@ -106,11 +106,9 @@ class Instance:
                 self.write("idle", seen=self.seen)
 
 
-def serve(kind: type[Instance]) -> None:
-    agent = socket.socket(fileno=os.dup(int(os.environ["REKINDLE_WORKER_FD"])))
+def serve(agent: socket.socket, kind: type[Instance]) -> None:
     incoming = agent.makefile("rb")
     instances: dict[int, Instance] = {}
-    Instance(agent, 0).write("hello", protocol=2)
     while prefix := incoming.read(PREFIX.size):
         number, header_bytes, body_bytes = PREFIX.unpack(prefix)
         header, body = incoming.read(header_bytes), incoming.read(body_bytes)
@@ -123,7 +121,9 @@ def main(manifest: Header, kind: type[Instance]) -> None:
     if sys.argv[1] == "describe":
         Path(sys.argv[3]).write_text(json.dumps(manifest))
     else:
-        serve(kind)
+        agent = socket.socket(fileno=os.dup(int(os.environ["REKINDLE_WORKER_FD"])))
+        Instance(agent, 0).write("hello", protocol=2)
+        serve(agent, kind)
 
 
 if __name__ == "__main__":
