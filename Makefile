@@ -13,12 +13,14 @@ PYTEST := $(IN_VENV) python -m pytest
 RUST_TESTS := env $(IN_VENV) tools/scripts/test-rust.sh
 # `$(STAGE_BESIDE) NAME COMMAND -- OTHER` runs a stage in the CPU time that the other command leaves idle.
 STAGE_BESIDE := @tools/scripts/beside.sh tools/scripts/stage.sh
+# The latest release.
+PREVIOUS_COMMIT := fe7b329e
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
 .PHONY: run crawler build quick test test-slow build-tests test-rust test-python test-docs compat verify lint fmt-check clippy ruff lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
-.PHONY: test-python-versions test-typescript test-conformance lint-javascript setup-node site docs io-stages slow-io-stages
+.PHONY: test-python-versions test-previous test-typescript test-conformance lint-javascript setup-node site docs io-stages slow-io-stages
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
 # `--workspace` and an example select the same features as `make test`, which then reuses the compilation.
@@ -64,6 +66,7 @@ slow-io-stages:
 	$(STAGE) "slow Rust tests" $(RUST_TESTS) slow io
 	$(STAGE) "slow Python tests" env $(PYTEST) -n 4 -m "slow and not compose"
 	$(STAGE) "attached conformance" env CONFORMANCE_ATTACHED=1 $(PYTEST) clients/conformance/tests/test_scenarios.py -k "[python"
+	$(STAGE) "previous release" $(SUBMAKE) test-previous PREVIOUS_TESTS=
 	$(STAGE) "namespaces" $(SUBMAKE) jepsen
 	$(STAGE) "Compose" $(SUBMAKE) compose
 
@@ -110,6 +113,12 @@ docs: setup site
 # Fails if a program or a data directory of an earlier release would no longer work. The tests show that it can fail.
 compat: build venv setup-node
 	$(PYTEST) -n 2 tools/compat/tests
+
+# The previous release's own SDK tests; see tools/compat/previous/selection.toml. An empty PREVIOUS_TESTS selects the sample.
+PREVIOUS_TESTS ?= --whole
+test-previous: build venv setup-node
+	$(IN_VENV) python -m tools.compat.previous $(PREVIOUS_COMMIT) programs $(PREVIOUS_TESTS) -n 3
+	$(IN_VENV) python -m tools.compat.previous $(PREVIOUS_COMMIT) workers $(PREVIOUS_TESTS)
 
 # Changes no file. CI runs the same, then `test-slow`.
 verify: lint test corpus
@@ -200,7 +209,6 @@ jepsen: build
 
 # Upgrades a cluster under load from the previous release to this build, one process at a time, and back. Needs root.
 # Builds that release from git, with its own RocksDB, unless REKINDLE_PREVIOUS names its binary.
-PREVIOUS_COMMIT := be91d4be
 PREVIOUS := $(abspath $(TARGET))/release-$(PREVIOUS_COMMIT)
 REKINDLE_PREVIOUS ?= $(PREVIOUS)/target/debug/rekindle
 mixed-cluster: build $(REKINDLE_PREVIOUS)

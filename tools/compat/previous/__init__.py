@@ -1,0 +1,1 @@
+"""Runs the SDK tests of the previous release against a build."""
