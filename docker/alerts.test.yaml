@@ -6,6 +6,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'rekindle_app_sessions{job="nodes", instance="a", status="paused"}', values: 0x10 2x20}
+      - {series: 'rekindle_app_sessions_stranded{job="nodes", instance="a", app="shop"}', values: 0x10 2x20}
       - {series: 'rekindle_deployment_sessions_paused{job="nodes", instance="a"}', values: 0x31}
       - {series: 'rekindle_sessions_finished_total{job="nodes", instance="a", app="shop", status="completed"}', values: 0+9x31}
       - {series: 'rekindle_sessions_finished_total{job="nodes", instance="a", app="shop", status="failed"}', values: 0x20 1x10}
@@ -23,6 +24,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="RekindleSessionsPaused"}', value: 1}
+          - {labels: '{alertname="RekindleSessionsStranded"}', value: 1}
           - {labels: '{alertname="RekindleSessionsFailed"}', value: 1}
           - {labels: '{alertname="RekindleQueueOld"}', value: 1}
           - {labels: '{alertname="RekindleCertificateExpiring"}', value: 1}

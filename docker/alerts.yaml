@@ -10,6 +10,13 @@ groups:
         annotations:
           summary: "{{ $value }} sessions are paused until an operator resumes them"
           description: "`rekindle session list --status paused` shows the reasons."
+      - alert: RekindleSessionsStranded
+        expr: max by (job, app) (rekindle_app_sessions_stranded) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} sessions of {{ $labels.app }} have no worker that can run them"
+          description: "`rekindle session list --stranded` shows their versions and the causes."
       - alert: RekindleSessionsFailed
         expr: sum by (job, app, status) (increase(rekindle_sessions_finished_total{status=~"failed|timed_out"}[15m])) > 0
         labels: {severity: warning}

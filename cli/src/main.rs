@@ -69,7 +69,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     global.resolve_https();
     let _embedded = commands::apps::shared::discovery::redirect(&mut global, &command)?;
     match command {
-        Command::Worker(worker) => commands::apps::worker::run(&worker, &global),
+        Command::Worker(worker) => commands::apps::worker::run(&worker, &global, output),
         Command::Embedded(embedded) => commands::apps::shared::run(&embedded, &global, output),
         Command::Demo(demo) => commands::apps::demo::run(&demo, &global, output),
         Command::Init(init) => commands::apps::init::run(&init, output),

@@ -51,7 +51,9 @@ pub use storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
 /// The leader's decisions about apps that need no running node, for a cluster that is simulated in one thread.
 pub mod apps {
     pub use crate::services::apps::directives::Directives;
-    pub use crate::services::apps::revisions::manifest::local_revision;
+    pub use crate::services::apps::revisions::compatibility::count_finding;
+    pub use crate::services::apps::revisions::manifest::{local_revision, service_revision};
     pub use crate::services::apps::scheduler::children::child_starts;
     pub use crate::services::apps::scheduler::wakes;
+    pub use crate::services::apps::sessions::exports::Exported;
 }

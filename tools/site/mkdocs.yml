@@ -143,6 +143,7 @@ nav:
       - reference/worker-api.md
   - Reference:
       - reference/workflows.md
+      - reference/trials.md
       - reference/python-sdk.md
       - reference/python-values.md
       - api/python.md

@@ -221,7 +221,8 @@ pub(crate) enum AppSession {
     },
     /// Move an app session to the latest revision; a running one moves at the head of its next loop
     ///
-    /// An agent first replays the session against the new code, without running a step. The upgrade is refused if the replay differs.
+    /// An agent first replays the session against the new code, without running a step. The upgrade is refused if the replay differs,
+    /// or if the move needs an attached worker that is absent.
     #[command(mut_arg("session", id_or_filters))]
     Upgrade {
         session: Option<String>,
@@ -230,6 +231,18 @@ pub(crate) enum AppSession {
         /// Upgrade without replaying first
         #[arg(long)]
         force: bool,
+    },
+    /// Write app sessions to files, which `rekindle.testing.replay` replays against new code
+    ///
+    /// Finished sessions can be exported too. A file has the session's input, step results and callback secrets.
+    #[command(mut_arg("session", id_or_filters))]
+    Export {
+        session: Option<String>,
+        #[command(flatten)]
+        bulk: Box<Bulk>,
+        /// The directory, which gets one file for each session
+        #[arg(long, value_name = "DIRECTORY")]
+        to: PathBuf,
     },
     /// Take a role of an app session back to before a step, with the roles that depend on it
     ///

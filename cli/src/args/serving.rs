@@ -23,6 +23,10 @@ pub(crate) struct Worker {
     /// How long running steps may take to finish after SIGTERM or SIGINT
     #[arg(long, default_value = "25s", value_parser = rekindle_files::parse_duration_or_seconds)]
     pub(crate) grace: Duration,
+    /// Replay the app's unfinished sessions against this code, and exit with status 1 if one cannot move to it. Nothing is
+    /// registered, and no step runs
+    #[arg(long)]
+    pub(crate) check: bool,
     /// Address for `/livez` and `/readyz`, over HTTP
     #[arg(long, env = "REKINDLE_HEALTH", value_name = "ADDRESS")]
     pub(crate) health: Option<SocketAddr>,

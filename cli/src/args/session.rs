@@ -180,6 +180,9 @@ pub(crate) enum Session {
         /// For an app session: a role whose replay differs keeps what it now does, and the roles that depend on it roll back
         #[arg(long)]
         rollback: bool,
+        /// For an app session: changed requests take their recorded outcomes. A stranded session first moves to the latest revision
+        #[arg(long, conflicts_with = "rollback")]
+        accept_changes: bool,
         /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER", conflicts_with_all = ["SessionFilter", "all"])]
         generation: Option<u64>,

@@ -69,4 +69,6 @@ pub(crate) enum StandIn {
     },
     /// Simulate a cluster for the test of an app, on standard input and output
     Cluster,
+    /// Replay exported sessions for the test of an app, on standard input and output
+    Replay,
 }

@@ -1,5 +1,6 @@
 //! The commands for apps and their sessions.
 
+mod check;
 pub(crate) mod demo;
 pub(crate) mod deploy;
 pub(crate) mod dev;

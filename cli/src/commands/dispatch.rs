@@ -102,6 +102,9 @@ pub(crate) fn stand_in(args: &StandIn) -> Result<ExitCode> {
     match args {
         StandIn::Record { folder, command } => crash_test::stand_in::record(folder, command),
         StandIn::Play { folder, ends } => crash_test::stand_in::play(folder, *ends),
+        StandIn::Replay => {
+            rekindle_console::runtime::block_on_one_thread(rekindle_local::replay::serve()).and(Ok(ExitCode::SUCCESS))
+        }
         StandIn::Cluster => {
             rekindle_local::simulated::serve(std::io::stdin().lock(), std::io::stdout().lock())?;
             Ok(ExitCode::SUCCESS)

@@ -182,3 +182,22 @@ def test_a_frozen_worker_is_replaced_and_a_busy_one_is_not(workers, client):
     other.communicate(timeout=TIMEOUT)
     # Each run of this step blocks the event loop for a whole lease.
     assert result(client.start(workers.app, 2 * LEASE_TTL_MS)) == "thawed"
+
+
+def test_trials_and_the_log_name_a_session_that_new_code_cannot_replay(workers, client):
+    file, access = APPS / "released.mjs", workers.access("released")
+    old = workers.launch(BINARY, "worker", file, "--version=old", STEP="charge", **access)
+    until(lambda: workers.listed(old))
+    session = client.start("released")
+    reaches(session, "waiting")
+    old.terminate()
+    workers.cluster.cli("session", "export", session.id, "--to", workers.directory / "sessions")
+    for step, verdict, status in [("charge", "same", 0), ("debit", "differs", 1)]:
+        for command in [(BINARY, "worker", file, "--check", "-o", "json"), ("node", file, "replay")]:
+            trial = workers.launch(*command, STEP=step, REKINDLE=str(BINARY), **access)
+            report = trial.communicate(timeout=TIMEOUT)[0]
+            assert report and trial.returncode == status, workers.read("log")
+            assert [(it["session"], it["verdict"]) for it in json.loads(report)["sessions"]] == [(session.id, verdict)]
+    workers.launch(BINARY, "worker", file, "--version=new", STEP="debit", **access)
+    until(lambda: "has stranded sessions (1)" in workers.read("log"))
+    workers.wait_for("charge")

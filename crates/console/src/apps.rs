@@ -15,6 +15,7 @@ pub mod rollbacks;
 pub mod snapshot;
 pub mod target;
 pub mod timeline;
+pub mod verdicts;
 pub mod views;
 
 use std::time::Duration;

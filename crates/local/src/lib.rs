@@ -2,6 +2,7 @@
 
 pub mod crash_test;
 mod nodes;
+pub mod replay;
 pub mod secret;
 pub mod shared;
 pub mod simulated;

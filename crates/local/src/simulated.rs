@@ -22,6 +22,7 @@ use serde_json::value::RawValue;
 
 use self::messages::{Notice, Outbox, Request};
 use self::world::World;
+pub(crate) use self::world::without_extra_processes;
 
 const READ_BYTES: usize = 1 << 20;
 

@@ -216,7 +216,7 @@ impl Client {
     ) -> Result<v1::AppControlReply, ClientError> {
         let id = Some(fill(&mut request.request_id));
         // An upgrade replays the session first, which may have to wait for dependencies to be installed.
-        if request.action() == v1::AppAction::Upgrade && !request.force {
+        if request.accept_changes || (request.action() == v1::AppAction::Upgrade && !request.force) {
             return Ok(self.persist(request).await?.1);
         }
         self.call_apps(id, request, rpc!(control)).await

@@ -33,6 +33,7 @@ fn by_status(app: &str, workflow: &str, status: Status) -> Labels<3> {
 
 pub(crate) struct AppMetrics {
     unfinished: Family<Labels<2>, Gauge>,
+    stranded: Family<Labels<1>, Gauge>,
     queue_wait: Histograms<1>,
     steps: Histograms<2>,
     step_failures: Family<Labels<2>, Counter>,
@@ -50,6 +51,7 @@ impl AppMetrics {
     pub(super) fn new(registry: &mut Registry) -> Self {
         let metrics = AppMetrics {
             unfinished: Family::default(),
+            stranded: Family::default(),
             queue_wait: Family::new_with_constructor(durations),
             steps: Family::new_with_constructor(durations),
             step_failures: Family::default(),
@@ -63,6 +65,8 @@ impl AppMetrics {
             step_names: Mutex::default(),
         };
         registry.register("sessions_unfinished", "Unfinished sessions, by app and status", metrics.unfinished.clone());
+        let help = "Sessions that have no workers and cannot move to the latest revision; reported by the leader";
+        registry.register("app_sessions_stranded", help, metrics.stranded.clone());
         let help = "Time that sessions waited for their first agent; counted by the leader";
         registry.register_with_unit("app_queue_wait", help, Unit::Seconds, metrics.queue_wait.clone());
         let help = "Duration of step attempts; counted by the leader";
@@ -130,7 +134,8 @@ impl AppMetrics {
     }
 
     /// Updates the gauges before a scrape.
-    pub(crate) fn observe(&self, state: &StateMachine) {
+    pub(crate) fn observe(&self, state: &StateMachine, stranded: &BTreeMap<String, i64>) {
+        self.stranded.clear();
         self.workflow_unfinished.clear();
         for (_, revision) in state.apps().revisions() {
             let (app, own) = (&revision.spec.app, revision.spec.workflow("").map(|_| ""));
@@ -152,6 +157,7 @@ impl AppMetrics {
             }
             // Prometheus sees no increase in a series' first sample, so these exist before anything is counted.
             let labels = [("app", app.clone())];
+            self.stranded.get_or_create(&labels).set(stranded.get(app).copied().unwrap_or(0));
             drop(self.queue_wait.get_or_create(&labels));
             drop(self.recoveries.get_or_create(&labels));
             drop(self.dead_letters.get_or_create(&labels));

@@ -59,6 +59,8 @@ pub(crate) struct Stranded {
     pub(crate) tried_at: (Epoch, RevisionId),
     pub(crate) target: RevisionId,
     pub(crate) reason: String,
+    /// A trial has run, and has stopped at a difference.
+    pub(crate) differs: bool,
     pub(crate) failed: Instant,
     pub(crate) retry_delay: Duration,
 }
@@ -91,6 +93,12 @@ impl Rollouts {
 
     pub(crate) fn stranded(&self) -> MutexGuard<'_, BTreeMap<Generation, Stranded>> {
         self.stranded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn stranded_by_app(&self) -> BTreeMap<String, i64> {
+        let mut counts = BTreeMap::new();
+        self.stranded().values().for_each(|stranded| *counts.entry(stranded.app.clone()).or_default() += 1);
+        counts
     }
 
     fn pending(&self) -> MutexGuard<'_, Vec<(Arc<Service>, Instant)>> {

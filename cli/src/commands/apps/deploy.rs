@@ -54,65 +54,14 @@ async fn check(client: &Client, request: v1::DeployRequest) -> Result<v1::Deploy
 }
 
 fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitCode> {
-    let v1::DeployCheckReply {
-        app,
-        compatible,
-        incompatible,
-        unchecked,
-        incompatible_sessions,
-        unchecked_sessions,
-        affected_roles,
-        unaffected_roles,
-        ..
-    } = checked;
-    let listed = |sessions: &[v1::CheckedSession]| -> Vec<_> {
-        sessions.iter().map(|it| json!({"session": it.id, "reason": it.reason})).collect()
-    };
-    let value = json!({
-        "app": app,
-        "compatible": compatible,
-        "incompatible": incompatible,
-        "unchecked": unchecked,
-        "incompatible_sessions": listed(incompatible_sessions),
-        "unchecked_sessions": listed(unchecked_sessions),
-        "affected_roles": affected_roles,
-        "unaffected_roles": unaffected_roles,
-    });
-    output.value(&value, |_| {
-        let total = text::sessions(compatible + incompatible + unchecked);
-        let mut lines = vec![format!("{compatible} of {total} of app {} can move to this code", shown(app))];
-        let kinds = [
-            (incompatible, incompatible_sessions, "cannot move"),
-            (unchecked, unchecked_sessions, "could not be checked"),
-        ];
-        for (count, sessions, what) in kinds.into_iter().filter(|(count, ..)| **count > 0) {
-            lines.push(format!("{count} {what}:"));
-            for v1::CheckedSession { id, reason } in sessions {
-                lines.push(format!("  {}: {}", shown(id), shown(reason.split("\nhint: ").next().unwrap_or(reason))));
-            }
-            lines.extend(
-                count
-                    .checked_sub(sessions.len() as u64)
-                    .filter(|more| *more > 0)
-                    .map(|more| format!("  and {more} more")),
-            );
-        }
-        for (roles, verdict) in [(affected_roles, "must be redeployed"), (unaffected_roles, "are unaffected")] {
-            lines.extend(
-                (!roles.is_empty())
-                    .then(|| format!("the services of these roles {verdict}: {}", shown(&roles.join(", ")))),
-            );
-        }
-        lines.push("nothing was deployed".to_owned());
-        lines.join("\n")
-    })?;
-    if output.is_text() && *compatible > 0 {
+    let status = super::check::report(checked, "nothing was deployed", output)?;
+    if output.is_text() && checked.compatible > 0 {
         say(&format!(
             "hint: after `rekindle deploy`, `rekindle session upgrade --app {}` moves those that can",
-            shown(app)
+            shown(&checked.app)
         ));
     }
-    Ok(if *incompatible == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(status)
 }
 
 /// Warns that `.env` files are left out. Called before the app is loaded, because a missing variable may make loading fail.

@@ -1,6 +1,7 @@
 //! `rekindle session …` for app sessions.
 
 pub(crate) mod bulk;
+mod export;
 mod feeds;
 pub(crate) mod list;
 pub(crate) mod recoveries;
@@ -127,8 +128,15 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
             AppSession::Upgrade { session, force, .. } => {
                 let (id, action) = (session.clone().unwrap_or_default(), AppAction::Upgrade.into());
                 let request = v1::AppControlRequest { id: id.clone(), action, force: *force, ..Default::default() };
-                rewind::warn_if_unchecked(&id, &client.control_app_session(request).await?.unchecked);
+                let reply = client.control_app_session(request).await?;
+                rewind::warn_of_trial(&id, &reply.unchecked, &reply.warning);
                 confirm(&id, AppAction::Upgrade, output)?;
+            }
+            AppSession::Export { session, to, .. } => {
+                let id = session.as_deref().unwrap_or_default();
+                let file = export::write(&client, id, to).await?;
+                let written = json!({"session": id, "file": file.to_string_lossy()});
+                output.value(&written, |_| format!("session {} is in {}", shown(id), file.display()))?;
             }
             AppSession::Rewind { session, point, bulk, force } => {
                 let request = rewind::request(session.as_deref().unwrap_or_default(), point, bulk.dry_run);
@@ -186,7 +194,7 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
             output.value(&sent, |_| text::signalled(role.as_deref(), label, buffered))?;
         }
         Session::Query { role, .. } => signals::query(client, id, role.as_deref(), output).await?,
-        Session::Resume { from, role, generation, rollback, .. } => {
+        Session::Resume { from, role, generation, rollback, accept_changes, .. } => {
             let from_stable = *from == ResumeFrom::Stable;
             refuse(&[("--from", from_stable), ("--role", role.is_some()), ("--generation", generation.is_some())])?;
             let (action, rollback) = (AppAction::Resume.into(), *rollback);
@@ -195,6 +203,7 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
                     id: id.to_owned(),
                     action,
                     rollback,
+                    accept_changes: *accept_changes,
                     ..Default::default()
                 })
                 .await?;

@@ -141,9 +141,17 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
 
 /// A heading, and a line for each of the first `limit` steps.
 pub(super) fn orphans(steps: &[v1::AppAffectedStep], limit: usize) -> String {
-    let mut lines = vec!["orphaned steps, which may have taken effect and were not undone".to_owned()];
-    for v1::AppAffectedStep { role, key, name, arguments, .. } in steps.iter().take(limit) {
-        lines.push(shown(&format!("{role}  {name}{arguments} ({key})")));
+    let (changed, left): (Vec<_>, Vec<_>) = steps.iter().take(limit).partition(|step| step.fate == "changed");
+    let groups = [
+        ("orphaned steps, which may have taken effect and were not undone", left, ""),
+        ("changed requests, which got the outcomes of the recorded ones", changed, ": "),
+    ];
+    let mut lines = Vec::new();
+    for (heading, group, separator) in groups.into_iter().filter(|(_, group, _)| !group.is_empty()) {
+        lines.push(heading.to_owned());
+        for v1::AppAffectedStep { role, key, name, arguments, .. } in group {
+            lines.push(shown(&format!("{role}  {name}{separator}{arguments} ({key})")));
+        }
     }
     if steps.len() > limit {
         lines.push(format!("and {} more, which `-o json` lists", steps.len() - limit));

@@ -10,13 +10,16 @@ use rekindle_console::apps::describe::Language;
 use rekindle_console::apps::python::Python;
 use rekindle_console::apps::target::Target;
 use rekindle_console::exit;
+use rekindle_console::terminal::output::Output;
 use tokio::process::Command;
 
+use super::check;
 use crate::args::Global;
 use crate::args::serving::Worker;
+use crate::commands::{block_on, client};
 
 /// The worker replaces this process, so that it gets the signals of a container runtime.
-pub(crate) fn run(args: &Worker, global: &Global) -> Result<ExitCode> {
+pub(crate) fn run(args: &Worker, global: &Global, output: &Output) -> Result<ExitCode> {
     let mut command = match Language::of(&args.app) {
         Some(Language::Python) | None => python(&args.app)?,
         Some(Language::Node) => super::typescript::command(&args.app, "serve")?,
@@ -31,6 +34,11 @@ pub(crate) fn run(args: &Worker, global: &Global) -> Result<ExitCode> {
     global.export(command.as_std_mut());
     if global.has_default_endpoints {
         command.env_remove("REKINDLE_ENDPOINTS");
+    }
+    if args.check {
+        command.arg("--trial");
+        let checked = block_on(async { check::in_worker(command, &client(global)?).await })?;
+        return check::report(&checked, "nothing was registered", output);
     }
     Err(command.as_std_mut().exec()).context("cannot start the worker")
 }

@@ -248,6 +248,7 @@ def session_info(session: pb.AppSession) -> SessionInfo:
         ],
         agents={role.name: list(role.agents) for role in session.roles},
         rollbacks=list(map(rollbacks.rollback, session.rollbacks)),
+        stranded=session.stranded,
         orphaned_steps=list(map(rollbacks.step, session.orphaned_steps)),
         orphaned_step_count=session.orphaned_step_count,
         workflow=session.workflow or None,

@@ -98,6 +98,8 @@ class SessionInfo:
     priority: int = 0
     orphaned_step_count: int = 0
     """The length of `orphaned_steps`, which `list` reports too."""
+    stranded: bool = False
+    """Its version has no workers, and it cannot move to the latest revision. `reason` has the cause."""
 
     @property
     def state(self) -> Status:

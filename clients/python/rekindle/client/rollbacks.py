@@ -11,7 +11,7 @@ from typing import Literal, cast
 from ..errors import InvalidRequest, OrphanedStepsWarning
 from . import apps_pb2 as pb
 
-Fate = Literal["compensated", "kept", "repeated", "uncompensated"]
+Fate = Literal["compensated", "kept", "repeated", "uncompensated", "changed"]
 
 _WARNED_ORPHANS = 10
 
@@ -34,7 +34,10 @@ class AffectedStep:
     key: str
     name: str
     fate: Fate
-    """With "kept", its outcome answers the same call. With "uncompensated", its effect stays, and it may run again."""
+    """With "kept", its outcome answers the same call. With "uncompensated", its effect stays, and it may run again.
+
+    With "changed", a request with other arguments got its outcome, and `arguments` describes the difference.
+    """
     arguments: str = ""
     """A preview, for an orphaned step."""
 
@@ -78,14 +81,25 @@ def warn_of_orphans(session: pb.AppSession) -> None:
     """Names a session's orphaned steps in a warning, which points at the caller of `result`."""
     if not (orphans := session.orphaned_steps):
         return
-    calls = [f"{orphan.name + orphan.arguments!r} of role `{orphan.role}`" for orphan in orphans[:_WARNED_ORPHANS]]
-    if len(orphans) > len(calls):
-        calls.append(f"and {len(orphans) - len(calls)} more in `status().orphaned_steps`")
-    text = f"session `{session.id}` has orphaned steps, which may have taken effect and were not undone: "
-    warnings.warn(text + ", ".join(calls), OrphanedStepsWarning, stacklevel=4)
+    shown = orphans[:_WARNED_ORPHANS]
+    groups = {
+        "orphaned steps, which may have taken effect and were not undone": [
+            f"{step.name + step.arguments!r} of role `{step.role}`" for step in shown if step.fate != "changed"
+        ],
+        "changed requests, which got the outcomes of the recorded ones": [
+            f"{step.name!r} of role `{step.role}` ({step.arguments!r})" for step in shown if step.fate == "changed"
+        ],
+    }
+    text = "; and ".join(f"{heading}: {', '.join(calls)}" for heading, calls in groups.items() if calls)
+    if len(orphans) > len(shown):
+        text += f", and {len(orphans) - len(shown)} more in `status().orphaned_steps`"
+    warnings.warn(f"session `{session.id}` has {text}", OrphanedStepsWarning, stacklevel=4)
 
 
-def warn_if_unchecked(id: str, reason: str) -> None:
-    """Reports that a session has moved to other code without a replay, if the cluster gave a reason."""
-    if reason:
-        logging.getLogger("rekindle").warning("session `%s` was not replayed against the new code: %s", id, reason)
+def warn_of_trial(id: str, reply: pb.AppControlReply | pb.AppRewindReply) -> None:
+    """Reports that a session has moved to other code without a replay, or with one that was not the same."""
+    logger = logging.getLogger("rekindle")
+    if reply.unchecked:
+        logger.warning("session `%s` was not replayed against the new code: %s", id, reply.unchecked)
+    if reply.warning:
+        logger.warning("session `%s` %s", id, reply.warning)

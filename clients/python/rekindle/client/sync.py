@@ -306,14 +306,17 @@ class Handle(Generic[Result]):
         """Stops running the session until `resume`."""
         self._control("PAUSE", reason)
 
-    def resume(self, *, rollback: bool = False) -> None:
+    def resume(self, *, rollback: bool = False, accept_changes: bool = False) -> None:
         """Continues a paused session.
 
         With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
+        With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
+        latest revision.
         """
         request = messages.control(self.id, "RESUME")
         request.rollback = rollback
-        _call(Attempts(self._router), "Control", request)
+        request.accept_changes = accept_changes
+        _call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     def rewind(
         self,
@@ -341,7 +344,7 @@ class Handle(Generic[Result]):
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         request.force = force
         reply = _call(Attempts(self._router, waits=upgrade), "Rewind", request)
-        rollbacks.warn_if_unchecked(self.id, reply.unchecked)
+        rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
 
     def fork(
@@ -364,7 +367,7 @@ class Handle(Generic[Result]):
         request = messages.control(self.id, "UPGRADE")
         request.force = force
         reply = _call(Attempts(self._router, waits=True), "Control", request)
-        rollbacks.warn_if_unchecked(self.id, reply.unchecked)
+        rollbacks.warn_of_trial(self.id, reply)
 
     def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
         """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""

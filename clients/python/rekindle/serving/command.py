@@ -8,6 +8,7 @@ import io
 import logging
 import os
 import signal
+import socket
 import sys
 import time
 from typing import Any
@@ -17,13 +18,17 @@ from ..errors import Unavailable, UsageError
 from ..loader import load, load_target
 from ..worker.diagnostics import mistakes
 from ..worker.replay import tasks
+from . import manifest, trial
 from .app import App
 
 _logger = logging.getLogger("rekindle")
 
 
-def serve(target: str, module: str | None, variable: str | None, grace: str, **options: Any) -> None:
-    """Serves until SIGTERM or SIGINT. A second signal ends the grace period. `options` are those of `App.serve`."""
+def serve(target: str, module: str | None, variable: str | None, grace: str, is_trial: bool, **options: Any) -> None:
+    """Serves until SIGTERM or SIGINT. A second signal ends the grace period. `options` are those of `App.serve`.
+
+    For a trial, `rekindle worker --check` takes the place of the cluster, on standard input.
+    """
     try:
         grace_seconds = seconds(grace)
     except ValueError:
@@ -42,7 +47,12 @@ def serve(target: str, module: str | None, variable: str | None, grace: str, **o
             os.environ.setdefault(name, value)
         logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
         mistakes.report_missing_awaits()
-        _serve_until_interrupted(app, grace=grace_seconds, **options)
+        if is_trial:
+            roles = options["roles"] or ()
+            manifest.check(app, roles)
+            trial.serve(app, socket.socket(fileno=os.dup(0)), roles=roles)
+        else:
+            _serve_until_interrupted(app, grace=grace_seconds, **options)
 
 
 def _serve_until_interrupted(app: App, **options: Any) -> None:

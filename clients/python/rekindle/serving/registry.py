@@ -31,6 +31,7 @@ class Registry:
             revision=pb.DeployRequest(**revision._asdict()), version=options.version, roles=options.roles
         )
         self._reply = pb.RegisterWorkerReply()
+        self._warning = ""
         self.is_outdated = threading.Event()
         """The cluster no longer knows the registration."""
 
@@ -47,8 +48,11 @@ class Registry:
             logging.getLogger("rekindle").warning("%s", warning)
 
     def locate(self) -> dict[str, str]:
-        """The addresses of the agents to serve, by name."""
+        """The addresses of the agents to serve, by name. Logs news of stranded sessions."""
         reply = _call(Attempts(self._router), "LocateAgents", pb.LocateAgentsRequest(app=self._reply.app))
+        if reply.warning not in ("", self._warning):
+            logging.getLogger("rekindle").warning("%s", reply.warning)
+        self._warning = reply.warning
         return {agent.name: agent.address for agent in reply.agents}
 
     def reload_credentials(self) -> None:

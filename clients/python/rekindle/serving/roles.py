@@ -49,10 +49,12 @@ class RoleThread:
         self._thread = threading.Thread(target=self._run, name="rekindle-roles", daemon=True)
         self._thread.start()
 
-    def host(self, stream: socket.socket, lease: Lease, changed: threading.Event) -> LeasedConnection:
+    def host(
+        self, stream: socket.socket, lease: Lease, changed: threading.Event, logs_failures: bool = True
+    ) -> LeasedConnection:
         """Runs the instances that arrive on a socket, until it closes."""
         connection = LeasedConnection(stream, self._loop, self._selector.wait_for_input, lease, changed)
-        self._loop.call_soon_threadsafe(self._listen, connection, context=self._context.copy())
+        self._loop.call_soon_threadsafe(self._listen, connection, logs_failures, context=self._context.copy())
         return connection
 
     def stall(self) -> watchdog.Stall | None:
@@ -92,9 +94,9 @@ class RoleThread:
             if tasks := [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.cancel()]:
                 await asyncio.wait(tasks, timeout=_UNWIND_TIMEOUT / 2)
 
-    def _listen(self, connection: LeasedConnection) -> None:
+    def _listen(self, connection: LeasedConnection, logs_failures: bool) -> None:
         host = Host(self._app, self._loop, connection.write)
-        host.loader, host.on_exception = self._loader, _log_exception
+        host.loader, host.on_exception = self._loader, _log_exception if logs_failures else None
         host.resources.lease, host.resources.threads = connection.lease, self._threads
         host.resources.code = code.digest(self._app.source)
         connection.closed.add_done_callback(lambda _: host.abandon())

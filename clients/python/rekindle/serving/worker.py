@@ -117,8 +117,7 @@ class Worker:
                 self._wait(_LOCATE_INTERVAL)
             else:
                 interval = self._wait(interval)
-            # An embedded cluster has one agent.
-            if self._stop_at != math.inf or (self._embedded and self._is_attached()):
+            if self._stop_at != math.inf:
                 continue
             try:
                 self._refresh(registry)

@@ -8,6 +8,7 @@ from .errors import Deadlock, Nondeterminism, ProtocolViolation
 from .mocks import REAL, MockWarning, UnmockedStep
 from .plan import Send, Signal
 from .runner import Report, run, simulate
+from .trials import ReplayedSession, ReplayMismatch, ReplayReport, replay
 
 __all__ = [
     "REAL",
@@ -15,10 +16,14 @@ __all__ = [
     "MockWarning",
     "Nondeterminism",
     "ProtocolViolation",
+    "ReplayMismatch",
+    "ReplayReport",
+    "ReplayedSession",
     "Report",
     "Send",
     "Signal",
     "UnmockedStep",
+    "replay",
     "run",
     "run_async",
     "simulate",

@@ -31,18 +31,8 @@ class Cluster:
     def __init__(self) -> None:
         self.next_ms: int | None = None
         """When something happens without a frame from a role, as of the last `sync`."""
-        command = _engine()
-        self._binary = command[0]
-        try:
-            # In its own session it outlives a Ctrl-C that only interrupts the debugger.
-            self._process = subprocess.Popen(
-                [*command, "stand-in", "cluster"],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                start_new_session=True,
-            )
-        except OSError as error:
-            raise AppError(f"cannot run {self._binary}: {error.strerror}") from None
+        self._binary = _engine()[0]
+        self._process = start_stand_in("cluster", subprocess.PIPE)
         assert self._process.stdin is not None and self._process.stdout is not None
         self._input, self._output = self._process.stdin, self._process.stdout
 
@@ -92,6 +82,16 @@ class Cluster:
                 "use the binary of the same release as this package"
             )
         return data
+
+
+def start_stand_in(kind: str, pipe: int) -> subprocess.Popen[bytes]:
+    """Starts `rekindle stand-in KIND` with this standard input and output."""
+    command = _engine()
+    try:
+        # In its own session it outlives a Ctrl-C that only interrupts the debugger.
+        return subprocess.Popen([*command, "stand-in", kind], stdin=pipe, stdout=pipe, start_new_session=True)
+    except OSError as error:
+        raise AppError(f"cannot run {command[0]}: {error.strerror}") from None
 
 
 def _engine() -> list[str]:

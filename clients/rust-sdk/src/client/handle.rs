@@ -124,6 +124,18 @@ impl Handle {
         self.act(AppAction::Resume, v1::AppControlRequest { rollback: true, ..Default::default() }).await
     }
 
+    /// Like [`resume`](Self::resume), but changed requests take their recorded outcomes. A stranded session first moves to the
+    /// latest revision.
+    pub async fn resume_with_changes(&self) -> Result<(), Error> {
+        let (id, action) = (self.id.clone(), AppAction::Resume.into());
+        let request =
+            v1::AppControlRequest { request_id: request_id(), id, action, accept_changes: true, ..Default::default() };
+        Attempts::waiting(&self.router)
+            .call(&request, |mut api, it| async move { api.control(it).await })
+            .await
+            .map(drop)
+    }
+
     /// Takes a role back to before a step, with the roles that depend on it, and returns the plan. The steps past that line are
     /// compensated if they can be, and run again. A paused session is resumed.
     pub async fn rewind(&self, to: Rewind) -> Result<Rollback, Error> {
@@ -138,10 +150,18 @@ impl Handle {
         self.go_back(id.to_owned(), to).await
     }
 
+    /// Reports what a trial replay has found.
+    fn warn(&self, warning: &str) {
+        if !warning.is_empty() {
+            let _ = writeln!(io::stderr(), "warning: session `{}` {warning}", self.id);
+        }
+    }
+
     async fn go_back(&self, fork_as: String, Rewind(to): Rewind) -> Result<Rollback, Error> {
         let request = v1::AppRewindRequest { request_id: request_id(), id: self.id.clone(), fork_as, ..to };
         let reply =
             Attempts::new(&self.router).call(&request, |mut api, it| async move { api.rewind(it).await }).await?;
+        self.warn(&reply.warning);
         Ok(Rollback::of(reply.plan.unwrap_or_default()))
     }
 
@@ -154,7 +174,7 @@ impl Handle {
     /// Moves the session to the latest revision: at once if it is not running and the protocol is the same, and otherwise at
     /// the head of its next loop.
     pub async fn upgrade(&self) -> Result<(), Error> {
-        self.control(AppAction::Upgrade, "").await
+        self.upgrade_and_report().await.map(drop)
     }
 
     /// Like [`upgrade`](Self::upgrade). If the session could not be replayed against the new code first, returns the reason.
@@ -163,6 +183,7 @@ impl Handle {
         let request = v1::AppControlRequest { request_id: request_id(), id, action, ..Default::default() };
         let reply =
             Attempts::new(&self.router).call(&request, |mut api, it| async move { api.control(it).await }).await?;
+        self.warn(&reply.warning);
         Ok(Some(reply.unchecked).filter(|reason| !reason.is_empty()))
     }
 
@@ -176,8 +197,12 @@ impl Handle {
         let session = Attempts::waiting(&self.router).call(&request, |mut api, it| async move { api.wait(it).await });
         let SessionInfo { id, status, reason, result, orphaned_steps, .. } = session.await?.try_into()?;
         if let Some(first) = orphaned_steps.first() {
-            let problem =
-                format!("session `{id}` has orphaned steps, whose effects may remain, such as `{}`", first.name);
+            let what = if first.fate == "changed" {
+                "changed requests, which got the outcomes of the recorded ones"
+            } else {
+                "orphaned steps, whose effects may remain"
+            };
+            let problem = format!("session `{id}` has {what}, such as `{}`", first.name);
             let _ = writeln!(io::stderr(), "warning: {problem}; `Handle::status` lists them all");
         }
         let (kind, ending) = match status {

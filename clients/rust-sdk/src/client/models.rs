@@ -74,6 +74,8 @@ pub struct SessionInfo {
     pub questions: Vec<Question>,
     /// The effects that stay in the outside world, although the session's run does not account for them.
     pub orphaned_steps: Vec<AffectedStep>,
+    /// Its version has no workers, and it cannot move to the latest revision. `reason` has the cause.
+    pub stranded: bool,
 }
 
 /// The attempts of a step.
@@ -216,6 +218,7 @@ impl TryFrom<v1::AppSession> for SessionInfo {
             steps: steps.collect(),
             recoveries: recoveries.collect(),
             questions: questions.collect(),
+            stranded: session.stranded,
             orphaned_steps: session.orphaned_steps.into_iter().map(AffectedStep::of).collect(),
         })
     }

@@ -77,7 +77,8 @@ pub struct AffectedStep {
     pub key: String,
     /// Its name.
     pub name: String,
-    /// `compensated`, `kept`, `repeated`, or `uncompensated` if its effect stays and it may run again.
+    /// `compensated`, `kept`, `repeated`, or `uncompensated` if its effect stays and it may run again. An orphaned step is
+    /// `changed` if a request with other arguments got its outcome.
     pub fate: String,
 }
 

@@ -232,9 +232,12 @@ export class Handle<Result = unknown> {
     return this.#control("pause", { reason });
   }
 
-  /** Continues a paused session. With `rollback`, a role whose replay differs keeps what it now does. */
-  async resume({ rollback }: { rollback?: boolean } = {}): Promise<void> {
-    await this.#control("resume", { rollback });
+  /**
+   * Continues a paused session. With `rollback`, a role whose replay differs keeps what it now does. With `acceptChanges`,
+   * changed requests take their recorded outcomes, and a stranded session first moves to the latest revision.
+   */
+  async resume({ rollback, acceptChanges }: { rollback?: boolean; acceptChanges?: boolean } = {}): Promise<void> {
+    await this.#control("resume", { rollback, acceptChanges });
   }
 
   /**
@@ -246,7 +249,7 @@ export class Handle<Result = unknown> {
     const { role, step, upgrade, dryRun, force } = options;
     const request = { requestId: randomBytes(16), id: this.id, role, step, upgrade, dryRun, force };
     const reply = await this.#router.unary("Rewind", request, { waits: upgrade });
-    this.#warnIfUnchecked(reply.unchecked);
+    this.#warnOfTrial(reply);
     return rollback(reply.plan);
   }
 
@@ -279,11 +282,12 @@ export class Handle<Result = unknown> {
 
   async #control(action: keyof typeof AppAction, details: RequestOf<"Control"> = {}): Promise<void> {
     const request = { ...details, requestId: randomBytes(16), id: this.id, action: AppAction[action] };
-    const reply = await this.#router.unary("Control", request, { waits: action === "upgrade" });
-    this.#warnIfUnchecked(reply.unchecked);
+    const reply = await this.#router.unary("Control", request, { waits: action === "upgrade" || details.acceptChanges });
+    this.#warnOfTrial(reply);
   }
 
-  #warnIfUnchecked(reason: string): void {
+  #warnOfTrial({ unchecked: reason, warning }: { unchecked: string; warning: string }): void {
+    if (warning !== "") process.emitWarning(`session \`${this.id}\` ${warning}`, "RekindleWarning");
     if (reason === "") return;
     const problem = `session \`${this.id}\` was not replayed against the new code: ${reason}`;
     process.emitWarning(problem, "UncheckedUpgradeWarning");

@@ -47,8 +47,15 @@ export function sessionResult<T>(session: Decoded<"AppSession">, parser: Parser<
 
 function warnOfOrphans({ id, orphanedSteps }: Decoded<"AppSession">): void {
   if (orphanedSteps.length === 0) return;
-  const names = [...new Set(orphanedSteps.map(({ name }) => `\`${name}\``))].slice(0, SHOWN_ORPHANS).join(", ");
-  const problem = `session \`${id}\` has orphaned steps, whose effects may remain: ${names}`;
+  const groups = [
+    ["orphaned steps, whose effects may remain", orphanedSteps.filter(({ fate }) => fate !== "changed")],
+    ["changed requests, which got the outcomes of the recorded ones", orphanedSteps.filter(({ fate }) => fate === "changed")],
+  ] as const;
+  const parts = groups.flatMap(([heading, steps]) => {
+    const names = [...new Set(steps.map(({ name }) => `\`${name}\``))].slice(0, SHOWN_ORPHANS);
+    return names.length > 0 ? [`${heading}: ${names.join(", ")}`] : [];
+  });
+  const problem = `session \`${id}\` has ${parts.join("; and ")}`;
   process.emitWarning(`${problem}; \`status().orphanedSteps\` lists them all`, "OrphanedStepsWarning");
 }
 
@@ -84,6 +91,7 @@ export function sessionInfo(session: Decoded<"AppSession">): SessionInfo {
       unaffected,
     })),
     orphanedSteps: session.orphanedSteps,
+    stranded: session.stranded,
     questions: session.roles.flatMap(({ name, question, waits }) =>
       [...(question ? [question] : []), ...waits].map(({ number, sender, label, payload, answers }) => ({
         role: name,

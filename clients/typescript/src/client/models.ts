@@ -48,7 +48,10 @@ export interface OrphanedStep {
   readonly role: string;
   readonly key: string;
   readonly name: string;
+  /** With "changed", a request with other arguments got its outcome. */
   readonly fate: string;
+  /** A preview of its arguments, or a description of the change. */
+  readonly arguments?: string;
 }
 
 /** A session at one moment. `list` leaves the fields from `input` on empty. */
@@ -67,6 +70,8 @@ export interface SessionInfo {
   readonly agent: string | undefined;
   readonly key?: string;
   readonly priority?: number;
+  /** Its version has no workers, and it cannot move to the latest revision. `reason` has the cause. */
+  readonly stranded?: boolean;
   readonly input: unknown;
   readonly result: unknown;
   readonly steps: readonly StepInfo[];

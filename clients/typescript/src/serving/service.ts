@@ -90,9 +90,12 @@ export class Service {
   }
 
   async #locate(): Promise<void> {
+    let lastWarning = "";
     for (let round = 0; !this.#isStopping; round += 1) {
       try {
-        const { agents } = await this.#router.unary("LocateAgents", { app: this.app.name }, { signal: this.#stopping.signal });
+        const { agents, warning } = await this.#router.unary("LocateAgents", { app: this.app.name }, { signal: this.#stopping.signal });
+        if (warning !== "" && warning !== lastWarning) process.emitWarning(warning, "StrandedSessionsWarning");
+        lastWarning = warning;
         this.#addresses = new Map(agents.map(({ name, address }) => [name, address]));
         for (const { name } of agents) if (!this.#agents.has(name)) void this.#serve({ name, ended: [] });
       } catch (error) {

@@ -4,3 +4,5 @@ export { Deadlock, Nondeterminism, ProtocolViolation, UnmockedStep } from "./err
 export { real } from "./options.js";
 export type { Mock, Report, ScriptedSignal, TestOptions } from "./options.js";
 export { run, simulate } from "./runner.js";
+export { replay, ReplayMismatch } from "./trials.js";
+export type { ReplayOptions, ReplayReport, Verdict } from "./trials.js";

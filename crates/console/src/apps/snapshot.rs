@@ -1,4 +1,4 @@
-//! The file that `session snapshot` writes for an app session. Only the cluster reads its `state`.
+//! The file that `session snapshot` and `session export` write for an app session. Its `state` is opaque here.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,7 +42,13 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
     let name = path.display();
     let text = rekindle_files::read_document(path, MAX_FILE_BYTES)
         .with_context(|| format!("cannot read the snapshot {name}"))?;
-    let file: File = match serde_json::from_str(&text) {
+    Ok(parse(path, &text)?.1)
+}
+
+/// Returns the session's id and state. `path` is for errors.
+pub fn parse(path: &Path, text: &str) -> Result<(String, Vec<u8>)> {
+    let name = path.display();
+    let file: File = match serde_json::from_str(text) {
         Ok(file) => file,
         Err(_) if text.contains("\"rekindle_snapshot\"") => {
             bail!("{name} is the snapshot of a session that is not an app's\nhint: start it with its deployment file")
@@ -51,5 +57,5 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
     };
     let found = file.rekindle_app_snapshot;
     ensure!(found == FORMAT, "{name} has format {found}, and this release reads {FORMAT}");
-    STANDARD.decode(file.state).with_context(|| format!("the snapshot {name} is damaged"))
+    Ok((file.session, STANDARD.decode(file.state).with_context(|| format!("the snapshot {name} is damaged"))?))
 }

@@ -52,15 +52,14 @@ pub(super) struct World {
 
 /// A copy of the spec without standbys, replicas or periodic restarts, because a test has only one real process and crashes individual
 /// instances. The original spec is deployed first, so those settings are still validated.
-fn without_extra_processes(spec: &RevisionSpec) -> RevisionSpec {
+pub(crate) fn without_extra_processes(spec: &RevisionSpec, hosting: Hosting) -> RevisionSpec {
     let mut spec = spec.clone();
     for workflow in spec.workflows.values_mut() {
-        workflow.0 = Arc::new(without_extra_processes(&workflow.0));
+        workflow.0 = Arc::new(without_extra_processes(&workflow.0, hosting));
     }
     for role in &mut spec.roles {
-        // Give each instance its own simulated process, so that a kill affects only one instance.
         if role.hosting != Hosting::External {
-            role.hosting = Hosting::Process;
+            role.hosting = hosting;
         }
         (role.standby, role.replicas) = (0, None);
         (role.restart_every_ms, role.restart_every_sessions, role.restart_above_bytes) = (None, None, None);
@@ -103,7 +102,8 @@ impl World {
         })?;
         for spec in apps {
             world.apply(AppCommand::Deploy(Arc::clone(spec)))?;
-            world.apply(AppCommand::Deploy(Arc::new(without_extra_processes(spec))))?;
+            // Give each instance its own simulated process, so that a kill affects only one instance.
+            world.apply(AppCommand::Deploy(Arc::new(without_extra_processes(spec, Hosting::Process))))?;
         }
         let input = world.store_if_large(input);
         let (id, labels) = (world.session.clone(), BTreeMap::new());

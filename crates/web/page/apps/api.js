@@ -5,6 +5,7 @@ import { Problem, call } from "../calls.js";
 /**
  * @typedef {{id: string, app: string, revision: number, status: string, reason: string, started_ms: number,
  *   finished_ms: number | null, labels: Record<string, string>, agent: string | null, orphaned_step_count: number,
+ *   stranded: boolean,
  *   workflow: string | null, key: string | null, priority: number, waiting_for: string[], wakes_ms: number | null, held_by: string[]}} Summary
  * @typedef {{name: string, external: boolean, outputs: number}} Role
  * @typedef {{role: string, number: number, sender: string, label: string, answers: string[], payload: unknown,
@@ -30,7 +31,7 @@ import { Problem, call } from "../calls.js";
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
  *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[],
  *   published: {role: string, payload: unknown, payload_content_type?: string}[],
- *   orphaned_steps: {role: string, key: string, name: string, arguments: string}[]}} Session
+ *   orphaned_steps: {role: string, key: string, name: string, arguments: string, fate: string}[]}} Session
  * @typedef {{number: number, time_ms: number, duration_ms: number | null, outcome: string, error: string | null}} Attempt
  * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
  *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],

@@ -58,11 +58,20 @@ export function fates({ restarted, unaffected }, rollback) {
  */
 export function orphans({ orphaned_steps }) {
   if (orphaned_steps.length === 0) return undefined;
-  const items = orphaned_steps.map((step) =>
-    html("li", { class: "failure" }, html("code", {}, step.name + step.arguments), ` of ${step.role} `, html("small", {}, `(${step.key})`)),
+  /** @type {(isChanged: boolean, heading: string, explanation: string) => HTMLElement[]} */
+  const group = (isChanged, heading, explanation) => {
+    const items = orphaned_steps.filter(({ fate }) => (fate === "changed") === isChanged).map((step) => {
+      const call = html("code", {}, isChanged ? step.name : step.name + step.arguments);
+      return html("li", { class: "failure" }, call, ` of ${step.role} `, html("small", {}, `(${step.key})`), isChanged && `: ${step.arguments}`);
+    });
+    return items.length === 0 ? [] : [html("h2", {}, heading), html("p", {}, explanation), html("ul", {}, items)];
+  };
+  return html(
+    "section",
+    { id: "orphans" },
+    group(false, "Orphaned steps", "A rollback or a stop has left these steps behind. They may have taken effect, and were not undone."),
+    group(true, "Changed requests", "A replay made these requests with other arguments. They got the recorded outcomes, and did not run again."),
   );
-  const explanation = "A rollback or a stop has left these steps behind. They may have taken effect, and were not undone.";
-  return html("section", { id: "orphans" }, html("h2", {}, "Orphaned steps"), html("p", {}, explanation), html("ul", {}, items));
 }
 
 /**

@@ -26,6 +26,8 @@ const DAY_MS = 86_400_000;
 const STATUSES = "running waiting queued delayed paused completed failed timed_out cancelled terminated".split(" ");
 const UNFINISHED = STATUSES.slice(0, STATUSES.indexOf("completed"));
 const NEEDS_ATTENTION = "paused,failed,timed_out";
+/** The filter offers it like a status, although a stranded session keeps its own. */
+const STRANDED = "stranded";
 const PERIODS = [["", "any time"], ["900", "last 15 minutes"], ["3600", "last hour"], ["86400", "last day"], ["604800", "last week"]];
 const HEADINGS = ["Session", "Status", "Workflow or protocol", "Started", "Took", "Details"];
 
@@ -106,6 +108,7 @@ export class Search {
   /** @param {number} limit */
   async #unfinished(limit) {
     const statuses = UNFINISHED.filter((status) => !this.#filter.status || this.#filter.status.split(",").includes(status));
+    if (this.#filter.status === STRANDED) statuses.push(STRANDED);
     return statuses.length === 0 ? [] : (await listSessions(this.#filter, statuses.join(","), limit)).sessions.map(({ id }) => id);
   }
 
@@ -135,7 +138,7 @@ export class Search {
       { class: "filters", role: "search", onsubmit: (event) => event.preventDefault() },
       field("Id", input("search", "any part of an id")),
       field("App or workflow", select("app", [["", "all"], ...apps.map((name) => [name])])),
-      field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...statuses])),
+      field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], [STRANDED, STRANDED], ...statuses])),
       field("Labels", input("label", "name=value, …")),
       field("Started", select("since", PERIODS)),
     );
@@ -158,11 +161,13 @@ function criteria(filter) {
 async function listSessions(filter, status, limit, page_token = "") {
   /** @type {AppPage} */
   const page = { sessions: [], next_page_token: page_token };
+  /** @type {Record<string, string>} */
+  const state = status === STRANDED ? { stranded: "true" } : { status };
   // A page of the API may be short.
   while (page.next_page_token !== null && page.sessions.length < limit) {
     const position = { limit: Math.min(API_PAGE, limit - page.sessions.length), page_token: page.next_page_token };
     /** @type {AppPage} */
-    const more = await get(["v1", "sessions"], { ...criteria(filter), status, ...position });
+    const more = await get(["v1", "sessions"], { ...criteria(filter), ...state, ...position });
     page.sessions.push(...more.sessions);
     page.next_page_token = more.next_page_token;
   }
@@ -179,14 +184,15 @@ async function load(filter, token, offset) {
   const ofApps = listSessions.bind(null, filter);
   /** @type {(status: string, limit: number, offset?: number) => Promise<DeploymentPage>} */
   const ofFiles = async (status, limit, offset = 0) => {
-    if (filter.app || label.length > 0) return { sessions: [], count: 0 };
+    if (filter.app || label.length > 0 || status === STRANDED) return { sessions: [], count: 0 };
     const phases = status.replace("running", "running,starting,recovering");
     return get(["sessions"], { search, status: phases, since_ms, limit, offset });
   };
   const attention = async () => {
     if (filter.status || search || token || offset > 0) return [];
-    const [paused, failed, files] = await Promise.all([
+    const [paused, stranded, failed, files] = await Promise.all([
       ofApps("paused", ATTENTION),
+      ofApps(STRANDED, ATTENTION),
       ofApps("failed,timed_out", ATTENTION),
       ofFiles("paused,failed", ATTENTION),
     ]);
@@ -194,6 +200,7 @@ async function load(filter, token, offset) {
     const recent = Date.now() - DAY_MS;
     const rows = [
       ...[...paused.sessions, ...failed.sessions].filter((it) => (it.finished_ms ?? Infinity) > recent).map((it) => appRow(it)),
+      ...stranded.sessions.filter((it) => paused.sessions.every(({ id }) => id !== it.id)).map((it) => appRow(it)),
       ...files.sessions.filter((it) => it.phase === "paused" || it.started_at_ms > recent).map(deploymentRow),
     ];
     return rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);
@@ -212,15 +219,15 @@ async function load(filter, token, offset) {
  * @returns {Row}
  */
 function appRow(session, checkbox) {
-  const { id, revision, status, started_ms, finished_ms, labels, orphaned_step_count, held_by } = session;
+  const { id, revision, status, started_ms, finished_ms, labels, orphaned_step_count, held_by, stranded } = session;
   const orphans = orphaned_step_count > 0 && html("div", { class: "failure" }, `orphaned steps: ${orphaned_step_count}`);
   const cells = [
     [checkbox, html("a", { href: appSessionUrl(id) }, id)],
-    badge(status),
+    [badge(status), stranded && html("div", {}, html("a", { class: "failure", href: searchUrl({ status: STRANDED }) }, STRANDED))],
     [workflowName(session), html("small", {}, ` rev. ${revision}`)],
     age(started_ms),
     finished_ms === null ? "" : lasting(finished_ms - started_ms),
-    [orphans, html("span", { class: held_by.length === 0 && "brief" }, explanation(session)), labelLinks(labels)],
+    [orphans, html("span", { class: held_by.length === 0 && !stranded && "brief" }, explanation(session)), labelLinks(labels)],
   ];
   return { status, started: started_ms, cells };
 }

@@ -10,8 +10,8 @@ const AFTER_FAILURE = "If the cause was temporary, Resume tries again. If it is 
  * What it waits for and which sessions hold that, and its reason unless that says the same.
  * @param {import("./api.js").Summary} session
  */
-export function explanation({ status, reason, waiting_for, wakes_ms, held_by }) {
-  if (waiting_for.length === 0) return reason ? [reason] : [];
+export function explanation({ status, reason, waiting_for, wakes_ms, held_by, stranded }) {
+  if (waiting_for.length === 0 || stranded) return reason ? [reason] : [];
   return [
     withCode(`waits for ${waiting_for.join(" and ")}`),
     held_by.map((id, at) => [at === 0 ? ", held by " : ", ", html("a", { href: appSessionUrl(id) }, id)]),

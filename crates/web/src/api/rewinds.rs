@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::error::{ApiError, Reply};
 use super::extract::{Body, Caller, Segments};
-use super::sessions::{request_id, with_unchecked};
+use super::sessions::{request_id, with_findings};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,7 +48,7 @@ pub(super) async fn rewind(
         v1::AppRewindRequest { request_id: request_id(&headers, "rewind", &id), ..rewind.request(id.clone()) };
     let reply = client.rewind_app_session(request).await?;
     let body = json!({"id": id, "plan": rollbacks::json(&reply.plan.unwrap_or_default())});
-    Ok(with_unchecked(Json(body).into_response(), &reply.unchecked))
+    Ok(with_findings(Json(body).into_response(), &reply.unchecked, &reply.warning))
 }
 
 pub(super) async fn fork(Caller(client): Caller, Segments(id): Segments<String>, Body(fork): Body<Rewind>) -> Reply {

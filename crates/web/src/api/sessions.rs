@@ -255,14 +255,17 @@ pub(super) async fn control(
     let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
     let accept_changes = control.accept_changes;
     let request = v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force, accept_changes };
-    Ok(with_unchecked(no_content(), &client.control_app_session(request).await?.unchecked))
+    let reply = client.control_app_session(request).await?;
+    Ok(with_findings(no_content(), &reply.unchecked, &reply.warning))
 }
 
-/// Adds a header with the reason, if any, why a session was upgraded without a replay check.
-pub(super) fn with_unchecked(mut response: Response, reason: &str) -> Response {
-    let printable = reason.replace(|it: char| !it.is_ascii_graphic(), " ");
-    if let Some(value) = header::HeaderValue::from_str(&printable).ok().filter(|value| !value.is_empty()) {
-        response.headers_mut().insert("rekindle-unchecked", value);
+/// Adds headers with the reason, if any, why a session was upgraded without a trial replay, and with the trial's warning.
+pub(super) fn with_findings(mut response: Response, unchecked: &str, warning: &str) -> Response {
+    for (name, text) in [("rekindle-unchecked", unchecked), ("rekindle-warning", warning)] {
+        let printable = text.replace(|it: char| !it.is_ascii_graphic(), " ");
+        if let Some(value) = header::HeaderValue::from_str(&printable).ok().filter(|value| !value.is_empty()) {
+            response.headers_mut().insert(name, value);
+        }
     }
     response
 }

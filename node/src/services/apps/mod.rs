@@ -8,7 +8,7 @@ pub(crate) mod revisions;
 mod schedule_control;
 pub(crate) mod scheduler;
 mod schedules;
-pub(super) mod sessions;
+pub(crate) mod sessions;
 mod stores;
 mod values;
 mod workers;
@@ -35,7 +35,7 @@ use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
 use self::scheduler::placement::Placement;
 use self::sessions::{callbacks, exports, follow, interface, lookup, rewinds, search, signals, snapshots, waiting};
-use self::workers::{registration, status};
+use self::workers::{acceptance, registration, status};
 use super::Answer;
 use super::authorization::{Caller, Export};
 use super::cluster::ClusterService;
@@ -135,9 +135,9 @@ impl v1::applications_server::Applications for AppsService {
     }
 
     async fn locate_agents(&self, request: Request<v1::LocateAgentsRequest>) -> Answer<v1::LocateAgentsReply> {
-        let (_, request) = self.cluster.admission.admit(request).await?;
+        let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.leading()?;
-        Ok(Response::new(registration::agents(&self.cluster, &request.app)))
+        Ok(Response::new(registration::agents(&self.cluster, &caller.access()?, &request.app)))
     }
 
     async fn control_schedule(&self, request: Request<v1::AppScheduleRequest>) -> Answer<v1::AppScheduleReply> {
@@ -316,6 +316,14 @@ impl v1::applications_server::Applications for AppsService {
         let (id, upgrades) = (SessionId(request.id), action == v1::AppAction::Upgrade);
         let command = if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
             sizes::reshape(&self.cluster, id, &request.sizes, upgrades).await?
+        } else if request.accept_changes && action == v1::AppAction::Resume {
+            if request.rollback {
+                return Err(RequestError::invalid("`accept_changes` and `rollback` exclude each other").into());
+            }
+            if !acceptance::prepare(&self.cluster, &id, |command| self.commit(&caller, None, command)).await? {
+                return Ok(Response::new(v1::AppControlReply::default()));
+            }
+            AppCommand::Control { id, action: Action::ResumeWithChanges, reason: request.reason }
         } else if request.rollback && action == v1::AppAction::Resume {
             AppCommand::Control { id, action: Action::ResumeWithRollback, reason: request.reason }
         } else {
@@ -323,7 +331,7 @@ impl v1::applications_server::Applications for AppsService {
         };
         let mut reply = v1::AppControlReply::default();
         if upgrades && !request.force {
-            reply.unchecked = compatibility::check_upgrade(&self.cluster, &command).await?;
+            reply = compatibility::check_upgrade(&self.cluster, &command).await?;
         }
         self.commit(&caller, Some(request_id), command).await?;
         Ok(Response::new(reply))

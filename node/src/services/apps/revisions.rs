@@ -1,6 +1,6 @@
 //! Deploys, compiles, compares and lists the revisions of apps.
 
-pub(super) mod compatibility;
+pub(crate) mod compatibility;
 pub(super) mod listing;
 pub(super) mod machines;
 pub(crate) mod manifest;

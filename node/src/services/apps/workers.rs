@@ -1,5 +1,6 @@
 //! The leader's side of attached workers: their registration and admission, and the rollout of their versions.
 
+pub(super) mod acceptance;
 pub(super) mod adoption;
 pub(super) mod claims;
 pub(super) mod promotion;

@@ -85,15 +85,16 @@ impl Observer {
         let Observed { consensus, replica, leases, history_budget } = &*observed;
         // These metrics are also updated while entries are applied.
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
+        let leads = consensus.leading().is_ok();
+        let stranded = if leads { replica.apps().rollouts.stranded_by_app() } else { <_>::default() };
         let (applied, view, apps) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);
-            replica.metrics().apps().observe(state);
+            replica.metrics().apps().observe(state, &stranded);
             (applied, state.view(), AppFigures::of(state, *history_budget))
         });
         of_sessions.set_paused_deployments(view.sessions().filter(|session| session.paused.is_some()).count());
         let sessions = view.sessions().count();
         drop(view);
-        let leads = consensus.leading().is_ok();
         let lease_ages = if leads { leases.ages(Instant::now()) } else { Vec::new() };
         let takes_work = consensus.takes_work().is_ok();
         replica.metrics().text(GaugeValues {

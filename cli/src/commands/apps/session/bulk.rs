@@ -16,15 +16,15 @@ use rekindle_proto::v1::{self, AppAction, AppStatus};
 use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
 
-use super::{list, rewind};
+use super::{export, list, rewind};
 use crate::args::apps::{AppSession, Bulk, SessionFilter, Stop};
 use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::apps::text;
 use crate::commands::{Interrupts, block_on, client};
 
 /// Maximum number of requests in flight.
-const CONCURRENCY: usize = 32;
-const UNFINISHED: [AppStatus; 5] =
+pub(crate) const CONCURRENCY: usize = 32;
+pub(crate) const UNFINISHED: [AppStatus; 5] =
     [AppStatus::Delayed, AppStatus::Queued, AppStatus::Running, AppStatus::Waiting, AppStatus::Paused];
 const FINISHED: [AppStatus; 5] =
     [AppStatus::Completed, AppStatus::Failed, AppStatus::Cancelled, AppStatus::TimedOut, AppStatus::Terminated];
@@ -65,11 +65,14 @@ struct Report<'a> {
     failed: Vec<Failed<'a>>,
     /// Those among `sessions` that moved to other code without a replay.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    unchecked: Vec<Unchecked<'a>>,
+    unchecked: Vec<Remark<'a>>,
+    /// Those whose replay has a request that changed or cannot be compared.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Remark<'a>>,
 }
 
 #[derive(Serialize)]
-struct Unchecked<'a> {
+struct Remark<'a> {
     session: &'a str,
     reason: String,
 }
@@ -90,15 +93,25 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         Session::Resume { session: None, from: ResumeFrom::Stable, .. } => {
             return Some(Err(exit::usage("--from stable needs the id of one session")));
         }
-        Session::Resume { session: None, bulk, rollback, .. } => {
+        Session::Resume { session: None, bulk, rollback, accept_changes, .. } => {
             request.rollback = *rollback;
-            (bulk, AppAction::Resume, "resumed", &[AppStatus::Paused])
+            request.accept_changes = *accept_changes;
+            let is_for_stranded = *accept_changes && bulk.filter.stranded;
+            (bulk, AppAction::Resume, "resumed", if is_for_stranded { &UNFINISHED } else { &[AppStatus::Paused] })
+        }
+        Session::App(AppSession::Export { session: None, bulk, to }) => {
+            let statuses = [UNFINISHED, FINISHED].concat();
+            let scope = Scope { done: "exported", statuses: &statuses, deployments: false, only_outdated: false };
+            return Some(run(bulk, &scope, global, output, &async |client, target| {
+                export::write(client, &target.session, to).await.and(Ok(v1::AppControlReply::default()))
+            }));
         }
         Session::App(AppSession::Rewind { session: None, point, bulk, force }) => {
             let scope = Scope { done: "rewound", statuses: &UNFINISHED, deployments: false, only_outdated: false };
             return Some(run(bulk, &scope, global, output, &async |client, target| {
                 let request = v1::AppRewindRequest { force: *force, ..rewind::request(&target.session, point, false) };
-                Ok(client.rewind_app_session(request).await?.unchecked)
+                let v1::AppRewindReply { unchecked, warning, .. } = client.rewind_app_session(request).await?;
+                Ok(v1::AppControlReply { unchecked, warning })
             }));
         }
         Session::App(AppSession::Pause(Stop { session: None, bulk, reason })) => {
@@ -116,40 +129,38 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         _ => return None,
     };
     request.set_action(action);
-    let deployments = !matches!(action, AppAction::Terminate | AppAction::Upgrade) && !request.rollback;
+    let deployments =
+        !matches!(action, AppAction::Terminate | AppAction::Upgrade) && !request.rollback && !request.accept_changes;
     let scope = Scope { done, statuses, deployments, only_outdated: action == AppAction::Upgrade };
     Some(run(bulk, &scope, global, output, &async |client, target| {
         let (session, generation) = (target.session.clone(), target.generation);
         match (action, &target.app) {
-            (AppAction::Cancel, None) => client
-                .cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() })
-                .await
-                .map(|()| String::new()),
-            (AppAction::Delete, None) => client
-                .delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() })
-                .await
-                .map(|()| String::new()),
-            (AppAction::Resume, None) => client
-                .resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() })
-                .await
-                .map(|()| String::new()),
-            _ => client
-                .control_app_session(v1::AppControlRequest { id: session, ..request.clone() })
-                .await
-                .map(|reply| reply.unchecked),
+            (AppAction::Cancel, None) => {
+                client.cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() }).await?
+            }
+            (AppAction::Delete, None) => {
+                client.delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() }).await?
+            }
+            (AppAction::Resume, None) => {
+                client.resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() }).await?
+            }
+            _ => {
+                return Ok(client.control_app_session(v1::AppControlRequest { id: session, ..request.clone() }).await?);
+            }
         }
+        Ok(v1::AppControlReply::default())
     }))
 }
 
 /// Calls `act` for each selected session. A refusal of one does not stop the others, and makes the exit status 1.
 ///
-/// `act` returns why the session has moved to other code without a replay, or an empty string.
+/// `act` returns what a trial has found, if the session has moved to other code.
 fn run(
     bulk: &Bulk,
     scope: &Scope<'_>,
     global: &Global,
     output: &Output,
-    act: &impl AsyncFn(&Client, &Selected) -> Result<String, ClientError>,
+    act: &impl AsyncFn(&Client, &Selected) -> Result<v1::AppControlReply>,
 ) -> Result<ExitCode> {
     block_on(async {
         let client = client(global)?;
@@ -223,12 +234,17 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
 
 impl<'a> Report<'a> {
     /// Records the result for one session. Fails on an error that would affect the remaining sessions too.
-    fn add(&mut self, target: &'a Selected, answer: Result<String, ClientError>) -> Result<()> {
+    fn add(&mut self, target: &'a Selected, answer: Result<v1::AppControlReply>) -> Result<()> {
         let session = target.session.as_str();
+        let answer = match answer {
+            Ok(reply) => Ok(reply),
+            Err(error) => Err(error.downcast::<ClientError>()?),
+        };
         match answer {
-            Ok(reason) => {
+            Ok(v1::AppControlReply { unchecked: reason, warning }) => {
+                self.warnings.extend((!warning.is_empty()).then_some(Remark { session, reason: warning }));
                 self.sessions.push(target);
-                self.unchecked.extend((!reason.is_empty()).then_some(Unchecked { session, reason }));
+                self.unchecked.extend((!reason.is_empty()).then_some(Remark { session, reason }));
             }
             Err(ClientError::Refused { reason, .. }) if OVERTAKEN.contains(&reason.as_str()) => {
                 self.skipped.push(session);
@@ -263,6 +279,9 @@ impl<'a> Report<'a> {
             let (problem, hint) = error.split_once("\nhint: ").map_or((&**error, None), |(it, hint)| (it, Some(hint)));
             lines.push(format!("{}: {}", shown(session), shown(problem)));
             hints.extend(hint.map(|hint| format!("hint: {}", shown(hint))).filter(|hint| !hints.contains(hint)));
+        }
+        for Remark { session, reason } in &self.warnings {
+            lines.push(format!("warning: session {} {}", shown(session), shown(reason)));
         }
         let mut reasons: BTreeMap<&str, u64> = BTreeMap::new();
         self.unchecked.iter().for_each(|it| *reasons.entry(&it.reason).or_default() += 1);

@@ -107,7 +107,8 @@ pub(crate) async fn matches(
 }
 
 fn details(session: &v1::AppSession) -> String {
-    match (session.orphaned_step_count, session.reason.as_str()) {
+    let reason = format!("{}{}", if session.stranded { "stranded: " } else { "" }, session.reason);
+    match (session.orphaned_step_count, reason.as_str()) {
         (0, reason) => reason.to_owned(),
         (count, "") => format!("orphaned steps: {count}"),
         (count, reason) => format!("orphaned steps: {count}; {reason}"),

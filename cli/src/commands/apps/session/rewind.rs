@@ -15,7 +15,10 @@ pub(crate) fn request(id: &str, point: &RewindPoint, dry_run: bool) -> v1::AppRe
     v1::AppRewindRequest { id: id.to_owned(), role, step, upgrade: point.upgrade, dry_run, ..Default::default() }
 }
 
-pub(crate) fn warn_if_unchecked(id: &str, reason: &str) {
+pub(crate) fn warn_of_trial(id: &str, reason: &str, warning: &str) {
+    if !warning.is_empty() {
+        say(&format!("warning: session {} {}", shown(id), shown(warning)));
+    }
     if !reason.is_empty() {
         say(&format!("warning: session {} was not replayed against the new code: {}", shown(id), shown(reason)));
     }
@@ -24,7 +27,7 @@ pub(crate) fn warn_if_unchecked(id: &str, reason: &str) {
 pub(crate) async fn run(client: &Client, request: v1::AppRewindRequest, output: &Output) -> Result<()> {
     let (id, fork, dry_run) = (request.id.clone(), request.fork_as.clone(), request.dry_run);
     let reply = client.rewind_app_session(request).await?;
-    warn_if_unchecked(&id, &reply.unchecked);
+    warn_of_trial(&id, &reply.unchecked, &reply.warning);
     let plan = reply.plan.unwrap_or_default();
     let (outcome, summary) = match (dry_run, fork.is_empty(), reply.created) {
         (true, ..) => ("planned", "dry run: nothing was changed".to_owned()),

@@ -19,6 +19,7 @@ const LISTENING: &str = "0A";
 pub(crate) fn redirect(global: &mut Global, command: &Command) -> Result<Option<User>> {
     let may_start = match command {
         Command::Session(_) | Command::App(_) | Command::Schedule(_) | Command::Recovery(_) => true,
+        Command::Worker(worker) if worker.check => true,
         Command::Deploy(_) | Command::Cluster(_) | Command::Health { .. } | Command::Debug(_) | Command::Mcp(_) => {
             false
         }

@@ -42,6 +42,19 @@ async def order(ctx, kind):
         await ctx.signal("pay")
     return "VERSION"
 """
+LOOP = """
+import rekindle
+
+protocol = "global protocol P(role user, role desk) { rec L { VERSION() from user to desk; ok() from desk to user; continue L; } }"
+app = rekindle.App("NAME", protocol=protocol, evict_after=0.05)
+app.external("user")
+
+@app.role("desk")
+async def desk(ctx):
+    while True:
+        await ctx.receive("user")
+        await ctx.send("user", "ok")
+"""
 SERVICE = """
 import rekindle
 
@@ -89,13 +102,21 @@ class Team:
         source = SERVICE.format(role=role, options=options, body=BODIES[role].format(**labels))
         return self.write(source, PROTOCOL.format(**labels))
 
-    def launch(self, file: Path, token: Path, **options: Any) -> str | None:
-        """Starts a worker. Returns its error output if it is refused."""
-        variables = environment(
+    def access(self, token: Path) -> dict[str, str]:
+        return environment(
             REKINDLE_ENDPOINTS=",".join(self.cluster.endpoints),
             REKINDLE_TLS_CA=str(self.cluster.directory / "tls" / "client" / "ca.pem"),
             REKINDLE_TOKEN_FILE=str(token),
         )
+
+    def check(self, file: Path, *flags: str) -> subprocess.CompletedProcess[str]:
+        holder = Commands(file.parent)
+        holder.environment = self.access(self.token())
+        return holder.run("worker", file, "--check", *flags)
+
+    def launch(self, file: Path, token: Path, **options: Any) -> str | None:
+        """Starts a worker. Returns its error output if it is refused."""
+        variables = self.access(token)
         command = [sys.executable, file, json.dumps(options)]
         with open(file.with_suffix(".log"), "w") as log:
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
@@ -156,6 +177,9 @@ def test_a_rollout_and_its_undoing_move_the_sessions_that_replay(team: Team, cli
     sessions = [client.start(team.app, kind) for kind in ("gift", "plain", "plain", "plain")]
     until(lambda: all(session.status().status == "waiting" for session in sessions))
 
+    checked = team.check(team.write(ORDERS.replace("VERSION", "v2")))
+    assert checked.returncode == 1 and f"1 cannot move:\n  {sessions[0].id}: " in checked.stdout, checked
+    assert "not for `other`" in team.check(team.write(ORDERS.replace("NAME", "other"))).stderr
     new = team.version("v2")
     assert client.start(team.app, "quick").result(TIMEOUT) == "v2"
     assert team.sessions() == [("v1", 4, 0), ("v2", 0, 0)]
@@ -163,6 +187,7 @@ def test_a_rollout_and_its_undoing_move_the_sessions_that_replay(team: Team, cli
     until(lambda: team.sessions() == [("v1", 1, 1), ("v2", 3, 0)])
     reason = sessions[0].status().reason
     assert "version `v1`" in reason and "cannot move" in reason and "wrap-v1" in reason
+    assert team.cluster.metrics(1)[f'rekindle_app_sessions_stranded{{app="{team.app}"}}'] == 1
     sessions[1].send("pay")
     assert sessions[1].result(TIMEOUT) == "v2"
 
@@ -177,6 +202,19 @@ def test_a_rollout_and_its_undoing_move_the_sessions_that_replay(team: Team, cli
     assert sorted((team.directory / "effects").read_text().split()) == sorted(session.id for session in sessions)
 
 
+def test_an_upgrade_that_would_wait_for_absent_code_is_refused(team: Team, client: rekindle.Client) -> None:
+    old = team.version("v1", LOOP)
+    session = client.start(team.app)
+    until(lambda: session.status().status == "waiting")
+    stop(old)
+    assert "the protocol has changed" in team.check(team.write(LOOP)).stdout
+    team.version("v2", LOOP)
+    with pytest.raises(rekindle.ClientError, match="no worker has that code"):
+        session.upgrade()
+    team.version("v1", LOOP)
+    session.upgrade()
+
+
 def test_an_old_version_with_other_settings_stays_old(team: Team, client: rekindle.Client) -> None:
     stop(team.version("v1"))
     team.version("v2")
@@ -189,6 +227,7 @@ def test_a_protocol_change_needs_only_the_services_that_it_affects(team: Team, c
     first = client.start(team.app)
     assert first.status().reason == "waiting for a worker of role `bank`"
     assert team.status()["revisions"][0]["absent_roles"] == ["bank"]
+    assert "other services have" in team.check(team.write_service("bank"), "--role", "bank").stdout
     bank = team.service("bank")
     assert first.result(TIMEOUT) == "receipt"
 

@@ -25,10 +25,12 @@ use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
 /// The error reason for a rejected upgrade.
-const INCOMPATIBLE: &str = "INCOMPATIBLE";
+pub(crate) const INCOMPATIBLE: &str = "INCOMPATIBLE";
+pub(crate) const OTHER_SERVICES: &str = "other services have the code of some of its roles";
+pub(crate) const OTHER_PROTOCOL: &str = "the protocol has changed";
 /// Maximum number of sessions that one check replays concurrently.
 const CONCURRENT_TRIALS: usize = 128;
-/// A reply lists at most this many incompatible and this many unchecked sessions; the rest are only counted.
+/// A reply lists at most this many sessions of each kind; the rest are only counted.
 const LISTED_SESSIONS: usize = 1_000;
 
 /// Checks the unfinished sessions of an app against a revision that is not deployed.
@@ -53,18 +55,28 @@ pub(crate) async fn check_revision(
         (reply.affected_roles, reply.unaffected_roles) = machines::changes(cluster, &latest.spec, &target.1).await?;
     }
     while let Some((id, finding)) = findings.next().await.transpose()? {
-        let (count, listed, reason) = match finding {
-            Finding::Compatible => {
-                reply.compatible += 1;
-                continue;
-            }
-            Finding::Differs(reason) => (&mut reply.incompatible, &mut reply.incompatible_sessions, reason),
-            Finding::Unchecked(reason) => (&mut reply.unchecked, &mut reply.unchecked_sessions, reason),
-        };
-        *count += 1;
-        listed.extend((listed.len() < LISTED_SESSIONS).then_some(v1::CheckedSession { id, reason }));
+        count_finding(&mut reply, id, finding, LISTED_SESSIONS);
     }
     Ok(reply)
+}
+
+/// Adds a session's finding to a reply, which lists at most `limit` sessions of each kind.
+pub fn count_finding(reply: &mut v1::DeployCheckReply, id: String, finding: Finding, limit: usize) {
+    let (count, listed, reason) = match finding {
+        Finding::Compatible => (&mut reply.compatible, &mut reply.same_sessions, String::new()),
+        Finding::Changed(reason) => {
+            reply.compatible += 1;
+            (&mut reply.changed, &mut reply.changed_sessions, reason)
+        }
+        Finding::Unverified(reason) => {
+            reply.compatible += 1;
+            (&mut reply.unverified, &mut reply.unverified_sessions, reason)
+        }
+        Finding::Differs(reason) => (&mut reply.incompatible, &mut reply.incompatible_sessions, reason),
+        Finding::Unchecked(reason) => (&mut reply.unchecked, &mut reply.unchecked_sessions, reason),
+    };
+    *count += 1;
+    listed.extend((listed.len() < limit).then_some(v1::CheckedSession { id, reason }));
 }
 
 async fn check(
@@ -82,9 +94,7 @@ async fn check(
         Ok::<_, RequestError>(plan(session.host().is_none()).or_else(|_| plan(true))?)
     };
     let finding = match plan.await {
-        Ok(_) if spec.has_several_services() => {
-            Finding::Unchecked("other services have the code of some of its roles".to_owned())
-        }
+        Ok(_) if spec.has_several_services() => Finding::Unchecked(OTHER_SERVICES.to_owned()),
         Ok(Plan { at_once: true, network }) => replay(cluster, (session, &[]), (*revision, target), network).await?,
         Ok(Plan { at_once: false, .. }) => Finding::Compatible,
         Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_))) => Finding::Differs(error.to_string()),
@@ -93,27 +103,43 @@ async fn check(
     Ok((session.id.0.clone(), finding))
 }
 
-/// Rejects an upgrade after which the session's replay would diverge. The state machine does all other validation.
+/// Rejects an upgrade after which the session's replay would diverge, or that would wait for code that no worker has. The state
+/// machine does all other validation.
 ///
-/// Returns the reason if the check could not be run, and otherwise an empty string.
-pub(crate) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand) -> Result<String, RequestError> {
-    let AppCommand::Reshape { id, revision, network } = command else { return Ok(String::new()) };
+/// Returns what the client has to be warned of.
+pub(crate) async fn check_upgrade(
+    cluster: &ClusterService,
+    command: &AppCommand,
+) -> Result<v1::AppControlReply, RequestError> {
+    let approved = || Ok(v1::AppControlReply::default());
+    let AppCommand::Reshape { id, revision, network } = command else { return approved() };
     let apps = cluster.replica.state().apps().clone();
-    // Skip the check for a session that is paused because replay already diverges on its current revision.
-    let is_broken = |session: &AppSession| {
-        session.lifecycle.phase == Phase::Paused
-            && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
-    };
-    let session = apps.find(id).filter(|session| session.revision != *revision && !is_broken(session));
-    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok(String::new()) };
-    let plan = reshaping::plan(
-        session,
-        (apps.spec_of(session), target.spec.successor(session)?),
-        network,
-        session.host().is_none(),
-    );
-    let Ok(Plan { at_once: true, network }) = plan else { return Ok(String::new()) };
-    check_move(cluster, (session, &[]), *revision, network).await
+    let session = apps.find(id).filter(|session| session.revision != *revision);
+    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return approved() };
+    // Skip the replay of a session that is paused because it already diverges on its current revision.
+    let is_broken = is_paused_by_replay(session);
+    let spec = apps.spec_of(session);
+    match reshaping::plan(session, (spec, target.spec.successor(session)?), network, session.host().is_none()) {
+        Ok(Plan { at_once: true, network }) if !is_broken => {
+            check_move(cluster, (session, &[]), *revision, network).await
+        }
+        Ok(Plan { at_once: false, .. }) if !spec.is_served_by(&cluster.replica.apps().services()) => {
+            Err(RequestError::Unfit {
+                reason: INCOMPATIBLE,
+                message: format!(
+                    "session `{id}` cannot move to revision {}: its old code has to take it to the head of a loop first, and no \
+                 worker has that code\nhint: start a worker of its version, which `rekindle session show` names",
+                    target.number
+                ),
+            })
+        }
+        _ => approved(),
+    }
+}
+
+pub(crate) fn is_paused_by_replay(session: &AppSession) -> bool {
+    session.lifecycle.phase == Phase::Paused
+        && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
 }
 
 /// Rejects the move of a session to a revision that cannot replay its journals, truncated at `cuts`. The result is as
@@ -123,12 +149,19 @@ pub(crate) async fn check_move(
     (session, cuts): (&AppSession, &[Cut]),
     revision: RevisionId,
     network: Shared<Network>,
-) -> Result<String, RequestError> {
-    let Some(target) = cluster.replica.state().apps().revision(revision).cloned() else { return Ok(String::new()) };
+) -> Result<v1::AppControlReply, RequestError> {
+    let reply = v1::AppControlReply::default();
+    let Some(target) = cluster.replica.state().apps().revision(revision).cloned() else { return Ok(reply) };
     let id = &session.id;
     match replay(cluster, (session, cuts), (revision, &target.spec), network).await? {
-        Finding::Compatible => Ok(String::new()),
-        Finding::Unchecked(reason) => Ok(reason),
+        Finding::Compatible => Ok(reply),
+        Finding::Changed(reason) => {
+            Ok(v1::AppControlReply { warning: format!("has a changed request: {reason}"), ..reply })
+        }
+        Finding::Unverified(reason) => {
+            Ok(v1::AppControlReply { warning: format!("has unchecked calls: {reason}"), ..reply })
+        }
+        Finding::Unchecked(unchecked) => Ok(v1::AppControlReply { unchecked, ..reply }),
         Finding::Differs(reason) => Err(RequestError::Unfit {
             reason: INCOMPATIBLE,
             message: format!(
@@ -138,6 +171,16 @@ pub(crate) async fn check_move(
             ),
         }),
     }
+}
+
+/// The finding for every session of a workflow that no trial can judge.
+pub(crate) fn unreplayable(workflow: &RevisionSpec) -> Option<Finding> {
+    let reason = "it has a role with `deterministic=False`, which cannot be replayed";
+    workflow
+        .policies
+        .values()
+        .any(|policy| *policy == Policy::Checkpoint)
+        .then(|| Finding::Unchecked(reason.to_owned()))
 }
 
 pub(crate) async fn replay(
@@ -155,8 +198,8 @@ pub(crate) async fn replay(
     if workflow.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty()) {
         return unchecked("its roles need resources or labels, which a replay does not reserve");
     }
-    if workflow.policies.values().any(|policy| *policy == Policy::Checkpoint) {
-        return unchecked("it has a role with `deterministic=False`, which cannot be replayed");
+    if let Some(finding) = unreplayable(workflow) {
+        return Ok(finding);
     }
     let services = cluster.replica.apps().services();
     let host = {
@@ -172,7 +215,8 @@ pub(crate) async fn replay(
         }
         Placement::new(&state, hosts).choose(&session.id, workflow)
     };
-    let mut assignment = Assignment { revision, network: Some(network), ..session.into() };
+    let level = cluster.replica.state().level();
+    let mut assignment = Assignment { revision, network: Some(network), ..Assignment::at_level(session, level) };
     assignment.cut(cuts);
     let finding = host.and_then(|host| cluster.replica.apps().try_session(&host, target, assignment));
     let finding = finding

@@ -343,6 +343,16 @@ impl RoleManifest {
 
 /// Builds a revision whose workers are never started. `read` returns the text of a protocol file, given its path.
 pub fn local_revision(manifest: &str, read: impl Fn(&str) -> Option<String>) -> Result<RevisionSpec, String> {
+    service_revision(manifest, &BTreeSet::new(), read)
+}
+
+/// Like [`local_revision`], for a service that has only these roles. None stands for the whole app.
+pub fn service_revision(
+    manifest: &str,
+    roles: &BTreeSet<String>,
+    read: impl Fn(&str) -> Option<String>,
+) -> Result<RevisionSpec, String> {
+    let coverage = if roles.is_empty() { Coverage::Whole } else { Coverage::Roles(roles) };
     let parts = Parts::parse(manifest)?;
     let compile = |manifest: &Manifest| {
         let Some(mut source) = manifest.source(&[], BTreeMap::new()) else { return Ok(None) };
@@ -352,7 +362,7 @@ pub fn local_revision(manifest: &str, read: impl Fn(&str) -> Option<String>) -> 
         sizes::compile(&program, source.global_protocol.as_deref(), &manifest.sizes()).map(|it| Some((source, it)))
     };
     let protocols = parts.manifests().map(compile).collect::<Result<_, _>>().map_err(|report| report.to_string())?;
-    parts.into_spec(protocols, Code::Directory("/".to_owned()), Coverage::Whole)
+    parts.into_spec(protocols, Code::Directory("/".to_owned()), coverage)
 }
 
 impl Manifest {

@@ -113,6 +113,18 @@ pub(crate) async fn network(
     Ok(compile_in_pool(cluster, spec.source.clone(), sizes, spec.external_roles()).await?.network)
 }
 
+/// Whether a session's network is this revision's protocol at the session's sizes. It may compile on the calling thread.
+pub(crate) fn has_protocol(spec: &RevisionSpec, current: &Network) -> bool {
+    let is_current = |network: &Network| network.renumbered(current) == *current;
+    let sizes = complete(spec, &[current.sizes()]);
+    if sizes == spec.network.sizes() {
+        return is_current(&spec.network);
+    }
+    let program = spec.source.load().map(|program| program.with_external(spec.external_roles()));
+    let compiled = program.and_then(|program| compile(&program, spec.source.global_protocol.as_deref(), &sizes));
+    compiled.is_ok_and(|compiled| is_current(&compiled.network))
+}
+
 pub(crate) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId, Arc<RevisionSpec>), Refusal> {
     let state = cluster.replica.state();
     state.apps().resolve(app).map(|(id, spec)| (id, Arc::clone(spec)))

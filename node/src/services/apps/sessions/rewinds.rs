@@ -69,7 +69,8 @@ pub(crate) async fn rewind(
         v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles(&saved, &spec))), ..Default::default() };
     if rewind.upgrade.is_some() && !request.force {
         let network = saved.network.clone();
-        reply.unchecked = compatibility::check_move(cluster, (session, &plan.cuts), revision, network).await?;
+        let checked = compatibility::check_move(cluster, (session, &plan.cuts), revision, network).await?;
+        (reply.unchecked, reply.warning) = (checked.unchecked, checked.warning);
     }
     if !request.dry_run {
         let command = AppCommand::Rewind(Box::new(RewindRequest { id, rewind }));

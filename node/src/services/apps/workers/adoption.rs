@@ -107,10 +107,12 @@ async fn adopt(cluster: &ClusterService, generation: Generation) {
     if last.as_ref().is_some_and(|last| last.failed.elapsed() < last.retry_delay) {
         return;
     }
-    let reason = match timeout(TRIAL_TIMEOUT, try_move(cluster, (session, spec), (target, &latest.spec))).await {
+    let outcome = timeout(TRIAL_TIMEOUT, try_move(cluster, (session, spec), (target, &latest.spec))).await;
+    let differs = matches!(outcome, Ok(Ok(Finding::Differs(_))));
+    let reason = match outcome {
         Ok(Ok(Finding::Differs(reason) | Finding::Unchecked(reason))) => reason,
         Ok(Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_)))) => error.to_string(),
-        Ok(Ok(Finding::Compatible) | Err(_)) => return,
+        Ok(Ok(Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_)) | Err(_)) => return,
         Err(_) => "its trial replay timed out".to_owned(),
     };
     let reason = reason.split("\nhint: ").next().unwrap_or_default().to_owned();
@@ -131,6 +133,7 @@ async fn adopt(cluster: &ClusterService, generation: Generation) {
             tried_at,
             target,
             reason,
+            differs,
             failed: Instant::now(),
             retry_delay,
         },
@@ -151,13 +154,21 @@ async fn try_move(
     // A change at the head of a loop would need the old code to get there.
     let Ok(Plan { at_once: true, network: renumbered }) = reshaping::plan(session, (spec, workflow), &network, true)
     else {
-        return Ok(Finding::Differs("the protocol has changed".to_owned()));
+        return Ok(Finding::Unchecked(compatibility::OTHER_PROTOCOL.to_owned()));
     };
     let finding = compatibility::replay(cluster, (session, &[]), (revision, target), renumbered).await?;
-    if finding == Finding::Compatible {
+    if matches!(finding, Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_)) {
         let tried_at = (session.placement.epoch, session.revision);
         let adoption = Adoption { session: session.generation, tried_at, revision, network };
         propose(cluster, AppCommand::Adopt(Box::new(adoption))).await?;
+        if let Finding::Changed(change) = &finding {
+            tracing::warn!(
+                app = spec.app,
+                session = session.id.0,
+                change,
+                "a session has moved to code that changes a request"
+            );
+        }
     }
     Ok(finding)
 }

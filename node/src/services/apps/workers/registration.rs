@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::attachment::Service;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply};
 use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_role};
@@ -175,8 +176,8 @@ fn encode(service: &Service, revision: u64) -> Result<String, RequestError> {
 }
 
 /// Chooses by rendezvous hashing, so that all services of an app meet, and few connections change when an agent does.
-pub(crate) fn agents(cluster: &ClusterService, app: &str) -> v1::LocateAgentsReply {
-    let warning = status::stranded_warning(&cluster.replica, app);
+pub(crate) fn agents(cluster: &ClusterService, access: &Access, app: &str) -> v1::LocateAgentsReply {
+    let warning = status::stranded_warning(&cluster.replica, access, app);
     let (offers, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
     let open =
         offers.iter().filter(|offer| state.holds_lease(&offer.host) && state.duty(&offer.host.agent) == Duty::Open);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rekindle_proto::v1;
+use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::attachment::{Bearer, Mismatch, Service};
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
 use rekindle_statemachine::apps::session::Phase;
@@ -38,9 +39,10 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
 }
 
 /// What the workers of an app log about its stranded sessions; empty if it has none.
-pub(crate) fn stranded_warning(replica: &Replica, app: &str) -> String {
+pub(crate) fn stranded_warning(replica: &Replica, access: &Access, app: &str) -> String {
     let stranded = replica.apps().rollouts.stranded();
-    let mut own = stranded.values().filter(|stranded| stranded.app == app);
+    let mut own =
+        stranded.values().filter(|stranded| stranded.app == app && stranded.id.0.starts_with(&access.sessions));
     let Some(first) = own.next() else { return String::new() };
     format!(
         "app `{app}` has stranded sessions ({}): their version has no workers, and they cannot move to the latest one. \

@@ -1,0 +1,164 @@
+//! Feeds sessions to an engine that runs only trials, and collects its findings.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::Result;
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use rekindle_app_core::{Effect, Engine, ProcessId};
+use rekindle_console::apps::millis;
+use rekindle_node::apps::{Exported, count_finding};
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent, ToLeader};
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::roles::Hosting;
+use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_wire::frames::{self, Frame, FromWorker, InstanceId};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Pipe;
+use crate::simulated::without_extra_processes;
+
+const REVISION: RevisionId = RevisionId(1);
+const CONCURRENT_TRIALS: usize = 128;
+/// If no trial begins or ends for this long, the open ones hang.
+const FINDING_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The engine then aborts a finished instance, instead of killing its process.
+pub(super) fn in_one_process(spec: &RevisionSpec) -> RevisionSpec {
+    without_extra_processes(spec, Hosting::Shared { processes: Some(1) })
+}
+
+fn now() -> EntryTime {
+    EntryTime(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()))
+}
+
+pub(super) async fn run(
+    pipe: &mut Pipe,
+    spec: &Arc<RevisionSpec>,
+    is_partial: bool,
+    sessions: impl Stream<Item = Result<Exported>>,
+) -> Result<v1::DeployCheckReply> {
+    let mut trials = Trials::new(spec);
+    let mut sessions = pin!(sessions.fuse());
+    loop {
+        let wake = trials.settle(pipe);
+        if sessions.is_done() && trials.open.is_empty() {
+            return Ok(trials.into_report(&spec.app));
+        }
+        let has_capacity = trials.next.is_none() && trials.open.len() < CONCURRENT_TRIALS;
+        tokio::select! {
+            biased;
+            frame = pipe.read() => trials.accept(frame?),
+            session = sessions.next(), if has_capacity && !sessions.is_done() => {
+                if let Some(session) = session.transpose()? {
+                    trials.add(session.id().to_owned(), session.into_trial(spec, is_partial));
+                }
+            }
+            () = sleep(wake.unwrap_or(FINDING_TIMEOUT)) => {}
+            () = sleep_until(trials.progressed + FINDING_TIMEOUT), if !trials.open.is_empty() => trials.give_up(),
+        }
+    }
+}
+
+struct Trials {
+    engine: Engine,
+    instances: BTreeMap<InstanceId, ProcessId>,
+    /// It waits while another copy with its generation is open.
+    next: Option<Assignment>,
+    /// The ids of the sessions in the engine.
+    open: BTreeMap<Generation, String>,
+    findings: Vec<(String, Finding)>,
+    progressed: Instant,
+    has_hung: bool,
+}
+
+impl Trials {
+    fn new(spec: &Arc<RevisionSpec>) -> Self {
+        let mut engine = Engine::with_blob_store();
+        engine.handle_directive(ToAgent::TrialCode(REVISION, Arc::clone(spec)), now());
+        Trials {
+            engine,
+            instances: BTreeMap::new(),
+            next: None,
+            open: BTreeMap::new(),
+            findings: Vec::new(),
+            progressed: Instant::now(),
+            has_hung: false,
+        }
+    }
+
+    fn add(&mut self, id: String, trial: Result<Assignment, Finding>) {
+        match trial {
+            Ok(_) if self.has_hung => {
+                self.findings.push((id, Finding::Unchecked("earlier replays did not finish".to_owned())));
+            }
+            Ok(assignment) => self.next = Some(Assignment { revision: REVISION, ..assignment }),
+            Err(finding) => self.findings.push((id, finding)),
+        }
+    }
+
+    fn accept(&mut self, frame: Frame<FromWorker>) {
+        if let Some(process) = self.instances.get(&frame.instance) {
+            self.engine.accept(*process, frame, now());
+        }
+    }
+
+    /// Runs the engine until it needs input. Returns the time until its next deadline.
+    fn settle(&mut self, pipe: &mut Pipe) -> Option<Duration> {
+        loop {
+            if let Some(assignment) = self.next.take_if(|next| !self.open.contains_key(&next.generation)) {
+                self.open.insert(assignment.generation, assignment.id.0.clone());
+                self.progressed = Instant::now();
+                self.engine.handle_directive(ToAgent::Trial(Box::new(assignment)), now());
+            }
+            let (effects, deadline) = self.engine.poll(now());
+            if effects.is_empty() {
+                return deadline.map(|at| Duration::from_millis(at.0.saturating_sub(now().0)));
+            }
+            for effect in effects {
+                self.perform(effect, pipe);
+            }
+        }
+    }
+
+    fn perform(&mut self, effect: Effect, pipe: &mut Pipe) {
+        match effect {
+            Effect::Spawn { process, .. } => {
+                let header = FromWorker::Hello { protocol: frames::VERSION };
+                self.engine.accept(process, Frame { instance: InstanceId(0), header, body: Bytes::new() }, now());
+            }
+            Effect::Kill(process) => self.engine.exited(process, "stopped responding", now()),
+            Effect::Write(process, frame) => {
+                self.instances.insert(frame.instance, process);
+                pipe.queue(&frame);
+            }
+            Effect::SendToLeader(ToLeader::Finding { session, finding: Some(finding), .. }) => {
+                self.findings.extend(self.open.remove(&session).map(|id| (id, finding)));
+                self.progressed = Instant::now();
+            }
+            _ => {}
+        }
+    }
+
+    fn give_up(&mut self) {
+        self.has_hung = true;
+        let overdue = format!("its replay did not finish within {} s", FINDING_TIMEOUT.as_secs());
+        for (session, id) in std::mem::take(&mut self.open) {
+            self.engine.handle_directive(ToAgent::Revoke { session, epoch: None }, now());
+            self.findings.push((id, Finding::Differs(overdue.clone())));
+        }
+    }
+
+    fn into_report(mut self, app: &str) -> v1::DeployCheckReply {
+        let mut report = v1::DeployCheckReply { app: app.to_owned(), ..Default::default() };
+        self.findings.sort_by(|(one, _), (other, _)| one.cmp(other));
+        for (id, finding) in self.findings {
+            count_finding(&mut report, id, finding, usize::MAX);
+        }
+        report
+    }
+}

@@ -1,0 +1,65 @@
+//! Prepares a stranded session for `resume --accept-changes`.
+//!
+//! Only what a pause has named can be accepted, and a trial stores nothing. So the session moves, and really replays up to that pause.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply};
+use rekindle_statemachine::apps::session::Phase;
+use rekindle_statemachine::ids::SessionId;
+use tokio::time::timeout;
+
+use crate::services::apps::revisions::compatibility::{self, INCOMPATIBLE};
+use crate::services::apps::revisions::sizes;
+use crate::services::cluster::{ClusterService, stopping};
+use crate::state::app_workers::Stranded;
+
+const REPLAY_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Does nothing unless the session is stranded. Returns false if it has moved and has no change to accept.
+pub(crate) async fn prepare<F: Future<Output = Result<AppReply, RequestError>>>(
+    cluster: &ClusterService,
+    id: &SessionId,
+    commit: impl Fn(AppCommand) -> F,
+) -> Result<bool, RequestError> {
+    let Some(stranded) = stranded(cluster, id) else { return Ok(true) };
+    if !stranded.differs {
+        let message = format!(
+            "session `{id}` is not stranded by a changed request: {}\nhint: start a worker of its version",
+            stranded.reason
+        );
+        return Err(RequestError::Unfit { reason: INCOMPATIBLE, message });
+    }
+    let control = |action| AppCommand::Control { id: id.clone(), action, reason: String::new() };
+    let upgrade = sizes::reshape(cluster, id.clone(), &HashMap::new(), true).await?;
+    // A session replays when it is resumed, even if it only waits.
+    for command in [control(Action::Pause), upgrade, control(Action::Resume)] {
+        commit(command).await?;
+    }
+    timeout(REPLAY_TIMEOUT, replay_stops(cluster, id)).await.unwrap_or_else(|_| {
+        Err(RequestError::invalid(format!(
+            "session `{id}` has moved to the latest revision, but its replay has not stopped yet\n\
+             hint: accept its changes again once it is paused"
+        )))
+    })
+}
+
+fn stranded(cluster: &ClusterService, id: &SessionId) -> Option<Stranded> {
+    let (session, _) = cluster.replica.state().apps().share(id)?;
+    let stranded = cluster.replica.apps().rollouts.stranded().get(&session.generation).cloned();
+    stranded.filter(|stranded| stranded.tried_at == (session.placement.epoch, session.revision))
+}
+
+async fn replay_stops(cluster: &ClusterService, id: &SessionId) -> Result<bool, RequestError> {
+    let mut applied = cluster.replica.applied();
+    loop {
+        let found = cluster.replica.state().apps().share(id);
+        let Some((session, _)) = found else { return Ok(false) };
+        if matches!(session.lifecycle.phase, Phase::Paused | Phase::Waiting) {
+            return Ok(compatibility::is_paused_by_replay(&session));
+        }
+        applied.changed().await.map_err(|_| stopping())?;
+    }
+}
