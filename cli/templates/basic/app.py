@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import rekindle
 
-app = rekindle.App("my-app", protocol="protocol.scr", on_orphan="pause", commit="pipelined")
+app = rekindle.App("my-app", protocol="protocol.scr", edition=2)
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@
 
 import { App, step } from "rekindle";
 
-export const app = new App("my-app", { onOrphan: "pause", commit: "pipelined" });
+export const app = new App("my-app", { edition: 2 });
 
 export interface Order {
   item: string;

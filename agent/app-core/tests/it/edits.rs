@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rekindle_protocol::mutants::{self, Mutant};
+use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::shared::Shared;
 use rekindle_testkit::by_tier;
 
 use self::program::Call::{self, Charge, Mail};
@@ -21,7 +23,9 @@ use crate::world;
 type Findings = BTreeMap<&'static str, (usize, String)>;
 
 fn spec() -> Arc<RevisionSpec> {
-    Arc::new(world::spec_of("global protocol Order(role shop, role client) {}", &[], &["client"]))
+    let spec = world::spec_of("global protocol Order(role shop, role bank) { pay() from shop to bank; }", &[], &[]);
+    let network = Shared::new(Network::without_messages("Order", &["shop"]));
+    Arc::new(RevisionSpec { network, roles: spec.roles[..1].to_vec(), ..spec })
 }
 
 #[expect(clippy::print_stdout, reason = "the size of the search is a result")]

@@ -145,7 +145,9 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
                 client.resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() }).await?
             }
             _ => {
-                return Ok(client.control_app_session(v1::AppControlRequest { id: session, ..request.clone() }).await?);
+                return Ok(client
+                    .control_app_session(v1::AppControlRequest { id: session, ..request.clone() })
+                    .await?);
             }
         }
         Ok(v1::AppControlReply::default())

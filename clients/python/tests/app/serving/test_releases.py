@@ -1,0 +1,153 @@
+"""A session waits, its worker leaves, and a worker with other code continues it."""
+
+import asyncio
+import contextlib
+import dataclasses
+import uuid
+
+import pytest
+
+import rekindle
+from tools.cluster import TIMEOUT, until
+
+
+class Shop:
+    """One session of one app through its releases, and a provider that honours idempotency keys."""
+
+    def __init__(self, cluster, client):
+        self.name = f"shop-{uuid.uuid4().hex[:8]}"
+        self.session = client.session(self.name)
+        self.cluster = cluster
+        self.ledger = {}
+
+    def charge(self, what, **options):
+        def charge(what):
+            return self.ledger.setdefault(rekindle.idempotency_key(), what)
+
+        return rekindle.step(idempotent=True, varies=["self", *options.pop("varies", ())], **options)(charge)(what)
+
+    def charges(self):
+        return list(self.ledger.values())
+
+    @contextlib.contextmanager
+    def release(self, body, **options):
+        app = rekindle.App(self.name, **({"edition": 2} | options))
+
+        @app.workflow
+        async def order(ctx):
+            result = await body(ctx)
+            await ctx.signal("end")
+            return result
+
+        @app.workflow
+        async def child(ctx, what: str):
+            return await self.charge(what)
+
+        with app.serve(endpoints=self.cluster.endpoints) as client:
+            client.start(order, id=self.name)
+            yield
+
+    def start(self, body, **options):
+        with self.release(body, **options):
+            self.question()
+
+    def question(self, after=0):
+        return until(lambda: [it for it in self.session.status().questions if it.number > after])[0]
+
+    def finish(self):
+        self.session.send("end")
+        return self.session.result(TIMEOUT, or_paused=True)
+
+    def accept(self):
+        self.session.resume(accept_changes=True)
+        return self.session.result(TIMEOUT, or_paused=True)
+
+    def listed(self):
+        return [(step.name, step.fate) for step in self.session.status().orphaned_steps]
+
+
+@pytest.fixture
+def shop(cluster, client):
+    return Shop(cluster, client)
+
+
+def test_a_changed_argument_pauses_by_the_setting_of_its_record_until_it_is_accepted(shop):
+    async def bill(price):
+        return [await shop.charge(price), await shop.charge(price)]
+
+    shop.start(lambda ctx: bill(1000))
+    with shop.release(lambda ctx: bill(1500), on_change="report"):
+        with pytest.raises(rekindle.SessionPaused, match=r"charge\(1500\).*charge\(1000\).*`what` changed \(2 calls"):
+            shop.finish()
+        assert shop.accept() == [1000, 1000]
+    assert (shop.charges(), shop.listed()) == ([1000, 1000], [("charge", "changed")])
+
+
+@pytest.mark.parametrize(("varies", "listed"), [((), [("charge", "changed")]), (["what"], [])])
+def test_by_default_a_change_is_listed_unless_it_is_declared(shop, varies, listed):
+    shop.start(lambda ctx: shop.charge("noon"), on_change="report")
+    with shop.release(lambda ctx: shop.charge("evening", varies=varies), on_change="report"):
+        assert shop.finish() == "noon"
+    assert shop.listed() == listed
+
+
+@pytest.mark.parametrize("on_change", ["report", "pause"])
+def test_an_inserted_call_stops_and_accepting_it_repeats_nothing(shop, on_change):
+    async def bill(ctx, items, timeout):
+        receipts = [await shop.charge(item, compensate=print) for item in items]
+        await ctx.sleep(timeout)
+        await ctx.signal("never", timeout=timeout)
+        return [*receipts, await ctx.call(f"{shop.name}.child", "gift")]
+
+    with shop.release(lambda ctx: bill(ctx, ["goods"], 0.01), on_change=on_change):
+        shop.question(after=1)
+    with shop.release(lambda ctx: bill(ctx, ["fee", "goods"], "1d"), on_change=on_change):
+        with pytest.raises(rekindle.SessionPaused, match=r"charge\(.goods.\)` in another order"):
+            shop.finish()
+        assert shop.charges() == ["goods", "gift"]
+        assert shop.accept() == ["fee", "goods", "gift"]
+    assert (shop.charges(), shop.listed()) == (["goods", "gift", "fee"], [])
+
+
+@pytest.mark.parametrize("kind", ["step", "child"])
+def test_concurrent_calls_keep_their_records_and_a_new_one_gets_its_own_key(shop, kind):
+    def pay(ctx, names):
+        calls = (shop.charge(name) if kind == "step" else ctx.call(f"{shop.name}.child", name) for name in names)
+        return asyncio.gather(*calls)
+
+    shop.start(lambda ctx: pay(ctx, ["ann", "bob"]))
+    with shop.release(lambda ctx: pay(ctx, ["cy", "bob", "ann"])):
+        assert shop.finish() == ["cy", "bob", "ann"]
+    assert (sorted(shop.charges()), shop.listed()) == (["ann", "bob", "cy"], [])
+
+
+@pytest.mark.parametrize("checkpoints", [False, True])
+def test_a_loop_takes_a_patch_in_its_next_round_and_keeps_it(shop, checkpoints):
+    async def bill(ctx, has_patch):
+        for month in range(ctx.restored or 0, 3):
+            if checkpoints:
+                await ctx.checkpoint(month)
+            await shop.charge(month)
+            if has_patch and await ctx.patched("mail"):
+                await shop.charge(f"mail {month}")
+            await ctx.signal("due")
+
+    shop.start(lambda ctx: bill(ctx, False))
+    for number in (1, 2, 3):
+        with shop.release(lambda ctx: bill(ctx, True)):
+            shop.session.send("due")
+            shop.question(after=number)
+    assert (shop.charges(), shop.listed()) == ([0, 1, "mail 1", 2, "mail 2"], [])
+
+
+def test_an_answer_survives_an_added_field_but_not_another_subject(shop):
+    def ask(ctx, **fields):
+        refund = dataclasses.make_dataclass("Refund", [(name, int, value) for name, value in fields.items()])
+        return ctx.signal("approve", bool, about=refund())
+
+    shop.start(lambda ctx: ask(ctx, cents=10))
+    shop.session.send("approve", True, question=1)
+    with shop.release(lambda ctx: ask(ctx, cents=10, fee=0)):
+        assert shop.question(after=1).label == "end"
+    with shop.release(lambda ctx: ask(ctx, cents=9000)), pytest.raises(rekindle.SessionPaused, match="`about.cents`"):
+        shop.finish()

@@ -1,0 +1,109 @@
+"""Signatures depend on values alone. Journals store them, so their digests must not change."""
+
+import dataclasses
+import json
+import threading
+from datetime import date
+from decimal import Decimal
+from functools import partial
+from types import SimpleNamespace
+
+import pydantic
+import pytest
+
+import rekindle
+from rekindle.worker.steps import signatures
+
+CACHE = {}
+
+
+def sign(function, *arguments, varies=(), **keywords):
+    run = SimpleNamespace(context=object(), loaded=None, pauses_on_change=False)
+    run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
+    call = SimpleNamespace(run=run, function=function, arguments=arguments, keywords=keywords)
+    call.varies, call.is_declared = varies, False
+    return json.loads(signatures.of_step(call, {}))
+
+
+def differences(one, other):
+    """The names of the entries that only one has in that form, with a `?` if they are optional."""
+    entries = set(map(tuple, one["arguments"])) ^ set(map(tuple, other["arguments"]))
+    return sorted({name + "?" * optional for name, _, optional in entries})
+
+
+def pay(order, currency="EUR", **notes): ...
+
+
+def dataclass(**fields):
+    return dataclasses.make_dataclass("Line", [(name, int, default) for name, default in fields.items()])
+
+
+def model(**fields):
+    return pydantic.create_model("Line", **{name: (int, default) for name, default in fields.items()})
+
+
+def test_the_digests_are_those_that_journals_have():
+    order = {"lines": [dataclass(price=0)(5)], "tags": {"a", "b"}, "due": date(2030, 1, 2), 7: (Decimal("1.5"), b"x")}
+    assert sign(pay, order, note={"a": [1, None]}) == {
+        "version": "py1",
+        "arguments": [
+            ["order", 104974908943590, False],
+            ["order.price", 33032882355645, False],
+            ["currency", 105011270893743, True],
+            ["note", 40399809312092, False],
+        ],
+        "code": 243902481771113,
+    }
+
+
+def test_it_does_not_matter_how_a_value_is_passed_or_ordered():
+    expected = sign(pay, {"a": {1, 9}, "b": 2})
+    assert sign(pay, currency="EUR", order={"b": 2, "a": {9, 1}}) == expected
+    assert sign(partial(pay, {"a": {1, 9}, "b": 2}), "EUR") == expected
+
+
+@pytest.mark.parametrize("define", [dataclass, model])
+def test_each_field_has_its_entry_and_a_default_is_optional(define):
+    before = sign(pay, [define(price=0)(price=5)])
+    assert differences(before, sign(pay, [define(price=0)(price=6)])) == ["order.price"]
+    assert differences(before, sign(pay, [define(price=0, tax=0)(price=5)])) == ["order.tax?"]
+    assert differences(before, sign(pay, [define(price=0, tax=0)(price=5, tax=1)])) == ["order.tax"]
+    assert differences(before, sign(pay, [define(price=0, tax=0)(price=5, tax=1)], varies=("order.tax",))) == []
+
+
+def test_receivers_and_captured_values_count():
+    class Account:
+        def __init__(self, owner):
+            self.owner = owner
+
+        def charge(self): ...
+
+    def closure(amount):
+        return lambda: pay(amount)
+
+    assert differences(sign(Account("ann").charge), sign(Account("bob").charge)) == ["self.owner?"]
+    assert differences(sign(closure(1)), sign(closure(2))) == ["amount?"]
+    assert sign(lambda: pay("fee"))["code"] != sign(lambda: pay("goods"))["code"]
+
+
+def test_state_of_the_process_and_unreadable_values_make_a_call_opaque(monkeypatch):
+    before = sign(CACHE.get, "key")
+    monkeypatch.setitem(CACHE, "key", 1)
+    assert sign(CACHE.get, "key") == before and before["opaque"]
+    assert sign(pay, threading.Lock())["opaque"]
+    cycle = []
+    cycle.append(cycle)
+    assert sign(pay, cycle)["opaque"]
+
+
+@pytest.mark.parametrize("varies", ["body", ["bdy"], [1]])
+def test_varies_must_name_parameters(varies):
+    with pytest.raises(rekindle.UsageError, match="`varies`"):
+        rekindle.step(varies=varies)(lambda body: None)
+
+
+def test_an_edition_sets_defaults_and_explicit_options_win():
+    app = rekindle.App("shop", edition=2, commit="sync")
+    assert (app.on_change, app.settings["on_orphan"], app.settings["commit"]) == ("pause", "pause", "sync")
+    with pytest.raises(rekindle.AppError, match="`edition` must be 1 or 2"):
+        rekindle.App("shop", edition=3)
