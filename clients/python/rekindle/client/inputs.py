@@ -9,13 +9,17 @@ from ..errors import InputMismatchWarning, PayloadError
 from . import apps_pb2 as pb
 
 
-def warn_if_other(request: pb.AppStartRequest, session: pb.AppSession) -> None:
+def is_same(request: pb.AppStartRequest, session: pb.AppSession) -> bool:
     """JSON is compared by value, because another client may have written it."""
     given, known = ((it.input.content_type, it.input.data) for it in (request, session))
     try:
-        is_same = given == known or (given[0] == known[0] == codecs.JSON and codecs.decode(*given) == codecs.decode(*known))
+        return given == known or (given[0] == known[0] == codecs.JSON and codecs.decode(*given) == codecs.decode(*known))
     except PayloadError:
-        is_same = False
-    if not is_same:
+        return False
+
+
+def warn_if_other(request: pb.AppStartRequest, session: pb.AppSession) -> None:
+    """Warns with `InputMismatchWarning`."""
+    if not is_same(request, session):
         text = f"session `{request.id}` already exists with another input, which it keeps; use another id to run this one"
         warnings.warn(text, InputMismatchWarning, stacklevel=3)

@@ -25,9 +25,10 @@ class Cluster:
         self._client = client
         self._threads = ThreadPoolExecutor(_THREADS, "rekindle-relay")
 
-    async def start(self, request: pb.AppStartRequest) -> None:
-        """Starts a session, unless one has its id."""
-        await self._call("Start", request)
+    async def start(self, request: pb.AppStartRequest) -> bool:
+        """Starts a session, or returns False if one has its id."""
+        reply: pb.AppStartReply = await self._call("Start", request)
+        return reply.created
 
     async def find(self, id: str) -> pb.AppSession | None:
         """Returns the session with this id, if the cluster has one."""

@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import socket
+import contextlib
 import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from sqlalchemy import Connection, Engine, Table, exc
+from sqlalchemy import Connection, Engine, Table, false
 from sqlalchemy.dialects import postgresql, sqlite
 
 from ..errors import UsageError
+from . import failures
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine
 
 T = TypeVar("T")
-
-# Lost connections, an idle transaction that the server ended, conflicts, too many connections, and shutdowns.
-_TRANSIENT_SQLSTATES = ("08", "25P03", "40001", "40003", "40P01", "53300", "57P")
 
 
 def is_async(engine: object) -> bool:
@@ -35,13 +33,23 @@ async def transact(engine: Engine | AsyncEngine, work: Callable[..., T], *argume
     if isinstance(engine, Engine):
         return await asyncio.to_thread(transact_sync, engine, work, *arguments)
     async with engine.begin() as connection:
-        return await connection.run_sync(work, *arguments)
+        return await connection.run_sync(on_primary, work, *arguments)
 
 
 def transact_sync(engine: Engine, work: Callable[..., T], *arguments: Any) -> T:
     """Calls `work(connection, *arguments)` in a transaction."""
     with engine.begin() as connection:
+        return on_primary(connection, work, *arguments)
+
+
+def on_primary(connection: Connection, work: Callable[..., T], *arguments: Any) -> T:
+    """Calls `work`, and discards a connection that is read-only. The pool would keep one that a failover led to a standby."""
+    try:
         return work(connection, *arguments)
+    except Exception as error:
+        if failures.is_read_only(error):
+            connection.invalidate()
+        raise
 
 
 def perform(engine: Engine | AsyncEngine, work: Callable[[], Coroutine[Any, Any, T]]) -> T | Coroutine[Any, Any, T]:
@@ -60,29 +68,37 @@ def upsert(connection: Connection, table: Table) -> Any:
     return postgresql.insert(table) if connection.dialect.name == "postgresql" else sqlite.insert(table)
 
 
-def require_transaction(connection: Connection) -> None:
-    """Refuses a connection on which each statement commits by itself."""
-    pooled: Any = connection.connection
+def require_transaction(connection: Connection, table: Table) -> None:
+    """Refuses a connection on which a write to the table would commit by itself."""
     if not connection.in_transaction():
         connection.begin()
-    # An engine for SQLite may turn off the driver's transactions, and emit BEGIN itself.
-    has_begun = getattr(pooled.driver_connection, "in_transaction", False) is True
-    if not has_begun and connection.dialect.detect_autocommit_setting(pooled.dbapi_connection):
+    if connection.dialect.name == "sqlite":
+        # The driver has two settings for autocommit, and an engine may emit BEGIN itself. An empty write shows the result.
+        if not has_sqlite_transaction(connection):
+            connection.execute(table.delete().where(false()))
+        has_transaction = has_sqlite_transaction(connection)
+    else:
+        has_transaction = not is_autocommit(connection)
+    if not has_transaction:
         raise UsageError("`rekindle.sql` needs a transaction, but the connection is in autocommit mode")
 
 
-def is_transient(error: BaseException) -> bool:
-    """Whether the same transaction may succeed later, or may have committed although it raised."""
-    original = error.orig if isinstance(error, exc.DBAPIError) else error
-    if getattr(error, "connection_invalidated", False):
-        return True
-    if state := getattr(original, "sqlstate", None) or getattr(original, "pgcode", None):
-        return str(state).startswith(_TRANSIENT_SQLSTATES)
-    if isinstance(error, exc.OperationalError):
-        return "sqlite" not in type(original).__module__ or "is locked" in str(original)
-    # asyncpg raises the socket's own errors.
-    network = (ConnectionError, TimeoutError, socket.gaierror, exc.TimeoutError)
-    return isinstance(original, network) or type(original) is OSError
+def is_autocommit(connection: Connection) -> bool:
+    """The driver's setting."""
+    pooled: Any = connection.connection
+    return connection.dialect.detect_autocommit_setting(pooled.dbapi_connection)
+
+
+def has_sqlite_transaction(connection: Connection) -> bool:
+    """Whether the database is SQLite, and has an open transaction."""
+    driver: Any = connection.connection.driver_connection
+    return connection.dialect.name == "sqlite" and bool(driver.in_transaction)
+
+
+def execute_directly(connection: Connection, statement: str) -> None:
+    """Bypasses SQLAlchemy, which would begin a transaction."""
+    with contextlib.closing(connection.connection.cursor()) as cursor:
+        cursor.execute(statement)
 
 
 def now_ms() -> int:

@@ -9,114 +9,170 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import sqlalchemy as sa
+from google.protobuf.message import DecodeError
 
 from ..client import apps_pb2 as pb
-from ..errors import ClientError, Forbidden, HistoryFull, InvalidRequest, QueueFull, UnknownApp, summary
+from ..client import inputs
+from ..errors import (
+    ClientError,
+    Forbidden,
+    HistoryFull,
+    InvalidRequest,
+    LimitExceeded,
+    QueueFull,
+    SessionExists,
+    UnknownApp,
+    summary,
+)
 from . import database
+from .backlog import Backlog
 from .cluster import Cluster
-from .schema import outbox
+from .schema import outbox, session_id
+from .starts import may_be_same_workflow
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine
 
 CLAIM_MS = 10_000
-_BATCH_ROWS = 64
 _FIRST_BACKOFF_MS = 200
 _MAX_BACKOFF_MS = 30_000
-_REFUSALS = (Forbidden, HistoryFull, InvalidRequest, QueueFull, UnknownApp)
+_REQUEST_MEMORY_MS = 60_000
+"""For so long, the cluster is trusted to recognise the repeat of a request."""
+_CLOCK_SKEW_MS = 60_000
+_REFUSALS = (Forbidden, HistoryFull, InvalidRequest, LimitExceeded, QueueFull, SessionExists, UnknownApp)
 _IN_DOUBT = (
-    "an earlier attempt may have started the session, and the app's `keep` has passed since; "
+    "an earlier attempt may have started the session, and the cluster can no longer tell; "
     "set the row's `in_doubt_ms` to NULL to start it, or delete the row"
 )
+# With `IS NULL` and old statistics, PostgreSQL would scan an index of all unsent rows to find one.
+_IS_STILL_UNSENT = sa.func.coalesce(outbox.c.sent_ms, -1) == -1
+
+Changes = dict[str, Any]
+"""To the columns of a row. A row without any is marked as sent."""
 
 _log = logging.getLogger("rekindle.sql")
-_earlier = outbox.alias("earlier")
-_IS_NEXT = outbox.c.sent_ms.is_(None) & ~sa.exists().where(
-    _earlier.c.key == outbox.c.key, _earlier.c.position < outbox.c.position, _earlier.c.sent_ms.is_(None)
-)
 
 
-async def deliver(engine: sa.Engine | AsyncEngine, cluster: Cluster) -> bool:
+async def deliver(engine: sa.Engine | AsyncEngine, cluster: Cluster, backlog: Backlog) -> bool:
     """Returns whether it has claimed any row."""
-    if (session := await database.transact(engine, _first_due)) is None:
+    if (session := await database.transact(engine, backlog.peek)) is None:
         return False
     # A claim puts its rows in doubt, so none is made during an outage.
     with contextlib.suppress(Forbidden, InvalidRequest):
-        await cluster.find(session)
-    rows = await database.transact(engine, _claim)
-    failures = await asyncio.gather(*(_send(cluster, row) for row in rows))
-    await database.transact(engine, _settle, rows, failures)
+        await cluster.find(session_id(session))
+    rows = await database.transact(engine, _claim, backlog)
+    changes = await asyncio.gather(*(_send(cluster, backlog, row) for row in rows))
+    await database.transact(engine, _settle, rows, changes)
     return bool(rows)
 
 
-def last_position(connection: sa.Connection) -> int:
-    """The position of the newest row."""
-    return connection.scalar(sa.select(sa.func.max(outbox.c.position))) or 0
-
-
-def has_untried(connection: sa.Connection, last: int) -> bool:
-    """Whether a row up to this position is unsent, and neither has failed nor waits for one that has."""
-    untried = sa.select(outbox.c.position).where(_IS_NEXT, outbox.c.error.is_(None), outbox.c.position <= last)
-    return connection.scalar(untried.limit(1)) is not None
-
-
-def count_unsent(connection: sa.Connection, last: int) -> int:
-    """The number of unsent rows up to this position."""
-    return connection.scalar(sa.select(sa.func.count()).where(outbox.c.sent_ms.is_(None), outbox.c.position <= last)) or 0
-
-
-def _due(column: str) -> Any:
-    return sa.select(outbox.c[column]).where(_IS_NEXT, outbox.c.due_ms <= database.now_ms()).order_by(outbox.c.position)
-
-
-def _first_due(connection: sa.Connection) -> Any:
-    return connection.scalar(_due("session").limit(1))
-
-
-def _claim(connection: sa.Connection) -> Sequence[Any]:
+def _claim(connection: sa.Connection, backlog: Backlog) -> Sequence[Any]:
+    due = backlog.take(connection)
     now = database.now_ms()
-    due = connection.scalars(_due("position").limit(_BATCH_ROWS).with_for_update(skip_locked=True)).all()
     # SQLite has no row locks, so another relay may have been faster.
-    claim = outbox.update().where(outbox.c.position.in_(due), outbox.c.due_ms <= now, outbox.c.sent_ms.is_(None))
+    claim = outbox.update().where(outbox.c.position.in_(due), outbox.c.due_ms <= now, _IS_STILL_UNSENT)
     in_doubt = sa.func.coalesce(outbox.c.in_doubt_ms, now)
     claim = claim.values(due_ms=now + CLAIM_MS, attempts=outbox.c.attempts + 1, in_doubt_ms=in_doubt)
     return sorted(connection.execute(claim.returning(outbox)), key=lambda row: row.position)
 
 
-async def _send(cluster: Cluster, row: Any) -> dict[str, Any] | None:
-    """Returns None if the session has started, and otherwise the changes to its row."""
+async def _send(cluster: Cluster, backlog: Backlog, row: Any) -> Changes:
     now = database.now_ms()
     is_only_attempt = row.in_doubt_ms == row.due_ms - CLAIM_MS and now < row.due_ms
+    request = pb.AppStartRequest()
     try:
-        if not is_only_attempt and now - row.in_doubt_ms >= row.keep_ms:
-            return None if await cluster.find(row.session) else _failure(row, _IN_DOUBT)
-        request = pb.AppStartRequest.FromString(row.request)
+        request = _request(row)
+        if not is_only_attempt and (changes := await _resolve_doubt(cluster, row, request)) is not None:
+            return changes
         request.delay_ms = max(0, request.delay_ms - max(0, now - row.written_ms))
-        await cluster.start(request)
-    except ClientError as error:
-        is_refused = is_only_attempt and isinstance(error, _REFUSALS)
-        return _failure(row, summary(error)) | ({"in_doubt_ms": None} if is_refused else {})
-    return None
+        is_created = await cluster.start(request)
+    except Exception as error:
+        # The row may be meant for the relay of another service, which takes it at once.
+        is_foreign = isinstance(error, Forbidden)
+        changes = _failure(row, summary(error), is_logged=not (is_foreign and backlog.is_forbidden(request.app)))
+        backlog.note(request.app, error)
+        if is_foreign:
+            changes["due_ms"] = database.now_ms()
+        if is_only_attempt and isinstance(error, _REFUSALS):
+            changes["in_doubt_ms"] = None
+            changes |= _new_request_id(row) if request.reuse_finished else {}
+        return changes
+    backlog.note(request.app, None)
+    if is_created:
+        return {}
+    if request.reuse_finished:
+        return _dropped(row, "a session with this id has not finished")
+    with contextlib.suppress(ClientError):
+        if session := await cluster.find(request.id):
+            return _compare(row, request, session)
+    return _dropped(row, "a session with this id exists") if is_only_attempt else {}
 
 
-def _failure(row: Any, error: str) -> dict[str, Any]:
-    if error != row.error:
-        _log.warning("session `%s` stays in the outbox: %s", row.session, error)
-    backoff_ms = min(_FIRST_BACKOFF_MS << min(row.attempts - 1, 16), _MAX_BACKOFF_MS)
+def _request(row: Any) -> pb.AppStartRequest:
+    with contextlib.suppress(DecodeError, TypeError):
+        request = pb.AppStartRequest.FromString(row.request)
+        if request.id == session_id(row.session):
+            return request
+    raise InvalidRequest("the row's `request` is damaged; delete the row, and start the session again")
+
+
+def _new_request_id(row: Any) -> Changes:
+    """Under the old id, the cluster would repeat its refusal."""
+    request = _request(row)
+    request.request_id = os.urandom(16)
+    return {"request": request.SerializeToString()}
+
+
+async def _resolve_doubt(cluster: Cluster, row: Any, request: pb.AppStartRequest) -> Changes | None:
+    """Returns None if another attempt cannot run the session a second time."""
+    age_ms = database.now_ms() - row.in_doubt_ms
+    if age_ms < (_REQUEST_MEMORY_MS if request.reuse_finished else row.keep_ms):
+        return None
+    session = await cluster.find(request.id)
+    if session is None or not may_be_same_workflow(request.app, session.app):
+        return None if age_ms < row.keep_ms else _failure(row, _IN_DOUBT)
+    if not request.reuse_finished:
+        return _compare(row, request, session)
+    is_same = inputs.is_same(request, session)
+    if session.started_ms >= row.in_doubt_ms:
+        return {} if is_same else _failure(row, _IN_DOUBT)
+    may_be_own = is_same and session.started_ms >= row.in_doubt_ms - _CLOCK_SKEW_MS
+    return _failure(row, _IN_DOUBT) if may_be_own else None
+
+
+def _compare(row: Any, request: pb.AppStartRequest, session: pb.AppSession) -> Changes:
+    return {} if inputs.is_same(request, session) else _dropped(row, "a session with this id has another input")
+
+
+def _dropped(row: Any, reason: str) -> Changes:
+    _log.warning("the start of session `%s` is dropped: %s", session_id(row.session), reason)
+    return _sent() | {"error": f"dropped: {reason}"}
+
+
+def _sent() -> Changes:
+    return {"sent_ms": database.now_ms(), "in_doubt_ms": None, "error": None}
+
+
+def _failure(row: Any, error: str, is_logged: bool = True) -> Changes:
+    # PostgreSQL cannot store this character.
+    error = error.replace("\0", "\\0")
+    if is_logged and error != row.error:
+        _log.warning("session `%s` stays in the outbox: %s", session_id(row.session), error)
+    backoff_ms = min(_FIRST_BACKOFF_MS << min(max(row.attempts - 1, 0), 16), _MAX_BACKOFF_MS)
     return {"error": error, "due_ms": database.now_ms() + backoff_ms}
 
 
-def _settle(connection: sa.Connection, rows: Sequence[Any], failures: Sequence[dict[str, Any] | None]) -> None:
+def _settle(connection: sa.Connection, rows: Sequence[Any], outcomes: Sequence[Changes]) -> None:
     sent = []
-    for row, failure in zip(rows, failures, strict=True):
-        if failure is None:
-            sent.append(row.session)
+    for row, changes in zip(rows, outcomes, strict=True):
+        if changes:
+            is_own = outbox.c.session == row.session, outbox.c.attempts == row.attempts, _IS_STILL_UNSENT
+            connection.execute(outbox.update().where(*is_own).values(changes))
         else:
-            is_own = outbox.c.session == row.session, outbox.c.attempts == row.attempts, outbox.c.sent_ms.is_(None)
-            connection.execute(outbox.update().where(*is_own).values(failure))
-    done = {"sent_ms": database.now_ms(), "in_doubt_ms": None, "error": None}
-    connection.execute(outbox.update().where(outbox.c.session.in_(sent)).values(done))
+            sent.append(row.session)
+    connection.execute(outbox.update().where(outbox.c.session.in_(sent)).values(_sent()))

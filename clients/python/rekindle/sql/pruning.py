@@ -12,7 +12,7 @@ from ..durations import Duration, milliseconds
 from ..errors import Forbidden
 from . import database
 from .cluster import AnyClient, Cluster
-from .schema import outbox, steps
+from .schema import outbox, session_id, steps
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine
@@ -43,7 +43,7 @@ async def delete_old_rows(engine: sa.Engine | AsyncEngine, cluster: Cluster, age
     for table, is_old in ((steps, steps.c.written_ms <= cutoff_ms), (outbox, outbox.c.sent_ms <= cutoff_ms)):
         last = ""
         while sessions := await database.transact(engine, _sessions, table, is_old & (table.c.session > last)):
-            verdicts = await asyncio.gather(*(_has_ended(cluster, session) for session in sessions))
+            verdicts = await asyncio.gather(*(_has_ended(cluster, session_id(session)) for session in sessions))
             ended = [session for session, has_ended in zip(sessions, verdicts, strict=True) if has_ended]
             deleted += await database.transact(engine, _delete, table, is_old & table.c.session.in_(ended))
             last = sessions[-1]

@@ -14,6 +14,7 @@ from sqlalchemy import Engine
 from ..durations import Duration, milliseconds, seconds
 from ..errors import UsageError, summary
 from . import database, delivery, pruning
+from .backlog import Backlog, count_unsent, last_position
 from .cluster import AnyClient, Cluster
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ class Relay:
     def __init__(self, engine: Engine | AsyncEngine, cluster: Cluster, interval: float, age_ms: int | None) -> None:
         self._engine, self._cluster, self._interval, self._age_ms = engine, cluster, interval, age_ms
         self._is_async = database.is_async(engine)
+        self._backlog = Backlog()
 
     async def __aenter__(self) -> Relay:
         self._stopping = asyncio.Event()
@@ -67,7 +69,7 @@ class Relay:
             self._loop.close()
 
     async def _deliver(self) -> None:
-        while await delivery.deliver(self._engine, self._cluster) and not self._stopping.is_set():
+        while await delivery.deliver(self._engine, self._cluster, self._backlog) and not self._stopping.is_set():
             pass
 
     async def _prune(self) -> None:
@@ -127,13 +129,14 @@ def flush(engine: Engine | AsyncEngine, client: AnyClient) -> Any:
         Unavailable: The cluster cannot be reached.
     """
     cluster = Cluster(client)
+    backlog = Backlog()
 
     async def work() -> int:
-        last = await database.transact(engine, delivery.last_position)
+        last = await database.transact(engine, last_position)
         while True:
-            has_claimed = await delivery.deliver(engine, cluster)
-            if not await database.transact(engine, delivery.has_untried, last):
-                return await database.transact(engine, delivery.count_unsent, last)
+            has_claimed = await delivery.deliver(engine, cluster, backlog)
+            if not await database.transact(engine, backlog.has_untried, last):
+                return await database.transact(engine, count_unsent, last)
             if not has_claimed:
                 await asyncio.sleep(_POLL_SECONDS)
 

@@ -49,7 +49,20 @@ outbox = sa.Table(
     sa.Index("ix_rekindle_outbox_unsent", "position", postgresql_where=_UNSENT, sqlite_where=_UNSENT),
     sa.Index("ix_rekindle_outbox_key", "key", "position", postgresql_where=_UNSENT, sqlite_where=_UNSENT),
 )
-"""A row for each `start_in`. `in_doubt_ms` is the time of the first attempt that may have reached the cluster."""
+"""A row for each `start_in`. `in_doubt_ms` is the time of the first attempt that may have reached the cluster.
+
+A sent row has an `error` if its start was dropped.
+"""
+
+SEPARATOR = "\x1f"
+"""No id or key contains it. A further row for a reused id has the `session` ID, separator, random suffix. A start with
+`reuse` and without a key has the `key` separator, ID, which keeps such starts in order.
+"""
+
+
+def session_id(session: str) -> str:
+    """The id in a value of the column `session`."""
+    return session.partition(SEPARATOR)[0]
 
 
 @overload

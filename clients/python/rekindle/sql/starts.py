@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
+import warnings
 from collections.abc import Coroutine, Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 import sqlalchemy as sa
+from google.protobuf.message import DecodeError
 
 from .. import codecs, workflows
 from ..app import App
 from ..client import apps_pb2 as pb
 from ..client import inputs, messages
 from ..durations import Duration, milliseconds
-from ..errors import InvalidRequest, UsageError
+from ..errors import InputMismatchWarning, InvalidRequest, SessionExists, UsageError
 from ..signatures import CallOptions
 from . import database
-from .schema import outbox
+from .schema import SEPARATOR, outbox
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
@@ -29,6 +32,7 @@ Target = App | workflows.Workflow | str
 _DEFAULT_KEEP_MS = 7 * 24 * 3600 * 1000
 _NAME_BYTES = 256
 _MAX_LABELS = 32
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 
 class _Options(CallOptions, total=False):
@@ -36,6 +40,7 @@ class _Options(CallOptions, total=False):
     delay: Duration | datetime | None
     labels: Mapping[str, object] | None
     keep: Duration | None
+    reuse: Literal["finished"] | None
 
 
 @overload
@@ -59,10 +64,11 @@ def start_in(
     key: object = None,
     priority: int = 0,
     keep: Duration | None = None,
+    reuse: Literal["finished"] | None = None,
 ) -> Any:
     """Has a `relay` start a session if the transaction commits, and returns the session's id.
 
-    It does not contact the cluster. A further call with the same id does nothing until the row is pruned.
+    It does not contact the cluster. Without `reuse`, a further call with the same id does nothing until the row is pruned.
 
     Args:
         transaction: A connection or an ORM session.
@@ -76,8 +82,13 @@ def start_in(
         key: Sessions of one key start in the order of these calls, unless their transactions overlap.
         priority: Among waiting sessions, a higher one comes first.
         keep: The app's `keep`, if the workflow is given by name and that is not the default.
+        reuse: "finished" replaces a session with this id, if that has finished when the relay sends the start.
+
+    Raises:
+        SessionExists: The outbox has a start of another workflow with this id.
     """
     request = messages.start(workflow, input, id, sizes, timeout, delay, labels)
+    messages.start_or_signal(request, None, reuse)
     messages.set_flow(request, key, priority, None, has_id=True)
     _check(request)
     keep_ms = _keep_ms(workflow) if keep is None else milliseconds(keep, "keep")
@@ -94,8 +105,10 @@ def start_in(
 def _check(request: pb.AppStartRequest) -> None:
     """A request that the cluster can never accept must fail the caller's transaction, and not stay in the outbox."""
     codecs.check_size(("", (request.input.data,)), "the input", codecs.LOGGED_BYTES)
-    if not request.id or re.search(r"[\x00-\x1f\x7f-\x9f]", request.id):
+    if not request.id or _CONTROL.search(request.id):
         raise InvalidRequest(f"the id {request.id!r} is empty or has a control character")
+    if _CONTROL.search(request.key):
+        raise InvalidRequest(f"the key {request.key!r} has a control character")
     if len(request.labels) > _MAX_LABELS:
         raise InvalidRequest(f"a session has at most {_MAX_LABELS} labels, but this one has {len(request.labels)}")
     for text in (request.id, request.key, *request.labels, *request.labels.values()):
@@ -111,14 +124,47 @@ def _keep_ms(workflow: Target) -> int:
 
 
 def _write(transaction: Any, request: pb.AppStartRequest, keep_ms: int) -> str:
-    connection = transaction.connection() if hasattr(transaction, "get_bind") else transaction
+    # A session with replicas chooses the primary for such a clause.
+    route = {"clause": outbox.update()}
+    connection = transaction.connection(bind_arguments=route) if hasattr(transaction, "get_bind") else transaction
     if not isinstance(connection, sa.Connection):
         raise UsageError(f"`start_in` takes an SQLAlchemy connection or session, not a `{type(transaction).__name__}`")
-    database.require_transaction(connection)
-    row = {"session": request.id, "key": request.key or None, "request": request.SerializeToString()}
-    insert = database.upsert(connection, outbox).values(**row, keep_ms=keep_ms, written_ms=database.now_ms())
+    database.require_transaction(connection, outbox)
+    key = request.key or (SEPARATOR + request.id if request.reuse_finished else None)
+    row = {"key": key, "request": request.SerializeToString(), "keep_ms": keep_ms, "written_ms": database.now_ms()}
+    insert = database.upsert(connection, outbox).values(row)
     insert = insert.on_conflict_do_nothing(index_elements=["session"]).returning(outbox.c.position)
-    if connection.execute(insert).first() is None:
-        for known in connection.scalars(sa.select(outbox.c.request).where(outbox.c.session == request.id)):
-            inputs.warn_if_other(request, pb.AppSession(input=pb.AppStartRequest.FromString(known).input))
+    # The row that is in the way may be pruned between the two statements.
+    for _ in range(2):
+        if connection.execute(insert.values(session=request.id)).first():
+            return request.id
+        known = connection.scalar(sa.select(outbox.c.request).where(outbox.c.session == request.id))
+        if known is not None:
+            break
+    _compare(request, known or b"")
+    if request.reuse_finished:
+        connection.execute(insert.values(session=request.id + SEPARATOR + request.request_id.hex())).all()
     return request.id
+
+
+def may_be_same_workflow(first: str, second: str) -> bool:
+    """The name of an app stands for its only workflow."""
+    return first in (second, second.rpartition(".")[0]) or second == first.rpartition(".")[0]
+
+
+def _compare(request: pb.AppStartRequest, stored: bytes) -> None:
+    """Tells the caller if the row that has the id stands for another start."""
+    known = pb.AppStartRequest()
+    with contextlib.suppress(DecodeError):
+        known = pb.AppStartRequest.FromString(stored)
+    if known.id != request.id:
+        raise SessionExists(f"the id `{request.id}` has a row in `{outbox.name}` that cannot be read: delete it")
+    text = f"the id `{request.id}` belongs to a start of `{known.app}`; use another id to start `{request.app}`"
+    if not may_be_same_workflow(request.app, known.app):
+        raise SessionExists(text)
+    if request.reuse_finished:
+        return
+    if known.app != request.app:
+        warnings.warn(text, InputMismatchWarning, stacklevel=4)
+    else:
+        inputs.warn_if_other(request, pb.AppSession(input=known.input))

@@ -10,18 +10,16 @@ from contextvars import ContextVar
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
 from weakref import WeakKeyDictionary
 
-from ..errors import OutcomeUnknown, UsageError, summary
+from ..errors import UsageError
 from ..retry import Retry
 from ..steps import step
 from ..worker.steps import current_attempt, direct_call, idempotency_key
-from . import database
 from .execution import Execution
 from .keys import Key
+from .outcomes import Outcome, Policy
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-_TRANSIENT_ATTEMPTS = 30
 
 _enclosing: ContextVar[str | None] = ContextVar("rekindle_transaction", default=None)
 _names_by_attempt: WeakKeyDictionary[object, set[str]] = WeakKeyDictionary()
@@ -36,18 +34,6 @@ class TransactionDecorator(Protocol):
     def __call__(self, function: Callable[Concatenate[Any, P], T], /) -> Callable[P, Awaitable[T]]: ...
 
 
-class _Policy(Retry):
-    """Retries what the app asks for, and always the errors after which only a repeat finds the outcome."""
-
-    def __init__(self, own: Retry | int | None) -> None:
-        if not isinstance(own, Retry):
-            own = Retry() if own is True else Retry(attempts=own or 1)
-        super().__init__(own.on, own.attempts, own.initial, own.max, own.factor)
-
-    def allows(self, error: BaseException, attempt: int) -> bool:
-        return (database.is_transient(error) and attempt < _TRANSIENT_ATTEMPTS) or super().allows(error, attempt)
-
-
 def transaction(
     engine: Any = None, /, *, name: str | None = None, retry: Retry | int | None = None, **options: Any
 ) -> TransactionDecorator:
@@ -60,11 +46,11 @@ def transaction(
         engine: An engine, for a connection; a `sessionmaker`, for an ORM session; or a function without arguments that
             returns either. An async function needs the async kind. Default: `ctx.loaded`.
         name: Identifies the step. Default: the function's name.
-        retry: For further errors. Lost connections, deadlocks and serialization failures get 30 attempts anyway.
+        retry: For the function's errors. Outages of the database, deadlocks and serialization failures get 30 attempts anyway.
         options: `timeout`, `compensate`, `limit` and `limit_key`, as for `rekindle.step`.
 
     Raises:
-        OutcomeUnknown: From the step, if the database was still unavailable at the last attempt.
+        OutcomeUnknown: From the step, if its last attempt could neither read its key nor commit its failure.
     """
     if inspect.isfunction(engine) and inspect.signature(engine).parameters:
         raise UsageError("`sql.transaction` needs parentheses: write `@sql.transaction(engine)`")
@@ -86,7 +72,7 @@ def transaction(
 
         body: Any = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
         body.__signature__ = inspect.signature(functools.partial(function, None))
-        decorated: Callable[..., Any] = step(name=label, retry=_Policy(retry), idempotent=True, **options)(body)
+        decorated: Callable[..., Any] = step(name=label, retry=Policy(retry), idempotent=True, **options)(body)
         return decorated
 
     return decorate
@@ -101,15 +87,22 @@ def _execution(name: str, engine: Any, function: Callable[[Any], Any]) -> Iterat
     if name in names:
         raise UsageError(f"one step calls transaction `{name}` twice, which looks like a repeat; call it from the role")
     names.add(name)
+    outcome = None if attempt is None else Outcome(attempt, name)
+
+    def call(handle: Any) -> Any:
+        if outcome is not None:
+            outcome.require_latest()
+        return function(handle)
+
+    execution = None
     token = _enclosing.set(name)
     try:
-        yield Execution(name, _source(name, engine), _key(name), function)
+        execution = Execution(name, _source(name, engine), _key(name), call)
+        yield execution
     except Exception as error:
         names.discard(name)
-        if attempt is not None and database.is_transient(error):
-            policy = attempt.call.retry
-            if policy is not None and not policy.allows(error, attempt.number):
-                raise OutcomeUnknown(f"transaction `{name}` may have committed: {summary(error)}") from error
+        if outcome is not None:
+            outcome.require_certain(error, execution.phase if execution else "unread")
         raise
     finally:
         _enclosing.reset(token)

@@ -1,4 +1,4 @@
-"""Codecs for further types: those that the app registers, and those of pandas, polars, numpy and SQLAlchemy."""
+"""Codecs for further types: those that the app registers, and those of pandas, polars, numpy, SQLAlchemy and asyncpg."""
 
 from __future__ import annotations
 
@@ -11,7 +11,13 @@ from .codec import Codec
 
 T = TypeVar("T")
 
-_LIBRARIES = {"numpy": ".generators", "pandas": ".pandas_exact", "polars": ".polars_ipc", "sqlalchemy": ".sql_rows"}
+_LIBRARIES = {
+    "asyncpg": ".asyncpg_values",
+    "numpy": ".generators",
+    "pandas": ".pandas_exact",
+    "polars": ".polars_ipc",
+    "sqlalchemy": ".sql_rows",
+}
 _JSON_TYPES = (str, int, float, list, tuple, dict)
 
 _registered: dict[str, Codec] = {}

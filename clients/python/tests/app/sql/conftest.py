@@ -18,9 +18,16 @@ class Database:
         self.url = url.replace("postgresql:", "postgresql+psycopg:")
         self.plain = sa.create_engine(self.url)
         self.is_async = driver.endswith(("aiosqlite", "asyncpg"))
+        self._engine_url = sa.make_url(url).set(drivername=driver)
+        self.engine = self.other_engine()
+
+    def other_engine(self, first_statement=None, **url):
         create = create_async_engine if self.is_async else sa.create_engine
         # Without a pool, each loop has its own connections.
-        self.engine = create(sa.make_url(url).set(drivername=driver), poolclass=sa.NullPool)
+        engine = create(self._engine_url.set(**url), poolclass=sa.NullPool)
+        if first_statement:
+            sa.event.listen(getattr(engine, "sync_engine", engine), "begin", lambda it: it.exec_driver_sql(first_statement))
+        return engine
 
     def wait(self, returned):
         return asyncio.run(returned) if inspect.isawaitable(returned) else returned

@@ -10,6 +10,7 @@ from sqlalchemy.orm import Session
 import rekindle
 from rekindle import sql
 from rekindle.sql import delivery
+from rekindle.sql.backlog import Backlog
 from rekindle.sql.cluster import Cluster
 from rekindle.sql.keys import Key
 from tools.cluster import TIMEOUT, until
@@ -70,9 +71,9 @@ def test_a_second_relay_does_not_overtake_one_that_has_stalled(db, client, monke
     monkeypatch.setattr(delivery, "CLAIM_MS", 3_600_000)
     first = start(db, key="a")
     with db.plain.begin() as connection:
-        delivery._claim(connection)
+        delivery._claim(connection, Backlog())
     second, other = start(db, key="a"), start(db, key="b")
-    asyncio.run(delivery.deliver(db.engine, Cluster(client)))
+    asyncio.run(delivery.deliver(db.engine, Cluster(client), Backlog()))
     assert [exists(client, id) for id in (first, second, other)] == [False, False, True]
     db.query(EXPIRE_CLAIMS)
     assert db.wait(sql.flush(db.engine, client)) == 0
@@ -101,7 +102,7 @@ def test_a_relay_that_retries_after_keep_does_not_guess(db, client, caplog, monk
     monkeypatch.setattr(delivery, "CLAIM_MS", 3_600_000)
     known, forgotten = start(db, keep="1s"), start(db, keep="1s")
     with db.plain.begin() as connection:
-        delivery._claim(connection)
+        delivery._claim(connection, Backlog())
     client.start("outbox", id=known)
     db.query(EXPIRE_CLAIMS)
     db.wait(sql.flush(db.engine, client))
@@ -124,3 +125,65 @@ def test_pruning_keeps_the_rows_of_unfinished_sessions(db, client):
     assert db.wait(sql.prune(db.engine, client, older_than=0)) == 3
     assert db.query("SELECT session FROM rekindle_steps") == [live]
     assert set(db.query("SELECT session FROM rekindle_outbox")) == {live, unsent}
+
+
+def test_an_id_of_another_workflow_is_refused(db):
+    id = start(db, workflow="shop.fulfil")
+    with pytest.raises(rekindle.SessionExists, match="belongs to a start of `shop.fulfil`"):
+        start(db, workflow="shop.refund", id=id)
+    with pytest.warns(rekindle.InputMismatchWarning, match="belongs to a start of `shop.fulfil`"):
+        start(db, workflow="shop", id=id)
+
+
+def test_reuse_replaces_a_finished_session_once(db, client):
+    id = start(db, 1)
+    for value in (2, 3):
+        db.wait(sql.flush(db.engine, client))
+        assert client.session(id).result(TIMEOUT) == value - 1
+        start(db, value, id=id, reuse="finished")
+    db.wait(sql.flush(db.engine, client))
+    assert client.session(id).result(TIMEOUT) == 3
+    started = asyncio.run(Cluster(client).find(id)).started_ms
+    # The relay has died before it marked the row, a moment or an hour ago.
+    for age_ms in (1000, 3_600_000):
+        db.query(f"""
+            UPDATE rekindle_outbox SET sent_ms = NULL, due_ms = 0, in_doubt_ms = written_ms - {age_ms}
+            WHERE position = (SELECT max(position) FROM rekindle_outbox)
+        """)
+        assert (db.wait(sql.flush(db.engine, client)), asyncio.run(Cluster(client).find(id)).started_ms) == (0, started)
+
+
+def test_a_start_that_is_dropped_says_so(db, client, caplog):
+    waiting, direct = start(db, 1, delay="1h"), client.start("outbox", 1).id
+    start(db, 2, id=waiting, reuse="finished")
+    start(db, 2, id=direct)
+    assert db.wait(sql.flush(db.engine, client)) == 0
+    assert db.query("SELECT error FROM rekindle_outbox ORDER BY position") == [
+        None,
+        "dropped: a session with this id has not finished",
+        "dropped: a session with this id has another input",
+    ]
+    assert all(f"`{id}` is dropped" in caplog.text for id in (waiting, direct))
+
+
+def test_a_damaged_row_holds_back_no_other(db, client):
+    damaged = [start(db) for _ in range(3)]
+    for id, length in zip(damaged, (0, 5, 8), strict=True):
+        db.query(f"UPDATE rekindle_outbox SET request = substr(request, 1, {length}) WHERE session = '{id}'")
+    for _ in range(2):
+        start(db, key="a")
+    assert (db.wait(sql.flush(db.engine, client)), db.query(UNSENT)) == (3, damaged)
+    assert all("is damaged" in it for it in db.query("SELECT error FROM rekindle_outbox WHERE sent_ms IS NULL"))
+
+
+def test_a_relay_leaves_the_rows_that_its_token_may_not_start_to_the_others(db, client, monkeypatch):
+    class Foreign(Cluster):
+        async def start(self, request):
+            raise rekindle.Forbidden("the token is for another app")
+
+    monkeypatch.setattr("rekindle.sql.backlog._FORBIDDEN_BACKOFF_MS", 3_600_000)
+    id, backlog = start(db), Backlog()
+    db.query("UPDATE rekindle_outbox SET attempts = 20")
+    assert [asyncio.run(delivery.deliver(db.engine, Foreign(client), backlog)) for _ in range(2)] == [True, False]
+    asyncio.run(delivery.deliver(db.engine, Cluster(client), Backlog()))
+    assert exists(client, id)
