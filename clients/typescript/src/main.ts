@@ -33,7 +33,7 @@ async function main([command, file, ...rest]: string[]): Promise<void> {
   }
   if (command === "worker" && file !== undefined) return serve(await load(file));
   if (command !== "describe" || file === undefined || out === undefined) {
-    throw new UsageError("usage: main.js serve FILE [--version VERSION] [--role ROLE]... [--grace DURATION]");
+    throw new UsageError("usage: main.js serve FILE [--version VERSION] [--role ROLE]... [--grace DURATION] [--health ADDRESS]");
   }
   writeFileSync(out, JSON.stringify((await load(file)).manifest(worker)));
   // The app may have opened connections while it loaded.

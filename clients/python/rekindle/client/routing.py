@@ -14,7 +14,7 @@ import grpc
 
 from ..codecs.limits import LOGGED_BYTES, VALUE_BYTES
 from ..errors import Timeout, Unavailable, UsageError
-from . import apps_pb2, rejections
+from . import apps_pb2, greenlets, rejections
 from .batching import Batcher
 from .settings import Settings
 
@@ -132,6 +132,8 @@ class Router:
         return [*batchers, *(channel.channel for channel in connected)]
 
     def _connect(self, endpoint: str) -> _Channel:
+        if self._api is grpc:
+            greenlets.adapt_grpc()
         if self.settings.tls is None:
             return _Channel(self._api.insecure_channel(endpoint, _OPTIONS))
         return _Channel(self._api.secure_channel(endpoint, self.settings.tls, _OPTIONS))

@@ -28,6 +28,7 @@ _MAX_BACKOFF = 2.0
 _REFUSED_BACKOFF = 5.0
 CANCEL_TIMEOUT = 1.0
 """How long steps that are cancelled after the grace period may take to end."""
+_PROXY_HINT = "a worker's connection is not gRPC, so a proxy in between must forward plain TCP"
 
 _logger = logging.getLogger("rekindle")
 _jitter = random.Random()
@@ -86,6 +87,7 @@ class AgentLink:
     def _attend(self, address: str) -> Header:
         """Serves one connection, and returns why it ended. A node relays to an agent that is unreachable from here."""
         settings, failures = self._registry.settings, []
+        may_be_proxy = False
         for route in sorted([address, *settings.endpoints], key=lambda route: route != self._last_route):
             if self._stop_at != math.inf:
                 break
@@ -93,6 +95,7 @@ class AgentLink:
                 greeting = dialing.dial(route, settings.authority, self._registry.attach_frame(self._name))
             except (OSError, ValueError) as error:
                 failures.append(f"{route}: {error}")
+                may_be_proxy |= route != address and not isinstance(error, ConnectionRefusedError)
                 continue
             if greeting.header["type"] == "attached" and self._stop_at == math.inf:
                 self._last_route = route
@@ -101,6 +104,8 @@ class AgentLink:
             if greeting.header.get("code") != "unavailable":
                 return greeting.header
             failures.append(f"{route}: {greeting.header.get('message')}")
+        if may_be_proxy and not self._last_route:
+            failures.append(_PROXY_HINT)
         return {"message": "; ".join(failures)}
 
     def _serve(self, greeting: dialing.Greeting) -> Header:

@@ -20,11 +20,14 @@ from ..worker.diagnostics import mistakes
 from ..worker.replay import tasks
 from . import manifest, trial
 from .app import App
+from .service import Serving
 
 _logger = logging.getLogger("rekindle")
 
 
-def serve(target: str, module: str | None, variable: str | None, grace: str, is_trial: bool, **options: Any) -> None:
+def serve(
+    target: str, module: str | None, variable: str | None, grace: str, health: str | None, is_trial: bool, **options: Any
+) -> None:
     """Serves until SIGTERM or SIGINT. A second signal ends the grace period. `options` are those of `App.serve`.
 
     For a trial, `rekindle worker --check` takes the place of the cluster, on standard input.
@@ -51,18 +54,25 @@ def serve(target: str, module: str | None, variable: str | None, grace: str, is_
             roles = options["roles"] or ()
             manifest.check(app, roles)
             trial.serve(app, socket.socket(fileno=os.dup(0)), roles=roles)
-        else:
-            _serve_until_interrupted(app, grace=grace_seconds, **options)
+            return
+        serving = app.serve(grace=grace_seconds, **options)
+        if address := health or os.environ.get("REKINDLE_HEALTH"):
+            from .health import listen
+
+            listen(address, lambda: serving.problem)
+        _serve_until_interrupted(app, serving, options)
 
 
-def _serve_until_interrupted(app: App, **options: Any) -> None:
+def _serve_until_interrupted(app: App, serving: Serving, options: dict[str, Any]) -> None:
     while True:
         try:
-            serving = app.serve(**options)
             with serving:
                 gc.freeze()
-                _logger.info("serving app `%s`, version `%s`", app.name, options["version"] or "default")
+                is_announced = False
                 while not serving.is_blocked or sys.gettrace() is not None:
+                    if serving.is_ready and not is_announced:
+                        is_announced = True
+                        _logger.info("serving app `%s`, version `%s`", app.name, options["version"] or "default")
                     # Python handles a signal that another thread has received only when this one wakes.
                     time.sleep(0.5)
                 _logger.error("exiting, because the event loop stays blocked; move blocking calls to a thread")

@@ -25,8 +25,8 @@ from ..worker.replay.resources import MAX_THREADS
 from ..worker.transport import loops
 from ..worker.transport.lease import Lease
 from . import code
+from ..worker.transport.threads import DaemonThreads
 from .connection import LeasedConnection
-from .threads import DaemonThreads
 
 _STALL_SECONDS = 1.0
 _UNWIND_TIMEOUT = 1.0

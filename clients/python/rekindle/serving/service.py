@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import os
 import sys
@@ -11,6 +12,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from ..app import App
+from ..client import greenlets
 from ..errors import UsageError
 from . import manifest
 from .embedded import EmbeddedCluster
@@ -30,6 +32,19 @@ class Serving:
         self._app = app
         self._options = options
         self._worker: Worker | None = None
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether an agent can give this process sessions now, for a readiness probe."""
+        return self.problem is None
+
+    @property
+    def problem(self) -> str | None:
+        """Why the worker is not ready, or None."""
+        worker = self._worker
+        if worker is None or worker.process != os.getpid():
+            return "the worker is not running"
+        return worker.problem()
 
     @property
     def is_blocked(self) -> bool:
@@ -70,6 +85,7 @@ class Serving:
     def _starting(self, loop: asyncio.AbstractEventLoop | None) -> Iterator[Worker]:
         if self._worker is not None and self._worker.process == os.getpid():
             raise UsageError("this `app.serve(...)` is already running")
+        greenlets.require_threads()
         if find_spec("grpc") is None:
             raise UsageError(f"an attached worker needs grpcio and protobuf\nhint: install `rekindle` for {sys.executable}")
         revision = manifest.describe(self._app, self._options.roles)
@@ -84,9 +100,16 @@ class Serving:
             self._worker = None
             worker.stop(0)
             raise
+        atexit.register(self._drain_at_exit)
+
+    def _drain_at_exit(self) -> None:
+        """A server's hook may enter the block and never leave it."""
+        if not greenlets.is_patched() and (worker := self._stop()):
+            worker.stopped.result()
 
     def _stop(self) -> Worker | None:
         """Returns None in a forked child, which has none of the worker's threads."""
+        atexit.unregister(self._drain_at_exit)
         worker, self._worker = self._worker, None
         if worker is None or worker.process != os.getpid():
             return None

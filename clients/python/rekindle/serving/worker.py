@@ -12,6 +12,7 @@ from concurrent.futures import Future
 from typing import Any
 
 from ..app import App
+from ..client import greenlets
 from ..codecs import references
 from ..errors import ClientError, Unavailable
 from ..worker.transport.lease import now
@@ -52,7 +53,7 @@ class Worker:
         self._links: dict[str, AgentLink] = {}
         self._news = threading.Event()
         self._stop_at = math.inf
-        self._problem = ""
+        self._problem = "the cluster has not answered yet"
         references.note_script(app.source)
         self._roles = RoleThread(app, options.state, step_loop)
         threading.Thread(target=self._run, args=(options, revision), name="rekindle-worker", daemon=True).start()
@@ -66,6 +67,18 @@ class Worker:
         if self._registry is not None:
             self._registry.close()
 
+    def problem(self) -> str | None:
+        """Why no agent can give this worker sessions now."""
+        links = self._links.copy()
+        if greenlets.is_patched():
+            return greenlets.REFUSAL
+        if self._stop_at != math.inf:
+            return "the worker has stopped, or is shutting down"
+        if any(link.lease is not None for link in links.values()):
+            return None
+        problems = [f"not attached to agent `{name}`: {link.problem or 'no answer yet'}" for name, link in links.items()]
+        return self._problem or "; ".join(problems) or "the cluster has no agent that takes sessions"
+
     def is_blocked(self) -> bool:
         """Whether the roles' loop stays blocked, although an agent has stopped the worker or none is left."""
         links = self._links.copy().values()
@@ -76,6 +89,7 @@ class Worker:
         failure: BaseException = Unavailable("the worker was stopped before it had attached")
         try:
             with contextlib.ExitStack() as cleanup:
+                cleanup.enter_context(greenlets.refusing_patch())
                 if self._embedded is not None:
                     cleanup.callback(self._embedded.leave)
                 cleanup.callback(self._roles.close)
@@ -87,6 +101,9 @@ class Worker:
                 self._follow(self._registry)
         except BaseException as error:
             failure = error
+            if self.ready.done():
+                # A patch that comes late can make any wait raise.
+                _logger.error("the worker has stopped: %s", greenlets.REFUSAL if greenlets.is_patched() else error)
         if not self.ready.done():
             self.ready.set_exception(failure)
         self.stopped.set_result(None)
@@ -105,7 +122,7 @@ class Worker:
                 if error.code != "LEVEL" or now() > deadline:
                     raise
             if now() > deadline:
-                _logger.warning("no agent has accepted this worker yet, so sessions stay queued; retrying")
+                _logger.warning("no agent has accepted this worker yet, so sessions stay queued: %s; retrying", self.problem())
                 return
             interval = self._wait(interval)
 
@@ -117,11 +134,11 @@ class Worker:
                 self._wait(_LOCATE_INTERVAL)
             else:
                 interval = self._wait(interval)
+            greenlets.require_threads()
             if self._stop_at != math.inf:
                 continue
             try:
                 self._refresh(registry)
-                self._problem = ""
             except Exception as error:
                 if self._stop_at == math.inf and str(error) != self._problem:
                     _logger.warning("cannot look up the agents: %s; retrying", error)
@@ -132,6 +149,7 @@ class Worker:
         if registry.is_outdated.is_set():
             registry.register()
         agents = registry.locate()
+        self._problem = ""
         links = self._links = {name: link for name, link in self._links.items() if link.thread.is_alive()}
         for name, link in links.items():
             link.address = agents.pop(name, None)

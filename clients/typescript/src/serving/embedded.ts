@@ -4,13 +4,30 @@ import { createInterface } from "node:readline";
 
 import { Binary } from "../binary.js";
 import type { ClientOptions } from "../client/client.js";
-import { AppError } from "../errors.js";
+import { AppError, UsageError } from "../errors.js";
 
 type Announcement = { directory: string; endpoints: string[]; secret_file: string } | { error: string | { message: string } };
 
+const CREDENTIALS = new Map([
+  ["token", "REKINDLE_TOKEN"],
+  ["tokenFile", "REKINDLE_TOKEN_FILE"],
+  ["secretFile", "REKINDLE_SECRET_FILE"],
+  ["tlsDir", "REKINDLE_TLS_DIR"],
+  ["tlsCa", "REKINDLE_TLS_CA"],
+]);
+
 const announced = new Set<string>();
 
-export async function joinEmbedded(): Promise<{ access: ClientOptions; binary: Binary }> {
+/** Credentials show that the process was meant for a real cluster. */
+function refuseCredentials(options: ClientOptions): void {
+  for (const [option, variable] of CREDENTIALS) {
+    const given = Reflect.get(options, option) ? `\`${option}\`` : process.env[variable] && variable;
+    if (given) throw new UsageError(`${given} is set, but no cluster is named\nhint: set REKINDLE_ENDPOINTS`);
+  }
+}
+
+export async function joinEmbedded(options: ClientOptions): Promise<{ access: ClientOptions; binary: Binary }> {
+  refuseCredentials(options);
   const binary = new Binary("embedded", "--for-parent", "-o", "json");
   try {
     const firstLine = new Promise<string>((resolve) => createInterface(binary.child.stdout).once("line", resolve));

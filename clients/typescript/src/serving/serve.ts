@@ -37,13 +37,25 @@ declare global {
 
 /** An attached worker, and a client of its cluster. It keeps the process alive. */
 export class Serving extends Client {
+  readonly #service: Service;
   readonly #stop: () => Promise<void>;
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor(options: ClientOptions, stop: () => Promise<void>) {
+  constructor(options: ClientOptions, service: Service, stop: () => Promise<void>) {
     super(options);
+    this.#service = service;
     this.#stop = stop;
+  }
+
+  /** Whether an agent can give this process sessions now, for a readiness probe. */
+  get isReady(): boolean {
+    return this.problem === undefined;
+  }
+
+  /** Why the worker is not ready. */
+  get problem(): string | undefined {
+    return this.#service.problem;
   }
 
   /** Lets running steps finish within `grace`, and hands the sessions to other workers. */
@@ -56,14 +68,14 @@ export class Serving extends Client {
   }
 }
 
-/** @internal */
-export async function serve(app: App, options: ServeOptions = {}, ownsProcess = false): Promise<Serving> {
+/** @internal A command that owns the process passes `supervise`, which gets the worker before it attaches. */
+export async function serve(app: App, options: ServeOptions = {}, supervise?: (service: Service) => void): Promise<Serving> {
   const { state, version, roles = [], grace = "25s", endpoints, timeout, token, tokenFile, secretFile, tlsDir, ...rest } = options;
   const [misspelt] = Object.keys(rest);
   if (misspelt !== undefined) throw new UsageError(`\`serve\` and \`run\` have no option \`${misspelt}\``);
   const graceMs = milliseconds(grace);
   const request = describe(app, version || "default", roles);
-  const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded() : undefined;
+  const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded(options) : undefined;
   const access = { timeout, ...(embedded?.access ?? { endpoints, token, tokenFile, secretFile, tlsDir }) };
   let service: Service | undefined;
   const stop = async (): Promise<void> => {
@@ -71,9 +83,11 @@ export async function serve(app: App, options: ServeOptions = {}, ownsProcess = 
     await embedded?.binary.stop();
   };
   try {
+    const ownsProcess = supervise !== undefined;
     service = new Service(app, request, resolveSettings(access), { state, returnsEveryResult: roles.length > 0 }, ownsProcess);
+    supervise?.(service);
     await service.start();
-    return new Serving(access, stop);
+    return new Serving(access, service, stop);
   } catch (error) {
     await stop();
     throw error;

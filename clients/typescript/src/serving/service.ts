@@ -20,6 +20,7 @@ import { SocketThread } from "./thread.js";
 const MIN_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 2000;
 const REFUSED_BACKOFF_MS = 5000;
+const PROXY_HINT = "a worker's connection is not gRPC, so a proxy in between must forward plain TCP";
 const REFUSALS = new Map<string | undefined, new (message: string) => Error>([
   ["unauthenticated", Unauthenticated],
   ["forbidden", Forbidden],
@@ -65,8 +66,7 @@ export class Service {
     await this.#register();
     void this.#locate();
     const clear = after(this.settings.timeoutMs, () => {
-      const problems = [...this.#problems].join("; ") || "the cluster has no agent that takes sessions";
-      this.#ready.reject(new Unavailable(`app \`${this.app.name}\` could not attach: ${problems}`));
+      this.#ready.reject(new Unavailable(`app \`${this.app.name}\` could not attach: ${this.problem ?? ""}`));
     });
     await this.#ready.promise.finally(clear);
   }
@@ -77,6 +77,15 @@ export class Service {
     await Promise.all(Array.from(this.#attachments, (attachment) => attachment.drain(graceMs)));
     await this.#thread.stop();
     this.#releaseRejections();
+  }
+
+  /** Why no agent can give this worker sessions now. */
+  get problem(): string | undefined {
+    if (this.#isStopping) return "the worker has stopped, or is shutting down";
+    if ([...this.#agents.values()].some((agent) => agent.attachment !== undefined)) return undefined;
+    if (this.#problems.size > 0) return [...this.#problems].join("; ");
+    if (this.#registration === "") return "the cluster has not answered yet";
+    return this.#agents.size > 0 ? "no agent has answered yet" : "the cluster has no agent that takes sessions";
   }
 
   get #isStopping(): boolean {
@@ -138,6 +147,7 @@ export class Service {
       if (connection !== undefined || closed.code !== undefined) return closed;
       failures.push(closed.message);
     }
+    if (!this.#ready.done) failures.push(PROXY_HINT);
     return { type: "close", message: failures.join("; ") };
   }
 

@@ -13,6 +13,7 @@ const CONNECT_TIMEOUT_MS = 2000;
 const ATTACH_TIMEOUT_MS = 15_000;
 const CLOSE_TIMEOUT_MS = 1000;
 const RENEWALS_PER_LEASE = 10;
+const INSTANCE_BYTES = 8;
 const STALL_MS = 5000;
 const STALL_REPORT = "    the event loop of an attached worker is blocked";
 
@@ -62,6 +63,10 @@ class Line {
     this.#failAfter(CONNECT_TIMEOUT_MS);
     this.#socket.once(dial.ca === undefined ? "connect" : "secureConnect", () => this.#attach());
     this.#socket.on("error", ({ message }) => this.#close(message)).on("close", () => this.#close("the connection was closed"));
+    // The first frame is that of instance 0. An HTTP server's answer would pass for the beginning of a huge one.
+    this.#socket.once("data", (first: Buffer) => {
+      if (first.subarray(0, INSTANCE_BYTES).some(Boolean)) this.#close(`${dial.address} does not accept attached workers`);
+    });
     readFrames<Received[1] | Renewed>(this.#socket, (id, header, { contentType, body }) => {
       if (this.#isClosed) return;
       if (header.type === "renewed") return this.#extend(header.number);

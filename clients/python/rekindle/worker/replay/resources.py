@@ -42,9 +42,9 @@ class Resources:
     @cached_property
     def threads(self) -> Executor:
         """Runs synchronous steps. They mostly wait for I/O, so the pool is large; threads start on demand."""
-        from concurrent.futures import ThreadPoolExecutor
+        from ..transport.threads import DaemonThreads
 
-        return ThreadPoolExecutor(MAX_THREADS, "rekindle-step")
+        return DaemonThreads(MAX_THREADS)
 
     def close(self) -> None:
         """Releases the threads once they are idle."""

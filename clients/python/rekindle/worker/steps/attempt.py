@@ -15,6 +15,7 @@ from ...codecs import Encoded, exact, failures
 from ...errors import NotExecuted, OutcomeUnknown, PayloadError, summary, terminal_error
 from ..replay.observation import Observation, describe, log_failure
 from ..replay.scope import current_run
+from ..transport import django
 from . import current_attempt, mutations, previews
 from .breakpoints import stops
 from .call import Call
@@ -217,6 +218,7 @@ class Attempt:
 
     def _start_task(self, body: Callable[[], Awaitable[Any]]) -> None:
         if self._phase == "running":
+            django.check_shared_connections()
             self.task = asyncio.Task(self._await(body), loop=self.call.run.loop)
             self.task.add_done_callback(self._on_task_done)
         else:

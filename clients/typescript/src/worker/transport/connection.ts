@@ -17,6 +17,7 @@ export function readFrames<Header = ToWorker>(socket: Readable, receive: Receive
   let buffered = 0;
   let needed = PREFIX_BYTES;
   socket.on("data", (chunk: Buffer) => {
+    if (socket.destroyed) return;
     chunks.push(chunk);
     buffered += chunk.length;
     if (buffered < needed) return;
