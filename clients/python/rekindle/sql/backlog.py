@@ -28,6 +28,7 @@ _JUMP_STRIDE = 251
 
 _IS_UNSENT = outbox.c.sent_ms.is_(None)
 _INDEX_ORDER = outbox.c.key, outbox.c.position
+_OLDEST = sa.select(outbox.c.session, outbox.c.due_ms).where(_IS_UNSENT).order_by(outbox.c.position).limit(1)
 _first = outbox.alias("first_start")
 _FIRST_IS_UNSENT = (
     sa.select(_first.c.sent_ms.is_(None) & (_first.c.position < outbox.c.position))
@@ -59,7 +60,9 @@ class Backlog:
 
     def peek(self, connection: sa.Connection) -> str | None:
         """The `session` of any row that can be sent."""
-        return _any_next(connection, self._is_due())
+        if (oldest := connection.execute(_OLDEST).first()) is None:
+            return None
+        return oldest.session if oldest.due_ms == 0 else _any_next(connection, self._is_due())
 
     def take(self, connection: sa.Connection) -> list[int]:
         """Locks the next rows, and returns their positions."""
