@@ -9,10 +9,8 @@ use crate::interactions::{Action, Instance, requests};
 use crate::journal::{Env, Track};
 use crate::recovery::Stores;
 
-/// Whether the instance has passed all calls that it could repeat.
-fn has_moved_on(instance: &Instance) -> bool {
-    instance.actions.iter().any(|it| matches!(it, Action::Done { .. }))
-}
+/// A role that does not block gets so many claim timeouts to return to an effect. It may be slow, and a correct one loses nothing by that.
+const REPETITION_TIMEOUTS: u64 = 6;
 
 /// Whether a live instance has yet to return to an effect that had begun.
 fn awaits_repetition(track: &Track, instance: &Instance, env: &Env) -> bool {
@@ -22,7 +20,6 @@ fn awaits_repetition(track: &Track, instance: &Instance, env: &Env) -> bool {
         && env.stop.is_none()
         // An inherited instance makes its next request only after the answer that it expects.
         && instance.expects.is_none()
-        && (!instance.matcher.is_overdue || has_moved_on(instance))
 }
 
 /// Whether the replay has been judged.
@@ -58,24 +55,27 @@ pub(super) fn admits(track: &Track, instance: &mut Instance, env: &Env, stores: 
 /// Decides what is undecided about an instance that cannot advance, once it is blocked. Returns whether it did.
 pub(super) fn settle(track: &Track, instance: &mut Instance, env: &Env, stores: &mut Stores) -> Result<bool, String> {
     let has_held = instance.matcher.held() > 0;
-    if !has_held && !awaits_repetition(track, instance, env) {
+    let is_waiting = instance.pending() > 0 || !instance.actions.is_empty();
+    if !(has_held || (is_waiting && awaits_repetition(track, instance, env))) {
         instance.matcher.deadline = None;
         return Ok(false);
     }
-    // These are frames that only the agent's next move can follow.
-    let is_stopped =
-        instance.has_stopped() || instance.expects.is_some() || (instance.is_idle() && instance.is_out_of_credit());
-    let is_blocked = (instance.is_idle() && !is_stopped) || has_moved_on(instance);
+    // An instance that has returned, has stopped at a checkpoint, or is inherited sends no `idle`.
+    let has_returned = instance.actions.iter().any(|it| matches!(it, Action::Done { .. }));
+    let awaits_credit = instance.is_out_of_credit() && instance.actions.is_empty();
+    let is_blocked =
+        (instance.is_idle() && !awaits_credit) || has_returned || instance.has_stopped() || instance.expects.is_some();
     let matcher = &mut instance.matcher;
-    let deadline = *matcher.deadline.get_or_insert(EntryTime(env.now.0.saturating_add(env.claim_timeout_ms())));
-    matcher.is_overdue |= !is_blocked && (is_stopped || deadline <= env.now);
-    if !is_blocked && !matcher.is_overdue {
+    let timeouts = if has_held { u64::from(!matcher.is_overdue) } else { REPETITION_TIMEOUTS };
+    let deadline = EntryTime(env.now.0.saturating_add(env.claim_timeout_ms().saturating_mul(timeouts)));
+    if !is_blocked && env.now < *matcher.deadline.get_or_insert(deadline) {
         return Ok(false);
     }
+    matcher.is_overdue = !is_blocked;
     matcher.deadline = None;
     if has_held {
         requests::settle((track, instance), env, &stores.reporter, &mut stores.calls)?;
-    } else if is_blocked {
+    } else {
         matcher.note_omissions();
     }
     Ok(true)

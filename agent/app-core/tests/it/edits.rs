@@ -137,3 +137,14 @@ fn a_call_that_joins_a_finished_batch_of_opaque_calls_is_listed() {
     assert_eq!(verdicts().into_iter().min(), Some(true));
     assert_eq!(mutants::with(Mutant::ShiftIgnored, verdicts).into_iter().max(), Some(false));
 }
+
+#[test]
+fn a_role_that_never_blocks_is_judged_after_a_timeout() {
+    let old = sequential(&[Charge(1)]);
+    assert_eq!(search([(old.clone(), sequential(&[Charge(2)]))], Edit::Polling), Findings::new());
+    let release = Release { old, new: sequential(&[Mail]), edit: Edit::Polling, pauses: true };
+    let points = run::run(&spec(), &release, None).expect("it ends").crash_points;
+    let after_request = points.into_iter().find(|(_, crash)| *crash == run::Crash::Worker);
+    let evidence = run::run(&spec(), &release, after_request).expect("it ends");
+    assert!(evidence.pauses[0].contains("it does not return to step `charge(1)`"), "{evidence:?}");
+}

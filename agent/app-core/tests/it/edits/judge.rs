@@ -38,7 +38,7 @@ pub(super) fn judge(release: &Release, evidence: &Evidence) -> Result<(), &'stat
         ),
         (is_reordered && !listed.is_empty(), "an accepted order leaves orphans"),
         (evidence.elapsed_ms >= 2 * SLEEP_MS, "a timer runs twice"),
-        (evidence.elapsed_ms >= SLEEP_MS + 5_000, "a replay waits for a timeout"),
+        (release.edit != Edit::Polling && evidence.elapsed_ms >= SLEEP_MS + 5_000, "a replay waits for a timeout"),
     ];
     rules.into_iter().find(|(is_broken, _)| *is_broken).map_or(Ok(()), |(_, rule)| Err(rule))
 }

@@ -69,6 +69,8 @@ pub(super) enum Edit {
     AddedField,
     /// It has the other `on_change`.
     OtherSetting,
+    /// It has a task that polls, so it is never blocked.
+    Polling,
     /// Neither version declares its arguments.
     Opaque,
 }

@@ -15,7 +15,7 @@ use super::worker::{Instance, Outside};
 use crate::agent::{Agent, Workers, send_directives};
 use crate::world::{self, Cluster};
 
-pub(super) const SLEEP_MS: u64 = 60_000;
+pub(super) const SLEEP_MS: u64 = 600_000;
 const SESSION: &str = "order";
 const MAX_MOVES: usize = 1_000;
 /// Under "report", a request is stored within this time, and nothing is promised if the agent is lost earlier. So steps take that long.

@@ -69,7 +69,8 @@ impl Instance {
             ToWorker::Fired { .. } => self.request(Call::Ship, release, outside),
             _ => {}
         }
-        if !self.is_over && self.running.is_empty() {
+        let polls = outside.has_new_code && release.edit == Edit::Polling;
+        if !self.is_over && !polls && self.running.is_empty() {
             self.emit(json!({"type": "idle", "seen": self.seen}), "");
         }
     }
