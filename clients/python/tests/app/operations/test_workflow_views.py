@@ -14,6 +14,7 @@ from tools.bench.search.browser import chromium
 from tools.cluster import TIMEOUT, Dev, until
 
 FILE = APPS / "counter" / "counter.py"
+NEWSROOM = APPS / "newsroom" / "newsroom.py"
 ORIGIN = "http://localhost:3000"
 MARKUP = "<img src=x onerror=alert(1)> tea"
 ORDER = {"item": MARKUP, "cents": 9_007_199_254_740_993, "gift": False}
@@ -75,6 +76,24 @@ def test_a_claimed_step_is_not_shown_as_undone_and_metrics_name_the_workflow(clu
     until(lambda: cluster.metrics(1)[series] == 1)
 
 
+def test_the_timeline_of_a_fork_starts_with_its_borrowed_steps(cluster, client):
+    def steps(handle):
+        entries = cluster.json("session", "show", handle.id, "--steps")["timeline"]["entries"]
+        return [(it["name"], it.get("borrowed", False)) for it in entries if it["kind"] == "step"]
+
+    cluster.deploy(NEWSROOM)
+    original = client.start("newsroom.edition")
+    until(lambda: original.status().questions)
+    fork = original.fork(step="lay out")
+    expected = [("collect", True), ("edit", True), ("lay out", False)]
+    until(lambda: ("lay out", False) in steps(fork))
+    assert steps(fork) == expected
+    fork.send("copies", 1)
+    fork.result(TIMEOUT)
+    assert steps(fork) == expected
+    assert steps(original) == [(name, False) for name, _ in expected]
+
+
 class Page:
     def __init__(self, browser):
         self.browser = browser
@@ -102,6 +121,13 @@ class Page:
             self.wait(f"innerWidth === {width} && document.documentElement.scrollWidth <= {width}")
             if directory := os.environ.get("UI_SCREENSHOTS"):
                 Path(directory, f"{name}-{width}.png").write_bytes(self.browser.screenshot())
+
+    def open(self, session):
+        self.browser.evaluate(f"location.hash = '#/app-sessions/{session.id}'")
+        self.reads(session.id, "h1")
+
+    def visible_text(self, selector):
+        return self.browser.evaluate(f"document.querySelector({json.dumps(selector)}).innerText")
 
     def start(self, workflow, fields):
         self.click("Sessions", "Start a session")
@@ -192,3 +218,50 @@ def test_the_prompt_and_the_tokens_of_an_agent_are_readable(dev, page):
     page.check("agent")
     printed = dev.cli("session", "show", "chat", "--steps").stdout
     assert f"user: {MARKUP}" in printed and f"tokens: {tokens} in" in printed
+
+
+@pytest.fixture(scope="module")
+def newsroom(dev):
+    dev.deploy(NEWSROOM)
+    return dev.admin
+
+
+@pytest.mark.slow
+def test_an_article_is_shown_as_text(newsroom, page):
+    article = f'She said "more".\n\n{MARKUP}'
+    page.open(newsroom.start("newsroom", article))
+    page.reads("writer asks editor")
+    assert article in page.visible_text("#signals")
+    page.check("article")
+
+
+@pytest.mark.slow
+def test_a_label_without_a_payload_asks_for_none(newsroom, page):
+    page.open(session := newsroom.start("newsroom", "Tea."))
+    page.reads("writer asks editor")
+    assert page.visible_text("#signals form").split() == ["approve", "Send"]
+    page.click("Send")
+    assert session.result(TIMEOUT) == "approve"
+
+
+@pytest.mark.slow
+def test_a_repeated_error_is_not_drawn_for_each_restart(newsroom, page):
+    page.open(newsroom.start("newsroom.publish"))
+    page.reads("the press is down", "#diagnosis pre")
+    page.check("crash-loop")
+    # A traceback has the text twice, and the timeline has it for the step and for the recovery.
+    for selector, times in {"#timeline": 2, "#sequence": 1, ".recoveries": 1, "#log": 2}.items():
+        assert page.visible_text(selector).count("the press is down") <= times, selector
+
+
+@pytest.mark.slow
+def test_a_fork_shows_its_borrowed_steps_and_an_ignored_signal(newsroom, page):
+    page.open(original := newsroom.start("newsroom.edition", id="monday"))
+    page.reads("waits for copies", "#signals")
+    heights = page.browser.evaluate("[...document.querySelectorAll('#timeline button')].map((it) => it.offsetHeight)")
+    assert len(set(heights)) == 1, "the text of a button wraps"
+    page.open(fork := original.fork("tuesday", step="lay out"))
+    page.reads("from monday", "#timeline")
+    fork.send("copies", "many")
+    page.reads("[WRONG_TYPE]", "#signals .failure")
+    page.check("fork")
