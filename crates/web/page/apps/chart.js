@@ -186,7 +186,7 @@ function band(layout, { entry, y }, number, undone, first) {
     svg("title", {}, cause),
     svg("rect", { class: "band", x: 4, y: y + 9, width: width - 8, height: BAND - 14, rx: 6 }),
     recoveryLine(layout, undone, y + 9, isRestarted),
-    svg("text", { class: "name", x: 14, y: y + 31 }, fit(`Recovery ${number}: ${first < number ? `same cause as recovery ${first}` : cause.split("\n")[0]}`, width - 40)),
+    svg("text", { class: "name", x: 14, y: y + 31 }, fit(`Recovery ${number}: ${first < number ? `same as ${first}` : cause.split("\n")[0]}`, width - 40)),
     fates,
   );
 }

@@ -32,12 +32,12 @@ export class TimelineTable {
     const hidden = entries.length - shown.length;
     const from = shown.find((entry) => !entry.borrowed)?.time_ms ?? 0;
     const when = (/** @type {Entry} */ entry) => (entry.borrowed ? "earlier" : `+${lasting(Math.max(0, entry.time_ms - session.started_ms))}`);
-    /** @type {Map<string, Entry>} */
+    /** @type {Map<string, {entry: Entry, field: string}>} */
     const firstWith = new Map();
-    const earlier = (/** @type {Entry} */ entry, /** @type {string} */ error) => {
+    const earlier = (/** @type {Entry} */ entry, /** @type {string} */ field, /** @type {string} */ error) => {
       const first = firstWith.get(error);
-      if (!first) firstWith.set(error, entry);
-      return first && (first === entry ? "the same error" : `the same as in ${first.name ?? "the recovery"} (${when(first)})`);
+      if (!first) firstWith.set(error, { entry, field });
+      return first && `same as ${first.field}${first.entry === entry ? "" : ` of ${first.entry.name ?? "recovery"} (${when(first.entry)})`}`;
     };
     const span = Math.max(1, ...shown.map((entry) => entry.time_ms + (entry.duration_ms ?? 0) - from));
     const rows = shown.map((entry) => [
@@ -46,7 +46,7 @@ export class TimelineTable {
       [html("small", { class: "kind", "data-kind": entry.kind }, entry.kind), title(entry)],
       [entry.outcome && badge(entry.outcome), entry.undone_ms !== undefined && badge("rolled_back"), entry.kept_ms !== undefined && badge("kept"), entry.borrowed && badge("borrowed")],
       duration(entry, from, span),
-      [entry.borrowed && origin(session), details(entry, (error) => earlier(entry, error))],
+      [entry.borrowed && origin(session), details(entry, (field, error) => earlier(entry, field, error))],
       rewindButtons(session, entry, perform),
     ]);
     return [
@@ -92,13 +92,13 @@ const attemptText = ({ outcome, duration_ms }) => `${outcome}${duration_ms === n
 
 /**
  * @param {Entry} entry
- * @param {(error: string) => string | undefined} earlier Refers to the place where the table already shows an error.
+ * @param {(field: string, error: string) => string | undefined} earlier Refers to the place where the table already shows an error.
  */
 function details(entry, earlier) {
   const pair = (/** @type {string} */ name, /** @type {string | null | undefined} */ text, style = "") =>
     text ? [html("dt", {}, name), html("dd", { class: style || undefined }, text)] : undefined;
   const failure = (/** @type {string} */ name, /** @type {string | null | undefined} */ error, outcome = "") => {
-    const reference = error ? earlier(error) : undefined;
+    const reference = error ? earlier(name, error) : undefined;
     return pair(name, [outcome, reference ?? error].filter(Boolean).join(": "), reference ? "repeat" : "failure");
   };
   return html(

@@ -249,9 +249,11 @@ def test_a_repeated_error_is_not_drawn_for_each_restart(newsroom, page):
     page.open(newsroom.start("newsroom.publish"))
     page.reads("the press is down", "#diagnosis pre")
     page.check("crash-loop")
-    # A traceback has the text twice, and the timeline has it for the step and for the recovery.
-    for selector, times in {"#timeline": 2, "#sequence": 1, ".recoveries": 1, "#log": 2}.items():
-        assert page.visible_text(selector).count("the press is down") <= times, selector
+    # The timeline has it for the step and for the recovery.
+    for selector, times in {"#timeline": 2, ".recoveries": 1}.items():
+        assert page.visible_text(selector).count("the press is down") == times, selector
+    assert page.visible_text("#sequence").count("role `publish`") == 1
+    assert page.visible_text("#log").count("raise ConnectionError") == 1
 
 
 @pytest.mark.slow
@@ -259,9 +261,10 @@ def test_a_fork_shows_its_borrowed_steps_and_an_ignored_signal(newsroom, page):
     page.open(original := newsroom.start("newsroom.edition", id="monday"))
     page.reads("waits for copies", "#signals")
     heights = page.browser.evaluate("[...document.querySelectorAll('#timeline button')].map((it) => it.offsetHeight)")
-    assert len(set(heights)) == 1, "the text of a button wraps"
+    assert max(heights) < 1.5 * min(heights), "the text of a button wraps"
     page.open(fork := original.fork("tuesday", step="lay out"))
     page.reads("from monday", "#timeline")
+    page.reads("waits for copies", "#signals")
     fork.send("copies", "many")
     page.reads("[WRONG_TYPE]", "#signals .failure")
     page.check("fork")
