@@ -15,7 +15,7 @@ import rekindle
 from .cases import Case
 from .hosts import HOSTS
 from .judge import Verdict
-from .layout import APP
+from .layout import APP, Settings
 from .projects import PROJECTS
 from .sessions import Session
 
@@ -31,14 +31,14 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Setup:
-    """How a batch runs. `on_change` is None for release 0.4.0, and `timeout` applies to each phase."""
+    """How a batch runs. `timeout` applies to each phase."""
 
     binary: Path
     python_sdk: Path
     timeout: float
     language: str
     hosting: str
-    on_change: str | None
+    settings: Settings
     build: str
 
 
@@ -81,7 +81,7 @@ class _Batch:
         return [session for session in self._sessions if not session.is_over]
 
     def _record(self) -> None:
-        self._project.write([it.case.old for it in self._sessions], self._setup.on_change, is_minified=False)
+        self._project.write([it.case.old for it in self._sessions], self._setup.settings, is_minified=False)
         self._host.start(1)
         self._each(self._open, lambda session: session.start(self._client))
         self._attend()
@@ -89,8 +89,8 @@ class _Batch:
         self._client.start(f"{APP}.barrier").result(self._setup.timeout)
 
     def _edit(self) -> None:
-        setup, is_basic = self._setup, self._setup.on_change is None
-        self._project.write([it.case.new for it in self._sessions], setup.on_change, setup.build == "minified")
+        setup, is_basic = self._setup, self._setup.settings.on_change is None
+        self._project.write([it.case.new for it in self._sessions], setup.settings, setup.build == "minified")
         for session in self._sessions:
             session.note_edit()
         verdicts = self._host.try_release(2, is_basic)

@@ -31,6 +31,11 @@ class Outcome(Evidence):
     verdict: Verdict | None = None
     has_moved: bool | None = None
 
+    @property
+    def has_stopped_after_report(self) -> bool:
+        """Whether its replay ended with a reported change, and a later, live call then fitted the taken record better."""
+        return self.status == "paused" and bool(self.orphans) and "in another order" in self.reason
+
 
 def check(case: Case, outcome: Outcome, on_change: str | None) -> list[Violation]:
     """Returns the rules that a session has broken."""
@@ -147,7 +152,9 @@ class _Judge:
         self._require(verdict.name != "unchecked" or has_closures, "needless doubt", said)
         if self._case.is_racy:
             return
-        real = "differs" if self._is_paused else "changed" if outcome.orphans else "same"
+        # A trial runs no step and gets no answer, so it cannot see such a call.
+        has_stopped = self._is_paused and not (verdict.name == "changed" and outcome.has_stopped_after_report)
+        real = "differs" if has_stopped else "changed" if outcome.orphans else "same"
         agrees = real == ("same" if verdict.name == "unchecked" else verdict.name)
         self._require(agrees, "verdict", f"{said}, the replay {real} ({outcome.orphans or ''}{outcome.reason})")
         if outcome.has_moved is not None:

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from .syntax import ROUND_AMOUNT, Call, Source
 
 APP = "edited"
 SET_MEMBERS = ("ann", "bob", "cy", "dee")
+
+
+class Settings(NamedTuple):
+    """The options of an app. `on_change` is None for release 0.4.0, which lacks it."""
+
+    on_change: str | None
+    claim_timeout: str
 
 
 def indent(lines: list[str]) -> list[str]:
@@ -16,7 +25,7 @@ def indent(lines: list[str]) -> list[str]:
 def arguments(call: Call, source: Source) -> str:
     """The expressions for a call's item, amount and note."""
     amount = str(call.amount) + " + price" * call.is_priced + f" + {ROUND_AMOUNT} * turn" * bool(source.loop)
-    time = '"exempt=" + outside.clock()' if call.step and call.step.varies else "outside.clock()"
+    time = '"exempt=" + time' if call.step and call.step.varies else "time"
     note = {"": '""', "session draw": "batch", "round draw": "token", "time": time}[call.note]
     return f'"{call.item}", {amount}, {note}'
 

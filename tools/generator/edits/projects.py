@@ -12,6 +12,7 @@ from pathlib import Path
 from tools.cluster import ROOT
 
 from . import python_source, typescript_source
+from .layout import Settings
 from .syntax import Source
 
 _SUPPORT = ROOT / "tools" / "generator-app"
@@ -34,9 +35,9 @@ class PythonProject:
             shutil.copy(_SUPPORT / name, directory)
         compileall.compile_dir(python_sdk / "rekindle", quiet=2)
 
-    def write(self, sources: list[Source], on_change: str | None, is_minified: bool) -> None:
+    def write(self, sources: list[Source], settings: Settings, is_minified: bool) -> None:
         """Minifying puts each statement on one line, and drops the comments."""
-        text = python_source.module(sources, on_change)
+        text = python_source.module(sources, settings)
         self.file.write_text(ast.unparse(ast.parse(text)) if is_minified else text)
 
 
@@ -55,9 +56,9 @@ class TypeScriptProject:
         subprocess.run([*_ESBUILD, f"--outdir={package / 'dist'}", *sdk.glob("src/**/*.ts")], check=True)
         shutil.copy(sdk / "package.json", package)
 
-    def write(self, sources: list[Source], on_change: str | None, is_minified: bool) -> None:
+    def write(self, sources: list[Source], settings: Settings, is_minified: bool) -> None:
         """Minifying renames all classes, functions and variables."""
-        self._source.write_text(typescript_source.module(sources, on_change))
+        self._source.write_text(typescript_source.module(sources, settings))
         flags = ["--bundle", "--external:rekindle", f"--outfile={self.file}", *["--minify"] * is_minified]
         subprocess.run([*_ESBUILD, *flags, self._source], check=True)
 

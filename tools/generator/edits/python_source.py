@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .layout import APP, SET_MEMBERS, arguments, arrange, indent
+from .layout import APP, SET_MEMBERS, Settings, arguments, arrange, indent
 from .syntax import DEFAULT_PRICE, PRICE, Call, Fetch, Group, Model, Patch, Source, Statement, Step
 
 _MODULE = """\
@@ -34,9 +34,9 @@ _RECOVERY_OPTIONS = {
 _DRAWS = "{ctx.uuid().hex[:8]}/{ctx.random.randrange(10**9)}/{ctx.now().timestamp()}"
 
 
-def module(sources: list[Source], on_change: str | None) -> str:
+def module(sources: list[Source], settings: Settings) -> str:
     """An app with one workflow for each source."""
-    options = f', on_change="{on_change}"' if on_change else ""
+    options = "".join(f', {name}="{value}"' for name, value in settings._asdict().items() if value)
     return _MODULE.format(app=APP, options=options) + "".join(map(program, sources))
 
 
@@ -129,6 +129,8 @@ def _workflow(source: Source) -> list[str]:
     body = [f'token = f"draw{{turn}}={_DRAWS}"', *_block(source.body, source)]
     saved, given = source.model_of("checkpoint"), source.model_of("input")
     lines = [f'batch = f"draw={_DRAWS}"', f"turn, kept, saved = ctx.restored or (0, [], {saved and _instance(saved)})"]
+    if any(call.note == "time" for call in source.calls()):
+        lines.append("time = outside.clock()")
     if "unused definitions" in source.cosmetics:
         lines.insert(0, "unused = lambda: ctx.uuid()")
     if source.loop:

@@ -16,6 +16,7 @@ from . import batches, judge
 from .batches import MAX_PROGRAMS, Setup
 from .generation import generate
 from .hosts import HOSTS
+from .layout import Settings
 from .projects import PROJECTS
 from .sessions import Session
 
@@ -28,6 +29,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("edited programs")
     group.add_argument("--edits", action="store_true", help="edit source files between a kill or a wait and the replay")
     group.add_argument("--batch", type=int, default=MAX_PROGRAMS, help="programs that share a file, a worker and a kill")
+    group.add_argument("--claim-timeout", default="5s", help="of the app; with 1h, no outcome depends on the machine's speed")
     for flag, choices in _ROTATIONS.items():
         group.add_argument(flag, nargs="+", choices=choices, default=choices, help="batches take these in turn")
 
@@ -67,19 +69,21 @@ def _setup(options: argparse.Namespace, binary: Path, number: int) -> Setup:
     """With the default flags, twelve consecutive batches have all combinations."""
     hosting = options.hosting[number % len(options.hosting)]
     on_change = None if options.basic else options.on_change[number % len(options.on_change)]
+    settings = Settings(on_change, options.claim_timeout)
     build = options.build[number // 2 % len(options.build)]
-    return Setup(binary, options.python_sdk.absolute(), options.timeout, options.language, hosting, on_change, build)
+    return Setup(binary, options.python_sdk.absolute(), options.timeout, options.language, hosting, settings, build)
 
 
 def _run_batch(seeds: list[int], setup: Setup, directory: Path) -> Counter[str]:
-    cases = [generate(seed, setup.language, is_basic=setup.on_change is None) for seed in seeds]
+    cases = [generate(seed, setup.language, is_basic=setup.settings.on_change is None) for seed in seeds]
     counts: Counter[str] = Counter()
     for session in batches.run(cases, setup, directory):
         case, outcome = session.case, session.outcome
         counts.update(["programs", f"on {setup.hosting} workers"])
         counts.update(safe=case.is_safe, racy=case.is_racy, killed=case.stop.point != "wait")
         counts.update([f"verdicts `{outcome.verdict.name}`"] if outcome.verdict else [])
-        if violations := judge.check(case, outcome, setup.on_change):
+        counts["stops after a report"] += outcome.has_stopped_after_report
+        if violations := judge.check(case, outcome, setup.settings.on_change):
             counts.update({"failed", *(f"[{violation.rule}]" for violation in violations)})
             _report(session, violations, setup, directory / f"{session.id}.txt")
     if not counts["failed"]:
@@ -89,7 +93,7 @@ def _run_batch(seeds: list[int], setup: Setup, directory: Path) -> Counter[str]:
 
 def _report(session: Session, violations: list[Violation], setup: Setup, path: Path) -> None:
     case, outcome = session.case, session.outcome
-    setting = f"--on-change {setup.on_change}" if setup.on_change else "--basic"
+    setting = f"--on-change {setup.settings.on_change}" if setup.settings.on_change else "--basic"
     flags = f"--language {setup.language} --hosting {setup.hosting} {setting} --build {setup.build} --seeds {case.seed}"
     summary = f"seed {case.seed} ({case.edit}): " + "; ".join(f"[{it.rule}] {it.detail}" for it in violations)
     old, new = (PROJECTS[setup.language].program(source).splitlines() for source in (case.old, case.new))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .layout import APP, SET_MEMBERS, arguments, arrange, indent
+from .layout import APP, SET_MEMBERS, Settings, arguments, arrange, indent
 from .syntax import DEFAULT_PRICE, PRICE, Call, Fetch, Group, Model, Patch, Source, Statement, Step
 
 _IMPORTS = """\
@@ -31,12 +31,13 @@ _DRAWS = "${ctx.uuid().slice(0, 8)}/${ctx.random()}/${ctx.now().getTime()}"
 _PARAMETERS = "item: string, amount: number, note: string"
 
 
-def module(sources: list[Source], on_change: str | None) -> str:
-    """An app with one workflow for each source. Without `on_change`, it has only the options of release 0.4.0."""
+def module(sources: list[Source], settings: Settings) -> str:
+    """An app with one workflow for each source."""
     errors = [(fetch.model, source) for source in sources for fetch in source.fetches() if fetch.origin == "error"]
     classes = "".join(_error_class(model, source) for model, source in errors)
     names = ", ".join(model.name for model, _ in errors)
-    options = f'onChange: "{on_change}", errors: {{ {names} }}' if on_change else f"errors: [{names}]"
+    options = f'onChange: "{settings.on_change}", errors: {{ {names} }}' if settings.on_change else f"errors: [{names}]"
+    options += f', claimTimeout: "{settings.claim_timeout}"'
     app = f'export const app = new App("{APP}", {{ evictAfter: 50, maxRestarts: 2, processes: 1, {options} }});\n'
     return _IMPORTS + classes + app + _SHARED + "".join(map(program, sources))
 
@@ -117,6 +118,8 @@ def _workflow(source: Source) -> list[str]:
     saved, given = source.model_of("checkpoint"), source.model_of("input")
     state = f"let [turn, kept, saved]: any = ctx.restored ?? [0, [], {_instance(saved) if saved else 'null'}];"
     lines = [f"const batch = `draw={_DRAWS}`;", state, "let price = 0;"]
+    if any(call.note == "time" for call in source.calls()):
+        lines.append("const time = outside.clock();")
     if "unused definitions" in source.cosmetics:
         lines.insert(0, "const unused = () => ctx.uuid();")
     options = [f"input: parse{given.name}"] if given else []
