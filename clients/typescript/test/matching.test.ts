@@ -64,6 +64,26 @@ test("closures are opaque, and are told apart by their code", async () => {
   assert.deepEqual(facts, [[true, undefined, true], [true, "batch", true], [true, "batch", false]]);
 });
 
+/** Makes each call after an event of the process. All those events fall into one iteration of the event loop. */
+function afterEvents(...calls: (() => Promise<unknown>)[]): Promise<unknown> {
+  return Promise.all(calls.map((call) => new Promise(setImmediate).then(call)));
+}
+
+test("opaque calls after two events of the process have raced, and those after one have not", async () => {
+  const app = appOf((ctx) => {
+    const call = (): Promise<number> => ctx.step("s", () => 1);
+    return afterEvents(() => Promise.all([call(), call()]), call);
+  });
+  assert.deepEqual(signatures(await start(app)).map(({ order }) => order), [undefined, "batch", "raced"]);
+});
+
+test("a replay repeats the marker of a race although its own calls do not race", async () => {
+  const first = await start(appOf(() => Promise.all([charge(1), afterEvents(() => charge(2))])));
+  const replay = await start(appOf(() => afterEvents(() => charge(1), () => charge(2))), { memos: memosOf(first) });
+  assert.equal(only(replay, "sleep").key, only(first, "sleep").key);
+  assert.deepEqual(types(replay), ["step", "sleep", "step"]);
+});
+
 test("children and questions are signed, but nothing is below feature level 8", async () => {
   const app = appOf((ctx) => Promise.all([ctx.call("child", 1), ctx.signal("go", { about: 1 }), charge(1), ctx.patched("p")]));
   assert.deepEqual(signatures(await start(app)).map((it) => it.arguments[0]?.[0]), ["input", "about", "order"]);

@@ -59,6 +59,8 @@ export interface Position {
 }
 
 export class Progress {
+  /** The calls of this round that have a key. */
+  keyedCalls = 0;
   position: Position = { checkpointCalls: 0, loopComesFirst: false, draws: 0, taken: 0 };
   /** This incarnation's calls that the agent records. */
   calls = 0;
@@ -98,16 +100,22 @@ export class Progress {
     this.draws.restore(draws, prologue, loopComesFirst);
   }
 
-  /** Returns the next key for a step or timer. */
-  key(name: string): string {
+  /** Returns the next key for a step or timer. A marker is no call of the role. */
+  key(name: string, isMarker = false): string {
+    const key = this.peekKey(name);
+    this.#occurrences.set(name, (this.#occurrences.get(name) ?? 0) + 1);
+    if (!isMarker) this.keyedCalls += 1;
+    this.backlog.noteKey(key);
+    return key;
+  }
+
+  /** Returns that key without using it. */
+  peekKey(name: string): string {
     const occurrence = (this.#occurrences.get(name) ?? 0) + 1;
-    this.#occurrences.set(name, occurrence);
     const short = Buffer.byteLength(name) > MAX_NAME_BYTES ? this.#digest(name).toString("hex") : name;
     // A hidden round has used the keys that the next one would have.
     const { checkpointCalls, taken } = this.position;
-    const key = `${checkpointCalls}${taken === 0 ? "" : `.${taken}`}/${short}/${occurrence}`;
-    this.backlog.noteKey(key);
-    return key;
+    return `${checkpointCalls}${taken === 0 ? "" : `.${taken}`}/${short}/${occurrence}`;
   }
 
   /** Returns what a checkpoint keeps. */
@@ -149,6 +157,7 @@ export class Progress {
     if (isFirst || this.#occurrences.size > 0 || this.start.stable_keys !== true) {
       this.position.checkpointCalls += 1;
       this.#occurrences.clear();
+      this.keyedCalls = 0;
     }
     if (isInDispatch) return true;
     this.#loopDraws = this.draws.last;

@@ -22,6 +22,7 @@ export class Requests {
 
   /** Returns the number of a request that the caller is about to send. */
   next(): number {
+    this.#repeatMarkers();
     this.progress.noteCall();
     this.onActivity();
     return (this.#last += 1);
@@ -29,8 +30,20 @@ export class Requests {
 
   /** Records that a timer or I/O overtook a call, as a timer that nothing awaits. Its key keeps the text of the first run. */
   markRace(cause: string): void {
-    const race = this.progress.key("race");
+    const race = this.progress.key("race", true);
     this.memos.put(race, cause);
-    this.link.write({ type: "sleep", request: (this.#last += 1), key: this.progress.key(this.memos.get(race) ?? cause), ms: 0 });
+    this.memos.put(`${race}/after`, String(this.progress.keyedCalls));
+    const key = this.progress.key(this.memos.get(race) ?? cause, true);
+    this.link.write({ type: "sleep", request: (this.#last += 1), key, ms: 0 });
+  }
+
+  /** Sends the recorded markers that the role has passed. Whether it overtakes a call on the way depends on timing. */
+  #repeatMarkers(): void {
+    for (;;) {
+      const race = this.progress.peekKey("race");
+      const cause = this.memos.get(race);
+      if (cause === undefined || this.progress.keyedCalls <= Number(this.memos.get(`${race}/after`) ?? Infinity)) return;
+      this.markRace(cause);
+    }
   }
 }

@@ -6,6 +6,7 @@ import { UsageError } from "../../errors.js";
 import { mayBeMinified, parametersOf, shapeOf } from "../../source/text.js";
 import type { Argument } from "../matching/signatures.js";
 import type { Recorder } from "../replay/recorder.js";
+import { whenBlocked } from "../transport/answer.js";
 import type { Signature } from "../transport/frames.js";
 import { boundCall, idOf } from "./declarations.js";
 
@@ -46,7 +47,10 @@ export class StepSigner {
   track(name: string, ending: Promise<unknown>): void {
     const pending = this.#pending.get(name) ?? { count: 0, turn: 0 };
     pending.count += 1;
-    pending.turn = this.recorder.gate.turns;
+    const { turns, isRaced } = this.recorder.gate;
+    pending.turn = turns;
+    // Timers that are due together share a turn, but another run may have them in another order.
+    if (isRaced) whenBlocked(() => pending.turn === turns && (pending.turn = 0));
     this.#pending.set(name, pending);
     const end = (): unknown => --pending.count === 0 && this.#pending.delete(name);
     ending.then(end, end);
