@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import reduce
+from operator import or_
 from typing import NamedTuple
 
 from ..history import Violation
@@ -25,11 +27,13 @@ class Outcome(Evidence):
     Attributes:
         verdict: None if the session was over before the edit.
         has_moved: Whether it has moved to the new version by itself, where sessions do that.
+        warnings: The lines of its log about calls that a replay may swap.
     """
 
     reason: str = ""
     verdict: Verdict | None = None
     has_moved: bool | None = None
+    warnings: list[str] = field(default_factory=list)
 
     @property
     def has_stopped_after_report(self) -> bool:
@@ -90,7 +94,7 @@ class _Judge:
             self._require(self._is_paused or not outcome.orphans, "no pause", f"{outcome.orphans} is only reported")
 
     def _check_effects(self) -> None:
-        allowed = requests(self._case.old_run) | requests(self._case.new_run)
+        allowed = reduce(or_, map(requests, [self._case.old_run, *self._case.new_runs]))
         for receipt in self._receipts:
             self._require(_planned(receipt) in allowed, "data", f"neither version asks for {_text(receipt)}")
         keyed = {(_planned(it), it.key) for it in self._effects if _planned(it) in allowed}
@@ -129,7 +133,7 @@ class _Judge:
         if case.is_safe:
             asked, planned = Counter(_planned(Receipt.parse(request)) for request, _ in result), requests(case.new_run)
             difference = ", ".join(map(_text, (asked - planned) + (planned - asked)))
-            self._require(asked == planned, "run", f"the result differs from the new code's run in {difference}")
+            self._require(asked in map(requests, case.new_runs), "run", f"the result differs from the new code's run in {difference}")
         keys: set[str] = set()
         for request, receipt in (map(Receipt.parse, pair) for pair in result if pair[1]):
             is_right = _compared(request) == _compared(receipt) or self._is_told(request)
@@ -173,9 +177,11 @@ class _Judge:
         case, verdict = self._case, self._outcome.verdict
         if case.is_safe or not any(step.is_opaque and step.service == request.function for step in self._steps):
             return False
-        # Without an edit, the user has no reason to run a trial. Only concurrent calls can be recognised then.
-        needs_trial = case.old.body != case.new.body or case.edit in ("sets", "timestamps")
-        return self._is_reported(request) or (needs_trial and verdict is not None and verdict.name != "same")
+        if self._is_reported(request) or any(request.function in line for line in self._outcome.warnings):
+            return True
+        # A race needs no edit and so meets no trial. The order of a set leaves no trace that a session could report.
+        is_hidden = case.old.body != case.new.body or case.edit == "timestamps" or any("set" in it.mode for it in case.past)
+        return is_hidden and verdict is not None and verdict.name != "same"
 
     def _require(self, condition: object, rule: str, detail: str) -> None:
         if not condition:

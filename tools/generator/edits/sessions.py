@@ -72,6 +72,8 @@ class Session:
         outcome.result = handle.query(wait=0) if info.status == "failed" else info.result
         outcome.orphans = [Report(step.role, step.name, step.arguments) for step in info.orphaned_steps]
         outcome.events = read_events(self._ledger)
+        if self.case.is_racy:
+            outcome.warnings = [line.text for line in handle.logs() if "cannot be told apart" in line.text]
         self.is_over = True
 
     def _has_reached_stop(self, handle: rekindle.Handle[Any]) -> bool:
