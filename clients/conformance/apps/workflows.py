@@ -4,6 +4,7 @@ import asyncio
 import os
 from pathlib import Path
 
+import edits
 import ledger
 
 import rekindle
@@ -11,6 +12,8 @@ import rekindle
 app = rekindle.App("workflows-python", evict_after=0.1)
 app.workflow(name="reporting", deterministic=False, checkpoint_every=1000, claim_timeout=600)(ledger.play)
 app.workflow(name="pausing", deterministic=False, on_orphan="pause", claim_timeout=600)(ledger.play)
+app.workflow(name="edited")(edits.play)
+app.workflow(name="strict", on_change="pause")(edits.play)
 
 
 @rekindle.step(idempotent=True)

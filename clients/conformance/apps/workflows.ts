@@ -5,6 +5,7 @@ import { join } from "node:path";
 
 import { App, step } from "rekindle";
 
+import * as edits from "./edits.js";
 import { play, undo } from "./ledger.js";
 
 export const app = new App("workflows-typescript", { evictAfter: 100 });
@@ -12,6 +13,9 @@ export const app = new App("workflows-typescript", { evictAfter: 100 });
 app.compensation("undo", undo);
 app.workflow("reporting", play, { deterministic: false, checkpointEvery: 1000, claimTimeout: "10m" });
 app.workflow("pausing", play, { deterministic: false, onOrphan: "pause", claimTimeout: "10m" });
+app.workflow("edited", edits.play);
+app.workflow("strict", edits.play, { onChange: "pause" });
+app.workflow("unguarded", edits.unguarded, { checkpointEvery: 1 });
 
 function integer(value: unknown): number {
   if (Number.isInteger(value)) return value as number;

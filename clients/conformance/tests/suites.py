@@ -4,6 +4,9 @@ import os
 import urllib.request
 from pathlib import Path
 
+import pytest
+
+import rekindle
 from tools.cluster import TIMEOUT, binary, until
 
 APPS = Path(__file__).resolve().parents[1] / "apps"
@@ -50,3 +53,27 @@ class Session:
     def crashes(self):
         """The crash points that fired."""
         return sorted(path.name.removeprefix("crash-") for path in self.directory.glob("crash-*"))
+
+
+class Scripts(Session):
+    def play(self, first, second, workflow="pausing", crash="exception"):
+        self.app = f"{self.app}.{workflow}"
+        return self.start("ledger", crash, [first.split(), second.split()])
+
+    def names(self):
+        return [line.split()[0] for line in self.effects()]
+
+    def keys(self):
+        return [line.split()[1] for line in self.effects()]
+
+
+def completes(handle):
+    value = result(handle)
+    assert not handle.status().orphaned_steps
+    return value
+
+
+def orphans(handle):
+    with pytest.warns(rekindle.OrphanedStepsWarning):
+        result(handle)
+    return [step.name for step in handle.status().orphaned_steps]

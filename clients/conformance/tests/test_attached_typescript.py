@@ -129,7 +129,11 @@ def test_a_wrong_token_or_option_is_refused(workers):
 
 def test_a_worker_command_that_stays_blocked_exits_and_its_successor_continues(tmp_path):
     log, job = tmp_path / "log", {"scenario": "blocks", "directory": str(tmp_path), "crash": "none"}
-    with Cluster(tmp_path, nodes=1) as cluster, Supervisor(cluster, log, APPS / "faults.ts"), cluster.client() as client:
+    with (
+        Cluster(tmp_path, nodes=1) as cluster,
+        Supervisor(cluster, log, APPS / "faults.ts"),
+        cluster.client() as client,
+    ):
         until(lambda: "serving app" in log.read_text())
         assert result(client.start("faults-typescript", job)) == "STEP_TIMEOUT"
     assert log.read_text().count("the event loop stays blocked") == 1

@@ -44,10 +44,9 @@ def test_a_task_that_crashes_the_role_does_not_lose_its_key_to_a_sibling(session
     assert sorted(session.effects()) == ["a", "b"]
 
 
-def test_a_replay_that_swaps_two_steps_stops(session):
-    with pytest.raises(rekindle.SessionPaused, match="`charge` in another order"):
-        result(session.start("swapped", "exception", "late"))
-    assert session.effects() == ["b"]
+def test_a_replay_with_one_more_concurrent_step_gives_each_its_own_result(session):
+    assert result(session.start("swapped", "exception", "late")) == ["a", "b"]
+    assert session.effects() == ["b", "a"]
 
 
 def test_a_checkpoint_without_a_state_counts_as_restored(session):

@@ -3,39 +3,14 @@
 import urllib.error
 
 import pytest
-from suites import LANGUAGES, Session, post, reaches, result
+from suites import LANGUAGES, Scripts, completes, orphans, post, reaches
 
-import rekindle
 from tools.cluster import until
-
-
-class Scripts(Session):
-    def play(self, first, second, workflow="pausing", crash="exception"):
-        self.app = f"{self.app}.{workflow}"
-        return self.start("ledger", crash, [first.split(), second.split()])
-
-    def names(self):
-        return [line.split()[0] for line in self.effects()]
-
-    def keys(self):
-        return [line.split()[1] for line in self.effects()]
 
 
 @pytest.fixture
 def scripts(cluster, language, tmp_path):
     return Scripts(cluster, LANGUAGES[language].format("workflows"), tmp_path)
-
-
-def completes(handle):
-    value = result(handle)
-    assert not handle.status().orphaned_steps
-    return value
-
-
-def orphans(handle):
-    with pytest.warns(rekindle.OrphanedStepsWarning):
-        result(handle)
-    return [step.name for step in handle.status().orphaned_steps]
 
 
 def test_charges_that_swap_their_order_are_not_repeated(scripts):

@@ -34,7 +34,9 @@ def secured(tmp_path_factory):
         # This installs the package beside the programs.
         cluster.deploy(APPS / "workflows.ts")
         for name in PROGRAMS:
-            until(lambda name=name: not cluster.run("cluster", "token", "create", name, name, "--worker", name).returncode)
+            until(
+                lambda name=name: not cluster.run("cluster", "token", "create", name, name, "--worker", name).returncode
+            )
         # Signed by another root, the cluster's CA is an intermediate one.
         openssl(cluster.directory, "req -x509 -newkey rsa:2048 -nodes -subj /CN=root -keyout root.key -out root.pem")
         openssl(cluster.directory, "x509 -in tls/client/ca.pem -CA root.pem -CAkey root.key -out intermediate.pem")

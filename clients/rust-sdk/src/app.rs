@@ -33,6 +33,17 @@ pub enum OnOrphan {
     Report,
 }
 
+/// What happens if a replay makes a recorded call with other arguments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnChange {
+    /// The replay stops before any new effect, and names the argument.
+    Pause,
+    /// The call gets the recorded outcome, and the session lists it among its orphaned steps.
+    #[default]
+    Report,
+}
+
 /// Workflows, or a protocol and the code of its roles, or both.
 ///
 /// The cluster validates the settings when the app is deployed.
@@ -46,7 +57,8 @@ pub struct App {
     environment: Map<String, Value>,
     role_settings: Map<String, Value>,
     schedules: Vec<Value>,
-    roles: HashMap<String, Arc<Role>>,
+    roles: HashMap<String, Role>,
+    on_change: Option<OnChange>,
     registry: Registry,
     /// The first mistake in the declaration.
     mistake: Option<String>,
@@ -73,6 +85,7 @@ impl App {
             role_settings: Map::new(),
             schedules: Vec::new(),
             roles: HashMap::new(),
+            on_change: None,
             registry: Registry::default(),
             mistake: None,
         }
@@ -117,9 +130,11 @@ impl App {
             checkpoint_every: settings.checkpoint_every,
             saves_every_round: settings.saves_every_round(),
             is_nondeterministic: settings.is_nondeterministic(),
+            may_diverge: settings.is_nondeterministic() || settings.keys.contains_key("on_divergence"),
+            pauses_on_change: false,
             returns_result: self.roles.is_empty(),
         };
-        self.roles.insert(name.to_owned(), role.into());
+        self.roles.insert(name.to_owned(), role);
         self.declare(name, settings.keys.into())
     }
 
@@ -248,6 +263,24 @@ impl App {
         self.set("on_orphan", policy)
     }
 
+    /// What happens if a replay makes a recorded call with other arguments. Default: [`OnChange::Report`].
+    pub fn on_change(self, policy: OnChange) -> Self {
+        App { on_change: Some(policy), ..self }
+    }
+
+    /// Edition 2 stands for [`OnOrphan::Pause`], [`OnChange::Pause`] and [`pipelined_commit`](Self::pipelined_commit). Explicit
+    /// settings win, wherever they come. Default: 1.
+    pub fn edition(mut self, edition: u32) -> Self {
+        if edition == 2 {
+            self.settings.entry("on_orphan").or_insert_with(|| json!(OnOrphan::Pause));
+            self.settings.entry("commit").or_insert_with(|| "pipelined".into());
+            self.on_change.get_or_insert(OnChange::Pause);
+        } else if edition != 1 {
+            self.mistake.get_or_insert_with(|| format!("the edition must be 1 or 2, but is {edition}"));
+        }
+        self
+    }
+
     /// After a rollback, how long a new effect waits for other tasks and roles to repeat the kept ones. Default: 5 s.
     pub fn claim_timeout(self, timeout: Duration) -> Self {
         self.set("claim_timeout_ms", milliseconds(timeout))
@@ -256,6 +289,11 @@ impl App {
     /// Lets a role see a step's result before it is durable, which saves commits. Nothing leaves the session until then.
     pub fn pipelined_commit(self) -> Self {
         self.set("commit", "pipelined")
+    }
+
+    /// Lets a role see a step's result only once it is durable. This is the default in edition 1.
+    pub fn sync_commit(self) -> Self {
+        self.set("commit", "sync")
     }
 
     /// How many earlier checkpoints are kept, so that their rounds can be forked.
@@ -347,7 +385,7 @@ impl App {
         Ok(settings.into())
     }
 
-    async fn serve(mut self) -> Result {
+    async fn serve(self) -> Result {
         if std::env::var_os("REKINDLE_WORKER_FD").is_none_or(|descriptor| descriptor != "0") {
             return Err(
                 "only an agent can start a worker\nhint: use `rekindle run FILE` or `rekindle deploy FILE`".into()
@@ -359,10 +397,15 @@ impl App {
         socket.set_nonblocking(true)?;
         let (reader, writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
         panics::record_locations();
-        for App { name, roles, .. } in self.workflows {
-            self.roles.extend(roles.into_iter().map(|(role, code)| (host::role_key(&name, &role), code)));
+        let workflows = self.workflows.into_iter().map(|workflow| (workflow.name, workflow.roles, workflow.on_change));
+        let mut hosted = HashMap::new();
+        for (workflow, roles, on_change) in workflows.chain([(String::new(), self.roles, None)]) {
+            let pauses_on_change = on_change.or(self.on_change) == Some(OnChange::Pause);
+            for (name, role) in roles {
+                hosted.insert(host::role_key(&workflow, &name), Arc::new(Role { pauses_on_change, ..role }));
+            }
         }
-        match host::serve(self.roles, self.registry, reader, writer).await {
+        match host::serve(hosted, self.registry, reader, writer).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(format!("malformed frame: {error}").into()),
             // Dropping the runtime would wait for steps that block a thread.
             _ => std::process::exit(0),

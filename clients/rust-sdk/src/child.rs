@@ -9,7 +9,9 @@ use futures::channel::oneshot;
 use crate::error::{Error, ErrorKind, shortened};
 use crate::frames::{ChildStatus, Flow, KEY_BYTES, ToAgent};
 use crate::instance::Instance;
-use crate::payload::{Decode, Payload, VALUE_BYTES, milliseconds};
+use crate::matching::decodings::{self, Source};
+use crate::matching::signatures::add_rank;
+use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
 
 type Answer = oneshot::Receiver<(ChildStatus, Payload)>;
 
@@ -23,15 +25,25 @@ pub struct ChildCall {
     app: String,
     name: String,
     input: Result<Payload, Error>,
+    compared: Option<serde_json::Value>,
     timeout_ms: Option<u64>,
     sizes: BTreeMap<String, u32>,
     flow: Option<Flow>,
 }
 
 impl ChildCall {
-    pub(crate) fn new(instance: &Arc<Instance>, app: &str, input: Result<Payload, Error>) -> Self {
+    pub(crate) fn new<T: Encode + ?Sized>(instance: &Arc<Instance>, app: &str, input: &T) -> Self {
         let (instance, app) = (Arc::clone(instance), app.to_owned());
-        ChildCall { instance, name: app.clone(), app, input, timeout_ms: None, sizes: BTreeMap::new(), flow: None }
+        ChildCall {
+            instance,
+            name: app.clone(),
+            app,
+            input: input.encode(),
+            compared: input.compared(),
+            timeout_ms: None,
+            sizes: BTreeMap::new(),
+            flow: None,
+        }
     }
 
     /// Names the child: its id is `SESSION:ROLE:KEY`. A key may be used repeatedly. Default: the app's name.
@@ -64,7 +76,7 @@ impl ChildCall {
         let (key, (ended, end)) = (self.unique_key(), oneshot::channel());
         async move {
             let instance = self.request(key?, None, Some(ended))?;
-            outcome(&instance, end).await?.1.decode()
+            result(&instance, end).await
         }
     }
 
@@ -87,17 +99,17 @@ impl ChildCall {
     }
 
     /// Keys follow the order of the calls, because `select!` may poll futures in a random order.
-    fn unique_key(&self) -> Result<String, Error> {
-        Ok(self.instance.state_for("child")?.requests.progress.key(format!("call/{}", self.name)))
+    fn unique_key(&self) -> Result<(String, u64), Error> {
+        Ok(self.instance.state_for("child")?.requests.ranked_key(format!("call/{}", self.name)))
     }
 
     fn request(
         self,
-        key: String,
+        (key, rank): (String, u64),
         started: Option<oneshot::Sender<(ChildStatus, Payload)>>,
         ended: Option<oneshot::Sender<(ChildStatus, Payload)>>,
     ) -> Result<Arc<Instance>, Error> {
-        let ChildCall { instance, app, name, input, timeout_ms, sizes, flow } = self;
+        let ChildCall { instance, app, name, input, compared, timeout_ms, sizes, flow } = self;
         // No key may look like another one with a suffix.
         let mut name = name.replace('~', "~~");
         let input = input?.within(VALUE_BYTES, "the input of a child session")?;
@@ -113,8 +125,16 @@ impl ChildCall {
             state.children.insert(number, answer);
             Some(number)
         });
+        state.requests.note_awaited(&key);
+        let mut signature =
+            instance.sign(&mut state, &[("input", compared.as_ref()), ("sizes", sizes.compared().as_ref())], &[]);
+        if let Some(signature) = &mut signature {
+            add_rank(signature, rank);
+        }
         drop(state);
-        instance.port.write_with(ToAgent::Call { started, request, key, name, app, timeout_ms, sizes, flow }, input);
+        instance
+            .port
+            .write_with(ToAgent::Call { started, request, key, name, app, timeout_ms, sizes, flow, signature }, input);
         Ok(instance)
     }
 }
@@ -134,8 +154,13 @@ impl Child {
 
     /// Waits for the session and returns its result.
     pub async fn result<T: Decode>(self) -> Result<T, Error> {
-        outcome(&self.instance, self.end).await?.1.decode()
+        result(&self.instance, self.end).await
     }
+}
+
+async fn result<T: Decode>(instance: &Instance, end: Answer) -> Result<T, Error> {
+    let (id, result) = outcome(instance, end).await?;
+    decodings::decode(instance, Source::Foreign(&id), &format!("the result of child session `{id}`"), &result)
 }
 
 /// The id and the result in a `child` frame.

@@ -31,9 +31,11 @@ use crate::instance::mailbox::{Message, family_of, index_of};
 use crate::instance::progress::Dispatching;
 use crate::instance::prologue::Site;
 use crate::instance::{Instance, attempt, progress};
+use crate::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
 use crate::step::Step;
 
+const PATCH_NAME_BYTES: usize = 200;
 const AMBIGUOUS_DRAW_WARNING: &str = "the restored role drew a UUID or random number on its way back to its checkpoint, from a line \
     that also draws in its loop, so that value differs from the first run; draw after the checkpoint, or mark the function that draws \
     with `#[track_caller]`";
@@ -125,8 +127,10 @@ impl Context {
     /// let words: u64 = ctx.child("count-words", &url).key(&url).call().await?;
     /// # Ok(()) }
     /// ```
+    #[track_caller]
     pub fn child<T: Encode + ?Sized>(&self, app: &str, input: &T) -> ChildCall {
-        ChildCall::new(&self.instance, app, input.encode())
+        self.instance.note_call(&format!("the call of `{app}`"), None, Some(Location::caller()));
+        ChildCall::new(&self.instance, app, input)
     }
 
     /// Sends a message to a role, to a member such as `trainer[3]`, or to all of `trainer[*]`.
@@ -153,8 +157,10 @@ impl Context {
         payload: &T,
     ) -> Result<(), Error> {
         let payload = payload.encode()?.within(VALUE_BYTES, "the message")?;
+        self.instance.note_call("a send", None, None);
         self.instance.enter_protocol("send")?.requests.progress.note_call();
         self.instance.state().lineage.note_send(&self.instance.start, to);
+        self.instance.state().requests.backlog.note_send(to);
         let place = (self.instance.start.replay > 0).then(|| format!("{}:{}", location.file(), location.line()));
         self.emit(ToAgent::Send { to: to.to_owned(), label: label.to_owned(), place }, payload).await
     }
@@ -188,6 +194,7 @@ impl Context {
     /// * [`ErrorKind::Step`], [`ErrorKind::StepTimeout`] or [`ErrorKind::Terminal`] if the last attempt failed.
     /// * [`ErrorKind::OutcomeUnknown`] if a crash interrupted it, unless [`Step::idempotent`] or [`Step::unknown`] is set.
     /// * [`ErrorKind::Payload`] or [`ErrorKind::Limit`] if the result cannot be saved.
+    #[track_caller]
     pub fn step<T, F, Fut>(&self, name: &str, function: F) -> Step<T>
     where
         T: Encode + Decode + 'static,
@@ -211,6 +218,7 @@ impl Context {
     ///
     /// # Errors
     /// Those of [`step`](Self::step), and [`ErrorKind::Payload`] if the input cannot be encoded.
+    #[track_caller]
     pub fn step_with<I, T, F, Fut>(&self, name: &str, function: F, input: I) -> Step<T>
     where
         I: serde::Serialize + Clone + Send + Sync + 'static,
@@ -222,13 +230,17 @@ impl Context {
     }
 
     /// Waits. The cluster holds the timer, so it survives crashes.
+    #[track_caller]
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = Result<(), Error>> + Send + '_ {
         self.timer(duration, None)
     }
 
+    #[track_caller]
     fn timer(&self, duration: Duration, at: Option<u64>) -> impl Future<Output = Result<(), Error>> + Send + '_ {
+        let duration_ms = if at.is_some() { 0 } else { milliseconds(duration) };
+        self.instance.note_call("a sleep", Some(duration_ms), Some(Location::caller()));
         // Keys follow the order of the calls, because `select!` may poll futures in a random order.
-        let key = self.instance.state_for("sleep").map(|mut state| state.requests.progress.key("sleep".to_owned()));
+        let key = self.instance.state_for("sleep").map(|mut state| state.requests.key("sleep".to_owned()));
         async move {
             let (key, ms, (timer, fired)) = (key?, milliseconds(duration), oneshot::channel());
             {
@@ -241,6 +253,7 @@ impl Context {
     }
 
     /// Waits until a time, measured from [`now`](Self::now).
+    #[track_caller]
     pub fn sleep_until(&self, time: SystemTime) -> impl Future<Output = Result<(), Error>> + Send + '_ {
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.state().now_ms);
         let at = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
@@ -251,6 +264,7 @@ impl Context {
     ///
     /// # Errors
     /// [`ErrorKind::Timeout`] if the timer fires first, and otherwise the error of `call`.
+    #[track_caller]
     pub fn timeout<'a, T, F>(&'a self, limit: Duration, call: F) -> impl Future<Output = Result<T, Error>> + 'a
     where
         F: IntoFuture<Output = Result<T, Error>, IntoFuture: 'a>,
@@ -308,13 +322,34 @@ impl Context {
         progress::uuid(self.draw("uuid", Site { location: Location::caller(), is_held: false }))
     }
 
+    /// Whether to take the new branch of a change to the code. It is false while the role repeats what it did before the change, and
+    /// from then on true, also in later replays.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] inside a step, or unless `name` has 1 to 200 printable bytes.
+    pub fn patched(&self, name: &str) -> Result<bool, Error> {
+        if !(1..=PATCH_NAME_BYTES).contains(&name.len()) || name.contains(char::is_control) {
+            let problem = format!("`Context::patched` needs a name of 1 to {PATCH_NAME_BYTES} printable bytes");
+            return Err(Error::new(ErrorKind::Usage, problem));
+        }
+        let state = &mut *self.instance.state_for("patched")?;
+        if !state.memos.is_supported() {
+            self.instance
+                .warn_once(state, "`Context::patched` is false below feature level 8; upgrade all nodes and agents");
+        }
+        let is_behind = state.requests.backlog.is_outstanding(state.requests.progress.round());
+        Ok(state.requests.progress.patches().is_patched(name, is_behind, &mut state.memos))
+    }
+
     /// Emits a value exactly once. Clients see it when no failure can undo it.
     ///
     /// # Errors
     /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 256 MiB.
     pub async fn output<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
         let payload = value.encode()?.within(VALUE_BYTES, "the output")?;
+        self.instance.note_call("an output", None, None);
         self.instance.enter("output")?.requests.progress.note_call();
+        self.instance.state().requests.backlog.note_output();
         self.emit(ToAgent::Output, payload).await
     }
 
@@ -340,8 +375,12 @@ impl Context {
     ///
     /// # Errors
     /// [`ErrorKind::Payload`] if the state does not match `T`.
+    #[track_caller]
     pub fn restored<T: Decode>(&self) -> Result<Option<T>, Error> {
-        self.restored.as_ref().map(Payload::decode).transpose()
+        self.instance.state().requests.progress.note_restored(Location::caller().line());
+        let decode =
+            |state| decodings::decode(&self.instance, Source::Checkpoint, "the state of the checkpoint", state);
+        self.restored.as_ref().map(decode).transpose()
     }
 
     /// Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
@@ -370,6 +409,7 @@ impl Context {
         // The requests of dropped waits would prevent the checkpoint. The driver polls after every frame.
         self.instance.send_checkpoint(&mut *self.instance.state_for("checkpoint")?);
         poll_fn(|_| if self.instance.state().inbox.is_withdrawing() { Poll::Pending } else { Poll::Ready(()) }).await;
+        self.check_progress(state)?;
         let is_catching_up = self.instance.state_for("checkpoint")?.requests.progress.is_catching_up();
         let has_saved_state =
             is_catching_up && self.restored.as_ref().is_none_or(|saved| state.encode().as_ref() == Ok(saved));
@@ -402,6 +442,10 @@ impl Context {
             let (state, mut own) = (state.encode(), self.instance.state());
             let mut position = own.requests.progress.save(dispatching);
             position.now_ms = Some(own.now_ms);
+            if own.stops_at_checkpoint {
+                own.setup.await_next();
+            }
+            position.setup = own.setup.save().cloned();
             own.choices.omission = Some("it cannot be encoded");
             let unsent = match state.and_then(|state| Unsent::new(&self.instance, &own, position, state)) {
                 Err(_) if is_held => return Ok(()),
@@ -417,7 +461,8 @@ impl Context {
             own.forget_requests();
             if !own.stops_at_checkpoint {
                 own.unsent_checkpoint = Some(unsent);
-                if !own.requests.progress.has_prologue() {
+                own.setup.await_next();
+                if !own.requests.progress.has_prologue() && own.setup.save().is_none() {
                     self.instance.send_checkpoint(&mut own);
                 }
                 return Ok(());
@@ -426,6 +471,18 @@ impl Context {
             own.stopped = Some(stopped);
         }
         self.instance.answer(hold).await
+    }
+
+    /// Fails if a restored role has not come back to its loop as it should.
+    fn check_progress<T: Encode + ?Sized>(&self, state: &T) -> Result<(), Error> {
+        let has_suspect = self.instance.state().setup.has_suspect();
+        let is_unchanged = has_suspect && state.encode().ok() == self.restored;
+        let own = &mut *self.instance.state();
+        own.requests.pass_checkpoint();
+        if let Some(warning) = own.setup.pass_checkpoint(&mut own.memos, is_unchanged) {
+            self.instance.log("warning", &warning);
+        }
+        own.leave_prologue()
     }
 
     async fn emit(&self, kind: ToAgent, payload: Payload) -> Result<(), Error> {
@@ -437,6 +494,7 @@ impl Context {
     }
 
     async fn next_message(&self, from: Option<&str>) -> Result<Message, Error> {
+        self.instance.note_call("a receive", None, None);
         let answer = {
             let state = &mut *self.instance.enter_protocol("receive")?;
             let request = |request| ToAgent::Receive { request, from: from.map(str::to_owned), take: Take::One };

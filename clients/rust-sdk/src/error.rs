@@ -58,6 +58,8 @@ kinds! {
     OutcomeUnknown = "OUTCOME_UNKNOWN",
     /// Made by [`Error::not_executed`].
     NotExecuted = "NOT_EXECUTED",
+    /// A replay cannot repeat what the first run did. The role stops, whether or not it returns this error.
+    ReplayDiffers = "REPLAY_DIFFERS",
     /// A wait exceeded its timeout.
     Timeout = "TIMEOUT",
     /// In a role: the session is stopping. In a client: the session was cancelled.

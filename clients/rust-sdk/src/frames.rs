@@ -1,6 +1,6 @@
 //! Worker protocol 2, as `docs/reference/worker-protocol-2.md` defines it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -64,6 +64,16 @@ pub(crate) struct Start {
     pub(crate) ledger: Option<Box<Ledger>>,
 }
 
+impl Start {
+    pub(crate) fn matching(&self) -> Option<&Matching> {
+        self.ledger.as_ref()?.matching.as_ref()
+    }
+
+    pub(crate) fn takes_signatures(&self) -> bool {
+        self.ledger.as_ref().is_some_and(|ledger| ledger.matching.is_some() && !ledger.nondeterministic)
+    }
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ledger {
@@ -73,6 +83,52 @@ pub(crate) struct Ledger {
     pub(crate) callbacks: BTreeMap<String, String>,
     pub(crate) settle: Option<Settle>,
     pub(crate) fork: Option<Fork>,
+    nondeterministic: bool,
+    /// Set from feature level 8 on.
+    matching: Option<Matching>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Matching {
+    pub(crate) memos: BTreeMap<String, String>,
+    /// The journal has steps without a signature.
+    pub(crate) unsigned: bool,
+    pub(crate) recorded: Option<Recorded>,
+}
+
+/// What a replay has to repeat.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Recorded {
+    pub(crate) answers: usize,
+    pub(crate) peer: String,
+    pub(crate) sends: usize,
+    pub(crate) outputs: usize,
+    /// Of the open requests.
+    pub(crate) keys: BTreeSet<String>,
+}
+
+/// What the agent compares to find the record of a request.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct RequestSignature {
+    pub(crate) version: &'static str,
+    /// The name, the digest, and whether the entry is ignored if the other side lacks it.
+    pub(crate) arguments: Vec<(String, u64, bool)>,
+    pub(crate) varies: Vec<String>,
+    /// Tells the functions under one step name apart.
+    pub(crate) code: Option<u64>,
+    pub(crate) opaque: bool,
+    pub(crate) pauses: bool,
+    pub(crate) order: Option<Concurrency>,
+}
+
+/// What decides the order of an opaque call and a pending one of the same name.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Concurrency {
+    Batch,
+    Raced,
 }
 
 /// What an instance of a fork borrows from other sessions.
@@ -109,6 +165,8 @@ pub(crate) struct Run {
     pub(crate) timed_out: bool,
     pub(crate) reruns: u32,
     pub(crate) execution: String,
+    /// The step's key in the journal, if that is not the requested one.
+    pub(crate) assigned: Option<String>,
     /// The key that the call had before a rollback.
     pub(crate) key: Option<String>,
 }
@@ -130,6 +188,8 @@ pub(crate) struct CallInfo {
     pub(crate) digest: Option<String>,
     pub(crate) idempotent: bool,
     pub(crate) compensable: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) signature: Option<Box<RequestSignature>>,
     #[serde(flatten)]
     pub(crate) ledger: Option<Box<LedgerCall>>,
 }
@@ -244,6 +304,7 @@ pub(crate) enum FromAgent {
         request: u64,
         outcome: Outcome,
         order: u64,
+        assigned: Option<String>,
     },
     Fired {
         request: u64,
@@ -275,6 +336,16 @@ pub(crate) enum FromAgent {
     Unknown,
 }
 
+impl FromAgent {
+    /// Whether the journal records it.
+    pub(crate) fn is_answer(&self) -> bool {
+        matches!(
+            self,
+            Self::Message(_) | Self::Result { .. } | Self::Fired { .. } | Self::Child(_) | Self::Signal { .. }
+        )
+    }
+}
+
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(crate) enum ToAgent {
@@ -302,6 +373,8 @@ pub(crate) enum ToAgent {
         sizes: BTreeMap<String, u32>,
         #[serde(skip_serializing_if = "Option::is_none")]
         flow: Option<Flow>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signature: Option<Box<RequestSignature>>,
     },
     Step {
         request: u64,
@@ -340,6 +413,8 @@ pub(crate) enum ToAgent {
         exclusive: bool,
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         saved: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signature: Option<Box<RequestSignature>>,
     },
     Expect {
         name: String,
@@ -391,6 +466,12 @@ pub(crate) enum ToAgent {
     Undone {
         key: String,
     },
+    Memo {
+        key: String,
+        value: String,
+        lasting: bool,
+        disputed: bool,
+    },
     Idle {
         seen: u64,
     },
@@ -400,6 +481,8 @@ pub(crate) enum ToAgent {
     },
     Failed {
         error: String,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        diverged: bool,
     },
     Cancelled,
     Aborted,

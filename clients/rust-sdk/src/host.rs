@@ -36,8 +36,8 @@ struct Routes {
     inboxes: HashMap<u64, mpsc::UnboundedSender<Frame>>,
     /// Of the instances whose `start` has not arrived.
     pasts: HashMap<u64, Past>,
-    /// The errors of the instances that failed last.
-    failures: BTreeMap<u64, String>,
+    /// The last frames of the instances that failed last.
+    failures: BTreeMap<u64, ToAgent>,
 }
 
 /// Workflows may have roles of the same name.
@@ -136,11 +136,12 @@ impl Host {
             Ending::Done => {}
             Ending::Aborted | Ending::Abandoned => instance.port.write(ToAgent::Aborted),
             Ending::Failed(error) => {
-                instance.port.write(ToAgent::Failed { error: error.clone() });
+                let diverged = instance.state().memos.difference.is_some();
+                instance.port.write(ToAgent::Failed { error: error.clone(), diverged });
                 if routes.failures.len() == REMEMBERED_FAILURES {
                     routes.failures.pop_first();
                 }
-                routes.failures.insert(id, error);
+                routes.failures.insert(id, ToAgent::Failed { error, diverged });
             }
         }
         while let Ok(frame) = inbox.try_recv() {
@@ -159,10 +160,7 @@ impl Host {
             // The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.
             FromAgent::Cancel { .. } => {
                 port.write(ToAgent::Cancelled);
-                port.write(match routes.failures.remove(&id) {
-                    Some(error) => ToAgent::Failed { error },
-                    None => ToAgent::Done { compensations: false, error: None },
-                });
+                port.write(routes.failures.remove(&id).unwrap_or(ToAgent::Done { compensations: false, error: None }));
             }
             _ => {}
         }

@@ -11,7 +11,7 @@ mod credit;
 pub(crate) mod functions;
 pub(crate) mod inbox;
 pub(crate) mod ledger;
-mod lineage;
+pub(crate) mod lineage;
 pub(crate) mod mailbox;
 pub(crate) mod progress;
 pub(crate) mod prologue;
@@ -19,6 +19,7 @@ mod requests;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::Location;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::channel::oneshot;
@@ -36,10 +37,16 @@ use self::mailbox::Mailbox;
 use self::requests::Requests;
 use self::steps::Steps;
 use crate::error::{Error, ErrorKind, shortened};
-use crate::frames::{ChildStatus, Frame, FromAgent, Port, Start, ToAgent};
+use crate::frames::{ChildStatus, Frame, FromAgent, Port, RequestSignature, Run, Start, ToAgent};
+use crate::matching::decodings::Decodings;
+use crate::matching::memos::Memos;
+use crate::matching::setup::Setup;
+use crate::matching::signatures::Signer;
 use crate::payload::Payload;
 
 const LOG_LINE_BYTES: usize = 16_000;
+/// The memo of a role that a timer or I/O of its process has resumed.
+const RACED: &str = "raced";
 
 tokio::task_local! {
     /// The id of the instance whose role this task runs.
@@ -60,6 +67,10 @@ pub(crate) struct Instance {
 
 pub(crate) struct State {
     pub(crate) requests: Requests,
+    pub(crate) memos: Memos,
+    pub(crate) decodings: Decodings,
+    pub(crate) setup: Setup,
+    warnings: BTreeSet<String>,
     pub(crate) mailbox: Mailbox,
     pub(crate) lineage: Lineage,
     pub(crate) inbox: Inbox,
@@ -98,7 +109,11 @@ pub(crate) struct State {
 impl Instance {
     pub(crate) fn new(start: Start, now_ms: u64, port: Port, registry: Arc<Registry>) -> Self {
         let state = State {
-            requests: Requests::new(port.clone(), start.stable_keys),
+            requests: Requests::new(port.clone(), &start),
+            memos: Memos::new(&port, start.matching()),
+            decodings: Decodings::default(),
+            setup: Setup::default(),
+            warnings: BTreeSet::new(),
             mailbox: Mailbox::default(),
             lineage: Lineage::default(),
             inbox: Inbox::default(),
@@ -147,7 +162,12 @@ impl Instance {
     /// The state for a call that the agent records.
     pub(crate) fn enter(&self, call: &str) -> Result<MutexGuard<'_, State>, Error> {
         let mut state = self.state_for(call)?;
+        state.leave_prologue()?;
         self.send_checkpoint(&mut state);
+        // The copies of a voting role must send the same frames.
+        if state.requests.is_raced && self.start.replica.is_none() {
+            state.memos.put(RACED, String::new(), true);
+        }
         if std::mem::take(&mut state.cancel_unreported) { Err(state.cancellation()) } else { Ok(state) }
     }
 
@@ -167,6 +187,51 @@ impl Instance {
     pub(crate) fn log(&self, level: &str, text: &str) {
         let (level, text) = (shortened(level, 16).to_owned(), shortened(text, LOG_LINE_BYTES).to_owned());
         self.port.write(ToAgent::Log { level, text, undone: None });
+    }
+
+    pub(crate) fn warn_once(&self, state: &mut State, text: &str) {
+        if state.warnings.insert(text.to_owned()) {
+            self.log("warning", text);
+        }
+    }
+
+    /// See [`Setup`].
+    pub(crate) fn note_call(&self, what: &str, duration_ms: Option<u64>, location: Option<&Location>) {
+        if let Ok(State { setup, memos, .. }) = self.state_for(what).as_deref_mut() {
+            setup.note_call(memos, what, duration_ms, location);
+        }
+    }
+
+    /// Signs a request with these named values. `None` stands for one that cannot be compared.
+    pub(crate) fn sign(
+        &self,
+        state: &mut State,
+        values: &[(&str, Option<&serde_json::Value>)],
+        varies: &[String],
+    ) -> Option<Box<RequestSignature>> {
+        if !self.start.takes_signatures() {
+            return None;
+        }
+        state.requests.has_signed = true;
+        let mut signer = Signer::new(varies, &state.decodings.defaults);
+        for (name, value) in values.iter().filter_map(|(name, value)| Some((name, (*value)?))) {
+            signer.add(name, value);
+        }
+        let warning =
+            signer.unused().map(|entry| format!("a step has no argument or field `{entry}`, which `varies` lists"));
+        let mut signature = signer.finish(state.requests.pauses_on_change);
+        signature.opaque |= values.iter().any(|(_, value)| value.is_none());
+        if let Some(warning) = warning {
+            self.warn_once(state, &warning);
+        }
+        Some(signature)
+    }
+
+    /// Whether the agent may be waiting for `idle`, and the record shows that only frames resume the role.
+    pub(crate) fn reports_idle_at_once(&self) -> bool {
+        let state = self.state();
+        let is_known = self.start.matching().is_some_and(|matching| !matching.unsigned) && self.start.replica.is_none();
+        is_known && state.requests.backlog.is_matching && state.requests.has_signed && state.memos.get(RACED).is_none()
     }
 
     /// Sends the checkpoint that the role has saved last, unless that is done.
@@ -206,6 +271,16 @@ impl Instance {
         let state = &mut *self.state();
         state.now_ms = state.now_ms.max(now_ms);
         state.lineage.note_frame(&kind);
+        state.requests.backlog.note_frame(&kind);
+        if kind.is_answer() {
+            state.requests.begin_turn(false);
+        }
+        if let FromAgent::Run(Run { request, assigned: Some(key), .. })
+        | FromAgent::Result { request, assigned: Some(key), .. } = &kind
+        {
+            state.requests.backlog.note_key(key);
+            state.steps.assign(*request, key);
+        }
         match kind {
             FromAgent::Message(delivery) => {
                 state.requests.progress.note_taken(delivery.taken);
@@ -217,7 +292,7 @@ impl Instance {
                 }
             }
             FromAgent::Run(run) => return state.steps.run(self, run),
-            FromAgent::Result { request, outcome, order } => {
+            FromAgent::Result { request, outcome, order, .. } => {
                 state.compensations.extend(state.steps.conclude(
                     &mut state.requests,
                     request,
@@ -259,6 +334,28 @@ impl Instance {
 }
 
 impl State {
+    /// Fails if the replay differs.
+    pub(crate) fn check_replay(&self) -> Result<(), Error> {
+        self.memos
+            .difference
+            .as_ref()
+            .map_or(Ok(()), |difference| Err(Error::new(ErrorKind::ReplayDiffers, difference)))
+    }
+
+    /// Precedes a call, a checkpoint and the role's end. A restored role must have got its state and its draws back by then.
+    pub(crate) fn leave_prologue(&mut self) -> Result<(), Error> {
+        if let Some(problem) = self.decodings.undecoded_state.take() {
+            self.memos.stop(&problem);
+        }
+        if let Some(place) = self.requests.progress.take_doubtful_draw() {
+            let problem = format!(
+                "the restored role draws a value at {place}, which may be an edited line from before its loop; undo that edit"
+            );
+            self.memos.dispute("draws", &problem);
+        }
+        self.check_replay()
+    }
+
     /// Whether a call waits for an answer.
     pub(crate) fn waits_for_agent(&self) -> bool {
         self.mailbox.is_awaited()

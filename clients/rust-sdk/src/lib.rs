@@ -14,6 +14,7 @@ mod instance;
 #[expect(dead_code, reason = "the worker library uses the rest")]
 mod json;
 mod limit;
+mod matching;
 mod panics;
 mod payload;
 mod retry;
@@ -21,7 +22,7 @@ mod role;
 mod schedule;
 mod step;
 
-pub use app::{App, OnOrphan};
+pub use app::{App, OnChange, OnOrphan};
 pub use child::{Child, ChildCall};
 pub use client::Client;
 pub use context::{Callback, CallbackRequest, Context, Family, Request, Signal, Web};

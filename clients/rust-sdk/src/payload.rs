@@ -6,6 +6,8 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Error, ErrorKind};
 use crate::json;
+use crate::matching::fields::Mismatch;
+use crate::matching::{canonical, digest, fields};
 
 const JSON: &str = "application/json";
 /// Large values go to the blob store, and the cluster rejects them if it has none.
@@ -55,6 +57,12 @@ pub trait Encode {
     /// # Errors
     /// [`ErrorKind::Payload`] if the value would not come back equal.
     fn encode(&self) -> Result<Payload, Error>;
+
+    /// The value as a replay compares it.
+    #[doc(hidden)]
+    fn compared(&self) -> Option<serde_json::Value> {
+        Some(digest(self.encode().ok()?.data).into())
+    }
 }
 
 /// A value that can be received: a [`Payload`], or any [`DeserializeOwned`] type.
@@ -64,6 +72,12 @@ pub trait Decode: Sized {
     /// # Errors
     /// [`ErrorKind::Payload`] if the payload does not match the type.
     fn decode(payload: &Payload) -> Result<Self, Error>;
+
+    /// The fields of the payload that the type ignores, and those that the payload lacks.
+    #[doc(hidden)]
+    fn mismatch(_: &Payload) -> Mismatch {
+        Mismatch::default()
+    }
 }
 
 impl Encode for Payload {
@@ -79,6 +93,10 @@ impl Decode for Payload {
 }
 
 impl<T: Serialize + ?Sized> Encode for T {
+    fn compared(&self) -> Option<serde_json::Value> {
+        canonical::to_value(self).ok()
+    }
+
     fn encode(&self) -> Result<Payload, Error> {
         match json::check_readable(self).and_then(|()| json::to_vec(self)) {
             Ok(text) if text == b"null" => Ok(Payload::default()),
@@ -89,6 +107,10 @@ impl<T: Serialize + ?Sized> Encode for T {
 }
 
 impl<T: DeserializeOwned> Decode for T {
+    fn mismatch(payload: &Payload) -> Mismatch {
+        fields::mismatch::<T>(&payload.data)
+    }
+
     fn decode(payload: &Payload) -> Result<Self, Error> {
         let invalid = |cause: &dyn std::fmt::Display| {
             Error::new(ErrorKind::Payload, format!("expected a `{}`: {cause}", std::any::type_name::<T>()))

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
 
 /// The inner error means that the return value cannot be saved, which matters only for the session's result.
@@ -42,7 +43,8 @@ where
     T: Encode + 'static,
 {
     fn call(&self, context: Context, input: &Payload) -> Result<Call, Error> {
-        Ok(saving(self(context, input.decode()?)))
+        let input = decodings::decode(&context.instance, Source::Input, "the input", input)?;
+        Ok(saving(self(context, input)))
     }
 }
 
@@ -50,11 +52,15 @@ fn saving<T: Encode + 'static>(role: impl Future<Output = Result<T>> + Send + 's
     role.map_ok(|value| value.encode()?.within(VALUE_BYTES, "it")).boxed()
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(crate) struct Role {
     pub(crate) function: Box<Function>,
     pub(crate) checkpoint_every: Option<u64>,
     pub(crate) saves_every_round: bool,
     pub(crate) is_nondeterministic: bool,
+    /// A replay may do something else than the first run.
+    pub(crate) may_diverge: bool,
+    pub(crate) pauses_on_change: bool,
     pub(crate) returns_result: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use std::any::type_name;
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +10,16 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::error::{Error, ErrorKind, Result, shortened};
-use crate::frames::{KEY_BYTES, StepLimit};
-use crate::instance::Instance;
+use crate::frames::{KEY_BYTES, RequestSignature, StepLimit};
 use crate::instance::attempt::{self, Options, Plan};
 use crate::instance::cancellation::Cancellation;
 use crate::instance::compensations::Undo;
 use crate::instance::functions::{Function, action, identity};
 use crate::instance::ledger::Signature;
+use crate::instance::{Instance, State};
 use crate::json;
+use crate::matching::decodings::{self, Source};
+use crate::matching::{canonical, digest, signatures};
 use crate::payload::{Decode, Encode};
 use crate::retry::Retry;
 
@@ -31,25 +34,61 @@ pub struct Step<T> {
     instance: Arc<Instance>,
     plan: Plan,
     signature: Signature,
+    compared: Compared,
     /// Why the input cannot be encoded.
     refusal: Option<Error>,
     result: PhantomData<fn() -> T>,
 }
 
+/// What a replay compares.
+#[derive(Default)]
+struct Compared {
+    /// The input and the declared arguments. `None` stands for a value that is not JSON.
+    values: Vec<Option<serde_json::Value>>,
+    varies: Vec<String>,
+    rank: u64,
+}
+
+impl Compared {
+    fn sign(
+        &self,
+        instance: &Instance,
+        state: &mut State,
+        name: &str,
+        call: &Signature,
+    ) -> Option<Box<RequestSignature>> {
+        let names = std::iter::once("input").chain(std::iter::repeat("arguments"));
+        let values: Vec<_> = names.zip(self.values.iter().map(Option::as_ref)).collect();
+        let mut signature = instance.sign(state, &values, &self.varies)?;
+        signature.code = Some(digest(call.code));
+        signature.opaque |= call.hides_values;
+        if signature.opaque {
+            signature.order = state.steps.latest(name).and_then(|pending| state.requests.order_after(pending));
+        }
+        signatures::add_rank(&mut signature, self.rank);
+        Some(signature)
+    }
+}
+
 impl<T: Encode + Decode + 'static> Step<T> {
+    #[track_caller]
     pub(crate) fn new<F, Fut>(instance: &Arc<Instance>, name: &str, function: F) -> Self
     where
         F: Fn() -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<T>> + Send + 'static,
     {
         // Keys follow the order of the calls, because `select!` may poll futures in a random order.
-        let key = instance.state_for("step").map(|mut state| state.requests.progress.key(format!("step/{name}")));
+        let key = instance.state_for("step").map(|mut state| state.requests.ranked_key(format!("step/{name}")));
         let (name, action) = (shortened(name, 200).to_owned(), action(function));
-        let plan = Plan { key: key.unwrap_or_default(), name, action, options: Options::default() };
+        instance.note_call(&format!("step `{name}`"), None, Some(Location::caller()));
+        let (key, rank) = key.unwrap_or_default();
+        let compared = Compared { rank, ..Compared::default() };
+        let plan = Plan { key, name, action, options: Options::default() };
         let signature = Signature { code: code::<F, Fut>(), hides_values: !is_named::<F>(), ..Signature::default() };
-        Step { instance: Arc::clone(instance), plan, signature, refusal: None, result: PhantomData }
+        Step { instance: Arc::clone(instance), plan, signature, compared, refusal: None, result: PhantomData }
     }
 
+    #[track_caller]
     pub(crate) fn with_input<I, F, Fut>(instance: &Arc<Instance>, name: &str, function: F, input: I) -> Self
     where
         I: serde::Serialize + Clone + Send + Sync + 'static,
@@ -89,10 +128,11 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
-    /// Declares all the values that the step's closure uses, including a callback's URL. After a rollback, a call with the same values
-    /// gets the recorded outcome. Without them, an idempotent step runs again and is reported, and any other pauses the session. The
-    /// timeline shows their start.
+    /// Declares all the values that the step's closure uses, including a callback's URL. In a replay and after a rollback, the call with
+    /// the same values gets the recorded outcome. Without them, a replay is unchecked; and after a rollback, an idempotent step runs again
+    /// and is reported, and any other pauses the session. The timeline shows their start.
     pub fn arguments(mut self, values: &impl serde::Serialize) -> Self {
+        self.compared.values.push(canonical::to_value(values).ok());
         let tree = serde_json::to_value(values).ok();
         let exact = tree.clone().filter(|_| json::check_readable(values).and_then(|()| json::to_vec(values)).is_ok());
         self.signature.hides_values = false;
@@ -103,6 +143,13 @@ impl<T: Encode + Decode + 'static> Step<T> {
         let json = tree.map(|tree| tree.to_string());
         self.plan.options.arguments = json.as_ref().map(|json| blake3::hash(json.as_bytes()).to_hex()[..24].to_owned());
         self.plan.options.preview = json.map(|json| shortened(&json, PREVIEW_BYTES).to_owned());
+        self
+    }
+
+    /// The parts of the input or of the arguments that may differ in a replay: fields such as `"body"` and `"mail.sent_at"`, positions in
+    /// a tuple such as `"1"`, or `"*"` for all.
+    pub fn varies(mut self, parts: &[&str]) -> Self {
+        self.compared.varies.extend(parts.iter().map(|part| (*part).to_owned()));
         self
     }
 
@@ -180,7 +227,7 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Step { instance, mut plan, signature, refusal, .. } = self;
+        let Step { instance, mut plan, signature, compared, refusal, .. } = self;
         async move {
             if let Some(refusal) = refusal {
                 return Err(refusal);
@@ -189,14 +236,18 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
                 let problem = format!("step `{}` is read-only, so it has nothing to compensate", plan.name);
                 return Err(Error::new(ErrorKind::Usage, problem));
             }
+            let what = format!("the result of step `{}`", plan.name);
             let answer = {
                 let state = &mut *instance.enter("step")?;
                 plan.options.ledger =
                     signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks);
+                state.requests.note_awaited(&plan.key);
+                plan.options.signature = compared.sign(&instance, state, &plan.name, &signature);
                 instance.store_choices(state, !signature.is_readonly);
                 state.steps.begin(&mut state.requests, plan)
             };
-            instance.answer(answer).await??.decode()
+            let result = instance.answer(answer).await??;
+            decodings::decode(&instance, Source::Step, &what, &result)
         }
         .boxed()
     }

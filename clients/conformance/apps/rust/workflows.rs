@@ -1,5 +1,6 @@
 //! Workflows without a protocol. ../../README.md describes each.
 
+mod edits;
 #[expect(dead_code, reason = "other apps use the rest")]
 mod job;
 mod ledger;
@@ -24,7 +25,7 @@ async fn main() -> ExitCode {
             counter,
             RoleSettings::default().checkpoint_every(1),
         ));
-    ledger::declare(app).run().await
+    edits::declare(ledger::declare(app)).run().await
 }
 
 async fn crash_once(marker: PathBuf) -> Result {

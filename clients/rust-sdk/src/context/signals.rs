@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::error::{Error, ErrorKind, shortened};
 use crate::frames::ToAgent;
 use crate::instance::inbox::Received;
 use crate::instance::{Instance, State, progress};
+use crate::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, milliseconds};
 
 const VALUE_BYTES: usize = 512 << 10;
@@ -33,6 +35,9 @@ pub struct Signal<'a> {
     web: Option<&'a Web>,
     timeout: Option<Duration>,
     about: Option<Result<Payload, Error>>,
+    /// `about`, as a replay compares it.
+    compared: Option<serde_json::Value>,
+    location: &'static Location<'static>,
     state: Option<Result<Payload, Error>>,
 }
 
@@ -69,6 +74,7 @@ impl Context {
     /// request.reply(&1)?;
     /// # Ok(()) }
     /// ```
+    #[track_caller]
     pub fn signal(&self, name: &str) -> Signal<'_> {
         Signal {
             context: self,
@@ -77,6 +83,8 @@ impl Context {
             web: None,
             timeout: None,
             about: None,
+            compared: None,
+            location: Location::caller(),
             state: None,
         }
     }
@@ -104,7 +112,7 @@ impl Context {
         self.instance.store_choices(&mut state, false);
         state.requests.progress.note_call();
         state.checkpoint_holds += 1;
-        let key = state.requests.progress.key("callback".to_owned());
+        let key = state.requests.key("callback".to_owned());
         let (session, purpose) = state.lineage.callback(start, &key);
         let token = format!("{:032x}", progress::derive(start, &purpose));
         let key = start.ledger.is_some().then_some(key);
@@ -162,7 +170,7 @@ impl Signal<'_> {
     /// Shows clients what is being asked, such as the refund to approve. Only a signal that names this question then counts,
     /// so a repeated click cannot answer the next one.
     pub fn about<T: Encode + ?Sized>(self, subject: &T) -> Self {
-        Signal { about: Some(small(subject, "the subject of a question")), ..self }
+        Signal { about: Some(small(subject, "the subject of a question")), compared: subject.compared(), ..self }
     }
 
     /// Saves this state with the wait, as [`Context::checkpoint`] does, so that a nondeterministic role can leave its worker meanwhile.
@@ -203,6 +211,8 @@ impl Signal<'_> {
             self.context.enter_signals("signal")?.checkpoint_due = true;
             self.context.checkpoint(&state).await?;
         }
+        let what = format!("the signal `{}`", self.label());
+        instance.note_call(&format!("the wait for {what}"), None, (!self.is_callback).then_some(self.location));
         let deadline_ms = self.timeout.map(|timeout| instance.state().now_ms + milliseconds(timeout));
         let type_name = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().trim_end_matches('>');
         while let Some((number, payload)) = self.listen(deadline_ms, type_name, about.clone()).await? {
@@ -212,13 +222,14 @@ impl Signal<'_> {
                 reject(instance, number, "the delivery failed verification", true);
                 continue;
             };
-            match payload.decode() {
+            match decodings::decode(instance, Source::Foreign(&format!("{name}/{number}")), &what, &payload) {
                 Ok(payload) => {
                     if self.web.is_some() {
                         instance.port.write(ToAgent::Reply { signal: number, error: None, mistyped: true });
                     }
                     return Ok(Some(Request { payload, context: self.context.clone(), number }));
                 }
+                Err(error) if error.kind() == ErrorKind::ReplayDiffers => return Err(error),
                 Err(error) => {
                     let problem = format!("`{}` has the wrong type, and is ignored: {error}", self.label());
                     instance.log("warning", &format!("[WRONG_TYPE] signal {problem}"));
@@ -253,12 +264,15 @@ impl Signal<'_> {
             if let Some(received) = shared_name.as_ref().and_then(|name| state.inbox.take(name)) {
                 return Ok(Some(received));
             }
-            let key = state.requests.progress.key(format!("signal/{}", self.label()));
+            let key = state.requests.key(format!("signal/{}", self.label()));
             let request = state.requests.next_number();
             let answer = state.inbox.wait(request, key.clone(), shared_name.clone());
             let timeout_ms = deadline_ms.map(|deadline| deadline.saturating_sub(state.now_ms));
             let (name, callback, type_name) = (self.name.clone(), self.is_callback, type_name.to_owned());
-            let frame = ToAgent::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, saved };
+            let signature =
+                about.as_ref().and_then(|_| instance.sign(state, &[("about", self.compared.as_ref())], &[]));
+            let frame =
+                ToAgent::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, saved, signature };
             instance.port.write_with(frame, about.unwrap_or_default());
             Listening { instance, request, name: shared_name, answer }
         };

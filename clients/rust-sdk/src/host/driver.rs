@@ -17,6 +17,8 @@ use crate::instance::{self, Instance};
 
 /// Most waits are shorter, and then cost no `idle` frame.
 const IDLE_DELAY: Duration = Duration::from_millis(100);
+/// The agent holds a request without an equal record until the role is blocked.
+const REPLAY_IDLE_DELAY: Duration = Duration::from_millis(1);
 /// A role that keeps waking itself never blocks; it must still get its frames.
 const MAX_POLLS: usize = 1000;
 
@@ -63,9 +65,13 @@ pub(super) async fn drive(
                 break;
             }
         }
+        if let Some(difference) = instance.state().memos.difference.clone() {
+            return Ending::Failed(difference);
+        }
         instance.send_checkpoint(&mut instance.state());
         instance.close_callbacks();
         let mut may_report_idle = attempts.is_empty() && instance.state().waits_for_agent();
+        let idle_delay = if instance.reports_idle_at_once() { REPLAY_IDLE_DELAY } else { IDLE_DELAY };
         let frame = loop {
             tokio::select! {
                 biased;
@@ -79,10 +85,11 @@ pub(super) async fn drive(
                 },
                 Some(_) = attempts.join_next() => break None,
                 () = wakeup.notify.notified() => if wakeup.woken.load(Ordering::SeqCst) {
+                    instance.state().requests.begin_turn(true);
                     tokio::task::coop::consume_budget().await;
                     break None;
                 },
-                () = tokio::time::sleep(IDLE_DELAY), if may_report_idle => {
+                () = tokio::time::sleep(idle_delay), if may_report_idle => {
                     may_report_idle = false;
                     instance.port.write(ToAgent::Idle { seen });
                 }

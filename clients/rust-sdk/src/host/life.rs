@@ -41,7 +41,14 @@ pub(super) async fn live(
         return run_step(&instance, plan).await.map_err(|error| summary(&error));
     }
     instance.state().choices.are_guarded = role.is_nondeterministic && instance.start.ledger.is_some();
+    instance.state().requests.pauses_on_change = role.pauses_on_change;
+    let has_matching = instance.start.matching().is_some();
+    instance.state().setup.is_enabled = has_matching && !role.may_diverge && !instance.start.stopping;
+    if role.pauses_on_change && !has_matching {
+        instance.log("warning", "`OnChange::Pause` has no effect below feature level 8; upgrade all nodes and agents");
+    }
     let returned = panics::catch(play(&instance, &role, input, past)).await;
+    instance.state().leave_prologue().map_err(|error| error.to_string())?;
     instance.send_checkpoint(&mut instance.state());
     if returned.as_ref().is_err_and(|error| is_terminal(&**error)) {
         // The agent cannot apply the grace period, because it learns of the error only after the steps.
@@ -90,11 +97,13 @@ pub(super) async fn live(
 
 async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past) -> Result<Payload> {
     let checkpoint = past.checkpoint.map(|payload| checkpoint::decode(payload, &instance.registry)).transpose()?;
-    let restored = checkpoint.and_then(|checkpoint| {
+    let restored = checkpoint.and_then(|mut checkpoint| {
         // `dispatch` saves no state of the role unless it is given one.
         let has_state = checkpoint.position.dispatching.is_none() || !checkpoint.state.content_type.is_empty();
         let mut state = instance.state();
         state.now_ms = state.now_ms.min(checkpoint.position.now_ms.unwrap_or(u64::MAX));
+        state.decodings.is_rebuilt = Some(checkpoint.position.adapt_to_build());
+        state.setup.restore(checkpoint.position.setup.take());
         state.requests.progress = Progress::restore(checkpoint.position);
         state.compensations = checkpoint.compensations;
         has_state.then_some(checkpoint.state)

@@ -25,6 +25,7 @@ const CANCEL_GRACE: Duration = Duration::from_secs(5);
 const OVERRUN: Duration = Duration::from_secs(30);
 
 /// What a call of `step` asks for.
+#[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) key: String,
     pub(crate) name: String,
@@ -32,7 +33,7 @@ pub(crate) struct Plan {
     pub(crate) options: Options,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Options {
     pub(crate) retry: Option<Retry>,
     pub(crate) timeout: Option<Duration>,
@@ -48,6 +49,7 @@ pub(crate) struct Options {
     /// The `order` of the step that this one undoes.
     pub(crate) compensates: Option<u64>,
     pub(crate) ledger: Option<Box<LedgerCall>>,
+    pub(crate) signature: Option<Box<crate::frames::RequestSignature>>,
     /// The number of the interrupted attempt whose outcome this step establishes. Unless it is idempotent, its action is the lookup.
     pub(crate) settles: Option<u32>,
 }

@@ -49,7 +49,7 @@ impl Unsent {
 
     pub(super) fn finish(self, instance: &Instance, own: &State) -> Payload {
         let Unsent { position, state, payload } = self;
-        let corrected = own.requests.progress.correct(position);
+        let corrected = own.requests.progress.correct(position, own.setup.save());
         corrected.and_then(|it| Unsent::new(instance, own, it, state).ok()).map_or(payload, |it| it.payload)
     }
 }

@@ -22,9 +22,7 @@ impl Lineage {
     }
 
     pub(crate) fn note_frame(&mut self, frame: &FromAgent) {
-        use FromAgent::{Child, Fired, Message, Result, Signal};
-        self.answers +=
-            usize::from(matches!(frame, Message(_) | Result { .. } | Fired { .. } | Child(_) | Signal { .. }));
+        self.answers += usize::from(frame.is_answer());
     }
 
     pub(crate) fn note_send(&mut self, start: &Start, to: &str) {
@@ -51,7 +49,7 @@ fn originals(start: &Start) -> &[Borrowed] {
 }
 
 /// Whether a send to `W`, `W[*]`, `W[2]` or `W[2..5]` reaches this role.
-fn reaches(to: &str, peer: &str) -> bool {
+pub(crate) fn reaches(to: &str, peer: &str) -> bool {
     let [(family, members), (its_family, index)] =
         [to, peer].map(|name| name.trim_end_matches(']').split_once('[').unwrap_or((name, "*")));
     let (first, last) = members.split_once("..").unwrap_or((members, members));

@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::prologue::{Prologue, Site};
 use crate::frames::Start;
+use crate::matching::landmarks::BUILD;
+use crate::matching::patches::Patches;
+use crate::matching::setup;
 
 const MAX_NAME_BYTES: usize = 800;
 
@@ -32,6 +35,24 @@ pub(crate) struct Position {
     stable: Option<Stable>,
     /// The role's time. The agent's is later if an abandoned timer fired while the checkpoint was on its way.
     pub(crate) now_ms: Option<u64>,
+    #[serde(default)]
+    patches: Patches,
+    pub(crate) setup: Option<setup::Saved>,
+    /// The executable that has saved it.
+    build: Option<u64>,
+}
+
+impl Position {
+    /// Returns whether another executable has saved it, in which lines may have had other numbers.
+    pub(crate) fn adapt_to_build(&mut self) -> bool {
+        let is_rebuilt = self.build.is_some_and(|build| build != *BUILD);
+        let prologue = self.stable.as_mut().and_then(|stable| stable.prologue.as_mut());
+        let all = [prologue.map(|it| &mut it.landmarks), self.setup.as_mut().map(|it| &mut it.landmarks)];
+        for landmarks in all.into_iter().flatten().filter(|_| is_rebuilt) {
+            landmarks.note_rebuild();
+        }
+        is_rebuilt
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -104,7 +125,12 @@ impl Progress {
 
     /// What a checkpoint keeps.
     pub(crate) fn save(&self, dispatching: Option<&Dispatching>) -> Position {
-        Position { draws: self.loop_draws, dispatching: dispatching.cloned(), ..self.position.clone() }
+        Position {
+            draws: self.loop_draws,
+            dispatching: dispatching.cloned(),
+            build: Some(*BUILD),
+            ..self.position.clone()
+        }
     }
 
     /// Whether some line counts as preceding the loop.
@@ -112,11 +138,35 @@ impl Progress {
         self.prologue().is_some_and(|prologue| !prologue.is_empty() || prologue.has_times())
     }
 
-    /// Brings a saved position's prologue up to date. Returns `None` if it is.
-    pub(crate) fn correct(&self, mut saved: Position) -> Option<Position> {
-        let stable = saved.stable.as_mut().filter(|stable| stable.prologue.as_ref() != self.prologue())?;
+    /// Brings a saved position's prologue and setup up to date. Returns `None` if they are.
+    pub(crate) fn correct(&self, mut saved: Position, setup: Option<&setup::Saved>) -> Option<Position> {
+        let is_outdated =
+            |stable: &&mut Stable| stable.prologue.as_ref() != self.prologue() || saved.setup.as_ref() != setup;
+        let stable = saved.stable.as_mut().filter(is_outdated)?;
         stable.prologue = self.prologue().cloned();
+        saved.setup = setup.cloned();
         Some(saved)
+    }
+
+    pub(crate) fn round(&self) -> u64 {
+        self.position.stable.as_ref().map_or(self.position.checkpoint_calls, |stable| stable.round)
+    }
+
+    pub(crate) fn patches(&mut self) -> &mut Patches {
+        &mut self.position.patches
+    }
+
+    /// The role reads its restored state in this line, and may take another path than in its first run from here on.
+    pub(crate) fn note_restored(&mut self, line: u32) {
+        self.current_prologue().landmarks.anchor.get_or_insert(line);
+    }
+
+    pub(crate) fn take_doubtful_draw(&mut self) -> Option<String> {
+        self.current_prologue().take_doubt()
+    }
+
+    fn current_prologue(&mut self) -> &mut Prologue {
+        self.position.stable.as_mut().and_then(|stable| stable.prologue.as_mut()).unwrap_or(&mut self.first_draws)
     }
 
     fn prologue(&self) -> Option<&Prologue> {
@@ -156,7 +206,7 @@ impl Progress {
             name = blake3::hash(name.as_bytes()).to_string();
         }
         // A hidden round has used the keys that the next one would have.
-        let round = self.position.stable.as_ref().map_or(self.position.checkpoint_calls, |stable| stable.round);
+        let round = self.round();
         let prefix = match self.position.taken {
             0 => format!("{round}/{name}"),
             taken => format!("{round}.{taken}/{name}"),
@@ -227,6 +277,7 @@ impl Progress {
     /// Counts a call of `checkpoint`. Returns its number, and whether it may save. Returns `None` if it repeats the call that saved:
     /// a restored role has made no call before it, and it `has_saved_state`.
     pub(crate) fn pass_checkpoint(&mut self, is_in_dispatch: bool, has_saved_state: bool) -> Option<(u64, bool)> {
+        self.position.patches.pass_checkpoint(self.calls);
         if let Some(stable) = self.position.stable.as_mut().filter(|it| it.round == 0 || !self.occurrences.is_empty()) {
             stable.round += 1;
             self.occurrences.clear();

@@ -8,6 +8,11 @@ use std::panic::Location;
 
 use serde::{Deserialize, Serialize};
 
+use crate::matching::landmarks::Landmarks;
+
+const DRAW: &str = "draw";
+const TIME: &str = "now";
+
 /// Where a value is drawn.
 #[derive(Clone, Copy)]
 pub(crate) struct Site {
@@ -26,6 +31,11 @@ pub(super) struct Prologue {
     /// How many numbers of each site a restored role has drawn again.
     #[serde(skip)]
     repeated: HashMap<String, u64>,
+    #[serde(default)]
+    pub(super) landmarks: Landmarks,
+    /// The kinds and places at which a restored role has drawn, and that its checkpoint does not know.
+    #[serde(skip)]
+    unknown: Vec<(&'static str, String)>,
 }
 
 impl Prologue {
@@ -38,22 +48,40 @@ impl Prologue {
     }
 
     pub(super) fn record_time(&mut self, location: &Location, now_ms: u64) {
-        self.times.insert(location.to_string(), now_ms);
+        self.times.insert(self.landmarks.identify(TIME, location).0, now_ms);
     }
 
     pub(super) fn exclude_time(&mut self, location: &Location) {
         if self.has_times() {
-            self.times.remove(&location.to_string());
+            self.times.remove(&self.landmarks.identify(TIME, location).0);
         }
     }
 
-    pub(super) fn time(&self, location: &Location) -> Option<u64> {
-        self.times.get(&location.to_string()).copied()
+    pub(super) fn time(&mut self, location: &Location) -> Option<u64> {
+        let site = self.revisit(TIME, location);
+        self.times.get(&site).copied()
+    }
+
+    /// A place that got a new value, although it may be one from before the loop that the restored role has not passed.
+    pub(super) fn take_doubt(&mut self) -> Option<String> {
+        let unknown = std::mem::take(&mut self.unknown);
+        let is_ambiguous = self.landmarks.is_ambiguous && (self.has_times() || !self.is_empty());
+        let has_value = |site: &String| self.sites.contains_key(site) || self.times.contains_key(site);
+        unknown
+            .into_iter()
+            .find(|(kind, _)| is_ambiguous || self.landmarks.missing(kind).any(has_value))
+            .map(|(_, place)| place)
+    }
+
+    fn revisit(&mut self, kind: &'static str, location: &Location) -> String {
+        let (site, is_new) = self.landmarks.identify(kind, location);
+        self.unknown.extend((is_new || self.landmarks.is_ambiguous).then(|| (kind, location.to_string())));
+        site
     }
 
     /// Notes a draw before the first checkpoint.
     pub(super) fn record(&mut self, site: Site, number: u64) {
-        let ranges = self.sites.entry(site.location.to_string()).or_default();
+        let ranges = self.sites.entry(self.landmarks.identify(DRAW, site.location).0).or_default();
         match ranges.last_mut() {
             Some((_, last)) if *last + 1 == number => *last = number,
             _ => ranges.push((number, number)),
@@ -63,13 +91,13 @@ impl Prologue {
     /// Notes a later draw.
     pub(super) fn exclude(&mut self, site: Site) {
         if !site.is_held && !self.sites.is_empty() {
-            self.sites.remove(&site.location.to_string());
+            self.sites.remove(&self.landmarks.identify(DRAW, site.location).0);
         }
     }
 
     /// The number that the site drew the first time, unless it is in the loop.
     pub(super) fn repeat(&mut self, site: Site) -> Option<u64> {
-        let site = site.location.to_string();
+        let site = self.revisit(DRAW, site.location);
         let ranges = self.sites.get(&site)?;
         let count = self.repeated.entry(site).or_default();
         *count += 1;

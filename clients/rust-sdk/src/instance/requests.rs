@@ -1,17 +1,79 @@
 //! Numbers the requests of an instance.
 
+use std::collections::HashMap;
+
 use super::progress::Progress;
-use crate::frames::{Port, ToAgent};
+use crate::frames::{Concurrency, Port, Start, ToAgent};
+use crate::matching::backlog::Backlog;
 
 pub(crate) struct Requests {
     pub(crate) port: Port,
     pub(crate) progress: Progress,
+    pub(crate) backlog: Backlog,
+    pub(crate) pauses_on_change: bool,
+    /// The instance has made a request with a signature.
+    pub(crate) has_signed: bool,
+    /// Something other than a frame has resumed the role last.
+    pub(crate) is_raced: bool,
+    /// The number of the last request before the role was resumed.
+    before_turn: u64,
+    /// The number of calls that have a key and have not been awaited, by the key without its count.
+    unawaited: HashMap<String, u64>,
     last: u64,
 }
 
+fn stem(key: &str) -> &str {
+    key.rsplit_once('/').map_or(key, |(stem, _)| stem)
+}
+
 impl Requests {
-    pub(crate) fn new(port: Port, has_stable_keys: bool) -> Self {
-        Requests { port, progress: Progress::new(has_stable_keys), last: 0 }
+    pub(crate) fn new(port: Port, start: &Start) -> Self {
+        Requests {
+            port,
+            progress: Progress::new(start.stable_keys),
+            backlog: Backlog::new(start.matching().and_then(|matching| matching.recorded.clone())),
+            pauses_on_change: false,
+            has_signed: false,
+            is_raced: false,
+            before_turn: 0,
+            unawaited: HashMap::new(),
+            last: 0,
+        }
+    }
+
+    /// The next key for a request.
+    pub(crate) fn key(&mut self, name: String) -> String {
+        let key = self.progress.key(name);
+        self.backlog.note_key(&key);
+        key
+    }
+
+    /// Also returns the number of calls of this name that have a key and have not been awaited.
+    pub(crate) fn ranked_key(&mut self, name: String) -> (String, u64) {
+        let key = self.key(name);
+        let count = self.unawaited.entry(stem(&key).to_owned()).or_default();
+        *count += 1;
+        (key, *count - 1)
+    }
+
+    pub(crate) fn note_awaited(&mut self, key: &str) {
+        if let Some((stem, count)) = self.unawaited.remove_entry(stem(key)).filter(|(_, count)| *count > 1) {
+            self.unawaited.insert(stem, count - 1);
+        }
+    }
+
+    pub(crate) fn pass_checkpoint(&mut self) {
+        self.unawaited.clear();
+    }
+
+    pub(crate) fn begin_turn(&mut self, is_raced: bool) {
+        self.before_turn = self.last;
+        self.is_raced = is_raced;
+    }
+
+    /// What has put the next request behind this pending one.
+    pub(crate) fn order_after(&self, pending: u64) -> Option<Concurrency> {
+        if pending > self.before_turn { Some(Concurrency::Batch) } else { self.is_raced.then_some(Concurrency::Raced) }
     }
 
     /// Sends a request and returns its number.

@@ -57,9 +57,22 @@ impl Steps {
         receiver
     }
 
+    /// Gives a step its key in the journal, which its retries, its idempotency key and its compensation follow.
+    pub(crate) fn assign(&mut self, request: u64, key: &str) {
+        if let Some(step) = self.0.get_mut(&request) {
+            key.clone_into(&mut Arc::make_mut(&mut step.plan).key);
+        }
+    }
+
+    /// The request of the latest pending first attempt of this name.
+    pub(crate) fn latest(&self, name: &str) -> Option<u64> {
+        let found = self.0.iter().rfind(|(_, step)| step.attempt == 1 && !step.backing_off && step.plan.name == name);
+        found.map(|(request, _)| *request)
+    }
+
     /// Handles `run`.
     pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
-        let Run { request, unknown: interrupted, timed_out, reruns, execution, key } = run;
+        let Run { request, unknown: interrupted, timed_out, reruns, execution, key, .. } = run;
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
         let derive = |prefix: &str, suffix: &str| {
@@ -189,6 +202,7 @@ impl Steps {
                 digest: options.arguments.clone(),
                 idempotent: options.idempotent,
                 compensable: options.undo.is_some(),
+                signature: options.signature.clone().filter(|_| attempt == 1),
                 ledger: options.ledger.clone(),
             },
             preview: options.preview.clone().filter(|_| attempt == 1),

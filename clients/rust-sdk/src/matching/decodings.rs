@@ -1,0 +1,126 @@
+//! Decodes recorded data, and stops a replay whose type rejects or loses what an earlier one accepted.
+
+use std::collections::BTreeSet;
+
+use super::digest;
+use super::fields::Mismatch;
+use super::memos::Memos;
+use crate::error::{Error, ErrorKind};
+use crate::instance::Instance;
+use crate::payload::{Decode, Payload};
+
+const REJECTED: &str = "rejected";
+/// The summary of a decoding of which only the success is known.
+const UNKNOWN: &str = "unknown";
+/// So many fit into a memo.
+const MAX_FIELDS: usize = 300;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source<'a> {
+    Input,
+    /// Another program has written it, so its first decoding may fail. The text identifies it.
+    Foreign(&'a str),
+    /// The type that wrote it has decoded it.
+    Step,
+    Checkpoint,
+}
+
+#[derive(Default)]
+pub(crate) struct Decodings {
+    /// The names of the fields that recorded data lacked, and that have taken defaults.
+    pub(crate) defaults: BTreeSet<String>,
+    /// Set if the role was restored: whether another executable has written the checkpoint.
+    pub(crate) is_rebuilt: Option<bool>,
+    /// Why the checkpoint's state does not decode. The role may still try another type.
+    pub(crate) undecoded_state: Option<String>,
+}
+
+/// `what` names the data in a message.
+pub(crate) fn decode<T: Decode>(
+    instance: &Instance,
+    source: Source,
+    what: &str,
+    payload: &Payload,
+) -> Result<T, Error> {
+    let decoded = payload.decode::<T>();
+    if instance.start.matching().is_some() {
+        check(instance, source, what, payload, decoded.as_ref().map(|_| T::mismatch(payload)))?;
+    }
+    decoded
+}
+
+fn check(
+    instance: &Instance,
+    source: Source,
+    what: &str,
+    payload: &Payload,
+    outcome: Result<Mismatch, &Error>,
+) -> Result<(), Error> {
+    let state = &mut *instance.state();
+    let backlog = &state.requests.backlog;
+    let id = if let Source::Foreign(id) = source { id } else { what };
+    let key = format!("decoded/{:x}/{:x}", digest(id), digest(&payload.data));
+    let memo = state.memos.get(&key);
+    let is_unsigned = instance.start.matching().is_some_and(|matching| matching.unsigned);
+    let first = match source {
+        Source::Input => {
+            memo.or((state.decodings.is_rebuilt.is_some() || backlog.is_outstanding(0)).then_some(UNKNOWN))
+        }
+        Source::Foreign(_) => memo.filter(|_| backlog.is_replayed),
+        Source::Step => backlog.is_replayed.then_some(memo.unwrap_or(if is_unsigned { UNKNOWN } else { "" })),
+        Source::Checkpoint => (state.decodings.is_rebuilt == Some(true)).then_some(""),
+    };
+    match (outcome, first.map(str::to_owned).as_deref()) {
+        (Ok(_), Some(REJECTED)) => {
+            return Err(Error::new(ErrorKind::Payload, "an earlier version of the code has rejected it"));
+        }
+        (Ok(mismatch), first) => {
+            if let Some(first) = first.filter(|first| *first != UNKNOWN) {
+                check_renames(&mut state.memos, what, &mismatch, first);
+            }
+            let summary = summarise(&mismatch);
+            match source {
+                Source::Checkpoint => state.decodings.undecoded_state = None,
+                Source::Step if summary.is_empty() || first.is_some() => {}
+                _ => state.memos.put(&key, summary, source == Source::Input),
+            }
+            let names = mismatch.1.iter().filter_map(|path| path.rsplit('.').next());
+            state.decodings.defaults.extend(names.map(str::to_owned));
+        }
+        (Err(_), None) if matches!(source, Source::Foreign(_)) => state.memos.put(&key, REJECTED.to_owned(), false),
+        (Err(_), None | Some(REJECTED)) => {}
+        (Err(error), Some(_)) => {
+            let remedy = "let the type accept the recorded form, for example with `#[serde(default)]` on a new field";
+            let problem = format!("{what} is recorded, but no longer decodes: {error}; {remedy}");
+            if source == Source::Checkpoint {
+                state.decodings.undecoded_state = Some(problem);
+            } else {
+                state.memos.stop(&problem);
+            }
+        }
+    }
+    state.check_replay()
+}
+
+fn id_of(path: &str) -> String {
+    format!("{:012x},", digest(path))
+}
+
+fn summarise((ignored, missing): &Mismatch) -> String {
+    if ignored.len() + missing.len() > MAX_FIELDS {
+        return UNKNOWN.to_owned();
+    }
+    ignored.iter().chain(missing).map(|path| id_of(path)).collect()
+}
+
+fn check_renames(memos: &mut Memos, what: &str, (ignored, missing): &Mismatch, first: &str) {
+    let is_new = |path: &&String| !first.contains(&id_of(path));
+    let Some(fresh) = missing.iter().find(is_new) else { return };
+    for lost in ignored.iter().filter(is_new) {
+        let problem = format!(
+            "{what} loses its recorded field `{lost}`, while `{fresh}` takes a default; if the field was renamed, give it a \
+             `#[serde(alias)]`"
+        );
+        memos.dispute(&format!("{what}/{lost}"), &problem);
+    }
+}

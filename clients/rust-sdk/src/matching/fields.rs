@@ -1,0 +1,152 @@
+//! Finds the fields in which a payload and a type disagree, although the payload decodes.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
+use serde_json::{Error, Value};
+
+/// The paths of the fields that the type ignores, and of those that it declares and the payload lacks.
+pub(crate) type Mismatch = (BTreeSet<String>, BTreeSet<String>);
+
+/// Serde does not list the fields of a flattened struct or of an enum's variant, so those are not compared.
+pub(crate) fn mismatch<T: DeserializeOwned>(json: &[u8]) -> Mismatch {
+    let found = RefCell::default();
+    if json.contains(&b'{')
+        && let Ok(value) = serde_json::from_slice(json)
+    {
+        drop(T::deserialize(Tracer { value: &value, path: String::new(), found: &found }));
+    }
+    found.into_inner()
+}
+
+struct Tracer<'a> {
+    value: &'a Value,
+    /// Empty, or ends with a dot. The items of a sequence or map share their paths.
+    path: String,
+    found: &'a RefCell<Mismatch>,
+}
+
+impl<'a> Tracer<'a> {
+    fn entries(self, is_struct: bool) -> MapDeserializer<'a, impl Iterator<Item = (Key<'a>, Tracer<'a>)>, Error> {
+        let Tracer { value, path, found } = self;
+        MapDeserializer::new(value.as_object().into_iter().flatten().map(move |(key, value)| {
+            let path = if is_struct { format!("{path}{key}.") } else { path.clone() };
+            (Key(key), Tracer { value, path, found })
+        }))
+    }
+}
+
+impl<'a> Deserializer<'a> for Tracer<'a> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.value {
+            Value::Object(_) => visitor.visit_map(self.entries(false)),
+            Value::Array(items) => {
+                let items = items.iter().map(|value| Tracer { value, path: self.path.clone(), found: self.found });
+                visitor.visit_seq(SeqDeserializer::new(items))
+            }
+            leaf => leaf.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.value.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'a>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_struct<V: Visitor<'a>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let Value::Object(present) = self.value else { return self.deserialize_any(visitor) };
+        {
+            let (ignored, missing) = &mut *self.found.borrow_mut();
+            let path = |field: &str| format!("{}{field}", self.path);
+            ignored.extend(present.keys().map(String::as_str).filter(|key| !fields.contains(key)).map(path));
+            missing.extend(fields.iter().copied().filter(|field| !present.contains_key(*field)).map(path));
+        }
+        visitor.visit_map(self.entries(true))
+    }
+
+    fn deserialize_enum<V: Visitor<'a>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        if self.value.is_object() {
+            return visitor.visit_enum(MapAccessDeserializer::new(self.entries(true)));
+        }
+        self.value.deserialize_enum(name, variants, visitor)
+    }
+
+    serde::forward_to_deserialize_any! {
+        <V: Visitor<'a>>
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct
+        map identifier ignored_any
+    }
+}
+
+impl<'a> IntoDeserializer<'a, Error> for Tracer<'a> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+/// JSON writes a numeric key as text.
+struct Key<'a>(&'a str);
+
+macro_rules! as_text {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+            visitor.visit_borrowed_str(self.0)
+        }
+    )*};
+}
+
+impl<'a> Deserializer<'a> for Key<'a> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.0.parse::<Value>().unwrap_or_else(|_| self.0.into()).deserialize_any(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'a>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'a>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        Value::from(self.0).deserialize_enum(name, variants, visitor)
+    }
+
+    as_text! { deserialize_char deserialize_str deserialize_string deserialize_identifier }
+
+    serde::forward_to_deserialize_any! {
+        <V: Visitor<'a>>
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 bytes byte_buf option unit unit_struct seq tuple tuple_struct map struct
+        ignored_any
+    }
+}
+
+impl<'a> IntoDeserializer<'a, Error> for Key<'a> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}

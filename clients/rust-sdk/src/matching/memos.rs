@@ -1,0 +1,56 @@
+//! Small facts that an instance leaves for the later instances of its role. They are no events, so a replay need not repeat them.
+
+use std::collections::BTreeMap;
+
+use crate::error::shortened;
+use crate::frames::{Matching, Port, ToAgent};
+
+const SUBJECT_BYTES: usize = 900;
+const PROBLEM_BYTES: usize = 8000;
+
+pub(crate) struct Memos {
+    /// `None` below feature level 8.
+    port: Option<Port>,
+    values: BTreeMap<String, String>,
+    /// Why the replay differs. The instance fails with it, whatever its role does next.
+    pub(crate) difference: Option<String>,
+}
+
+impl Memos {
+    pub(crate) fn new(port: &Port, matching: Option<&Matching>) -> Self {
+        let values = matching.map(|matching| matching.memos.clone()).unwrap_or_default();
+        Memos { port: matching.map(|_| port.clone()), values, difference: None }
+    }
+
+    pub(crate) fn is_supported(&self) -> bool {
+        self.port.is_some()
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(String::as_str)
+    }
+
+    /// Unless it is `lasting`, the role's next checkpoint deletes it. The first value of a key wins.
+    pub(crate) fn put(&mut self, key: &str, value: String, lasting: bool) {
+        let Some(port) = self.port.as_ref().filter(|_| self.difference.is_none() && self.get(key).is_none()) else {
+            return;
+        };
+        if lasting {
+            self.values.insert(key.to_owned(), value.clone());
+        }
+        port.write(ToAgent::Memo { key: key.to_owned(), value, lasting, disputed: false });
+    }
+
+    pub(crate) fn stop(&mut self, problem: &str) {
+        self.difference.get_or_insert_with(|| shortened(problem, PROBLEM_BYTES).to_owned());
+    }
+
+    /// Stops the replay, unless an operator has accepted this difference.
+    pub(crate) fn dispute(&mut self, subject: &str, problem: &str) {
+        let key = format!("accepted/{}", shortened(subject, SUBJECT_BYTES));
+        if let Some(port) = self.port.as_ref().filter(|_| self.difference.is_none() && self.get(&key).is_none()) {
+            port.write(ToAgent::Memo { key, value: String::new(), lasting: false, disputed: true });
+            self.stop(&format!("{problem}, or continue regardless with `rekindle session resume --accept-changes`"));
+        }
+    }
+}
