@@ -224,7 +224,7 @@ impl Instance {
         if let Some(warning) = warning {
             self.warn_once(state, &warning);
         }
-        Some(signature)
+        Some(Box::new(signature))
     }
 
     /// Whether the agent may be waiting for `idle`, and the record shows that only frames resume the role.

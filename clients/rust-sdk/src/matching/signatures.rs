@@ -57,7 +57,7 @@ impl<'a> Signer<'a> {
         self.varies.iter().find(|entry| *entry != "*" && !self.fields.keys().any(|path| refers(entry, path)))
     }
 
-    pub(crate) fn finish(self, pauses: bool) -> Box<RequestSignature> {
+    pub(crate) fn finish(self, pauses: bool) -> RequestSignature {
         let exempt = self.fields.keys().filter(|path| self.is_exempt(path));
         let varies = exempt.chain(self.varies.iter().find(|entry| *entry == "*")).cloned().collect();
         // The agent pairs unknown names by digest, but a field's name is part of its meaning.
@@ -65,7 +65,7 @@ impl<'a> Signer<'a> {
             |(path, field): (String, Field)| (path.clone(), digest(path + " " + &field.text), !field.is_required);
         let opaque = self.fields.len() > MAX_ENTRIES;
         let arguments = self.fields.into_iter().take(MAX_ENTRIES).map(entry).collect();
-        Box::new(RequestSignature { version: VERSION, arguments, varies, code: None, opaque, pauses, order: None })
+        RequestSignature { version: VERSION, arguments, varies, code: None, opaque, pauses, order: None }
     }
 
     fn is_exempt(&self, path: &str) -> bool {
