@@ -220,6 +220,8 @@ pub(crate) struct Adopt {
 pub(crate) struct Trace {
     pub(crate) traceparent: String,
     pub(crate) tracestate: String,
+    /// The last instance was waiting at the end of the journal.
+    pub(crate) waited: bool,
 }
 
 /// Why a role was restarted.

@@ -63,7 +63,8 @@ impl Compared {
         signature.code = Some(digest(call.code));
         signature.opaque |= call.hides_values;
         if signature.opaque {
-            signature.order = state.steps.latest(name).and_then(|pending| state.requests.order_after(pending));
+            signature.order =
+                state.steps.latest(name).and_then(|pending| state.requests.order_after(pending, &instance.start));
         }
         signatures::add_rank(&mut signature, self.rank);
         Some(signature)

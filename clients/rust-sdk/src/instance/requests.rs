@@ -72,8 +72,13 @@ impl Requests {
     }
 
     /// What has put the next request behind this pending one.
-    pub(crate) fn order_after(&self, pending: u64) -> Option<Concurrency> {
-        if pending > self.before_turn { Some(Concurrency::Batch) } else { self.is_raced.then_some(Concurrency::Raced) }
+    pub(crate) fn order_after(&self, pending: u64, start: &Start) -> Option<Concurrency> {
+        if pending <= self.before_turn && self.is_raced {
+            return Some(Concurrency::Raced);
+        }
+        // A role that was evicted had requested all its calls, so one more among them is as suspect as in a batch.
+        let is_complete = self.backlog.is_replayed && start.trace.waited && start.recovery.is_none();
+        (pending > self.before_turn || is_complete).then_some(Concurrency::Batch)
     }
 
     /// Sends a request and returns its number.

@@ -57,10 +57,12 @@ export class StepSigner {
   }
 
   #order(name: string, signature: Signature): Signature["order"] {
-    const { gate, link } = this.recorder;
+    const { gate, link, start, backlog } = this.recorder;
     const pending = this.#pending.get(name);
     if (pending?.turn === gate.turns) return "batch";
-    if (!gate.isRaced) return undefined;
+    // A role that was evicted had requested all its calls, so one more among them is as suspect as in a batch.
+    const isComplete = backlog.isReplayed && start.trace?.waited === true && start.recovery === undefined;
+    if (!gate.isRaced) return pending && isComplete ? "batch" : undefined;
     const call = JSON.stringify([name, signature]);
     if (this.#raced.has(call)) {
       link.warnOnce(
