@@ -23,7 +23,7 @@ def test_a_changed_argument_takes_its_record_and_is_reported(scripts):
 
 def test_a_changed_argument_pauses_before_any_effect_until_it_is_accepted(cluster, scripts):
     handle = scripts.play("pay:10 crash", "pay:15 mail:a", "strict")
-    with pytest.raises(rekindle.SessionPaused, match=r"`pay`.*item"):
+    with pytest.raises(rekindle.SessionPaused, match=r"step `pay.*`(input\.)?item`"):
         result(handle)
     assert scripts.names() == ["10"]
     cluster.json("session", "resume", handle.id, "--accept-changes")
