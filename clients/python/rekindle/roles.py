@@ -9,7 +9,7 @@ from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, Generic, TypeVar, get_args, get_origin, get_type_hints
 
-from . import codecs
+from . import codecs, source_files
 from .errors import AppError
 
 T = TypeVar("T", covariant=True)
@@ -48,6 +48,7 @@ class Role:
         self.checkpoint_every = checkpoint_every
         self._input = positional[1] if len(positional) > 1 else None
         self._names = names
+        source_files.remember(getattr(inspect.unwrap(function), "__globals__", {}))
 
     @cached_property
     def source(self) -> str:

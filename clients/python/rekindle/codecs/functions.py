@@ -39,7 +39,7 @@ class Definition:
     @cached_property
     def digest(self) -> str:
         """Depends on its syntax, but not on layout, comments or annotations."""
-        return blake2b(ascii(_syntax(self.node)).encode(), digest_size=12).hexdigest()
+        return blake2b(ascii(syntax(self.node)).encode(), digest_size=12).hexdigest()
 
     @cached_property
     def parameters(self) -> list[str]:
@@ -218,13 +218,13 @@ def _symbols(code: CodeType) -> set[object]:
     return {*code.co_names, *code.co_freevars, *(it for it in code.co_consts if isinstance(it, str | int))}
 
 
-def _syntax(node: Any) -> Any:
-    """Omits empty fields, because versions of Python add such fields, and empty pieces of f-strings."""
+def syntax(node: Any) -> Any:
+    """A tree as plain data. Omits empty fields, which versions of Python add, and empty pieces of f-strings."""
     if isinstance(node, list):
-        return [_syntax(item) for item in node]
+        return [syntax(item) for item in node]
     if isinstance(node, ast.JoinedStr):
-        return "f", [_syntax(it) for it in node.values if not (isinstance(it, ast.Constant) and it.value == "")]
+        return "f", [syntax(it) for it in node.values if not (isinstance(it, ast.Constant) and it.value == "")]
     if not isinstance(node, ast.AST):
         return node
     fields = {name: it for name, it in ast.iter_fields(node) if name not in _IGNORED_FIELDS and it not in (None, [])}
-    return type(node).__name__, [(name, _syntax(fields[name])) for name in sorted(fields)]
+    return type(node).__name__, [(name, syntax(fields[name])) for name in sorted(fields)]

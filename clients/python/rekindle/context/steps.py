@@ -114,6 +114,7 @@ class Steps(Base):
         if readonly:
             call.readonly = call.idempotent = True
             call.is_optional = str(readonly) == flow.OPTIONAL
+            run.progress.may_repeat_call = not run.role.is_deterministic
         elif run.checkpoint.precedes_effects:
             run.note_effect(name)
         call.place = places.caller() or places.definition(fn) or f"role `{self.role}`"

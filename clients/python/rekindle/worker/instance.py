@@ -52,6 +52,7 @@ class Instance:
         self._app = host.app.workflows.get(run.start.get("workflow", ""), host.app)
         """The app or workflow that the session runs."""
         self.link = run.link
+        self.link.on_divergence = self._diverge
         self.run = run
         self.steps = StepTable(self._app.cancel_grace_ms)
         run.step_requests = self.steps.pending.keys()
@@ -367,6 +368,7 @@ class Instance:
         if self.link.holdback is not None:
             self.link.holdback.flush()
         self.link.is_closed = self.link.is_gone = True
+        self.link.on_divergence = None
         self._answers.clear()
         self._host.remove(self, failure)
 

@@ -6,19 +6,19 @@ import asyncio
 import os
 import sys
 from collections.abc import Callable, Iterator
-from functools import cache, lru_cache, partial
+from functools import lru_cache, partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any
-from zlib import crc32
 
 from ...errors import printable
 from ...tracebacks import PACKAGE_DIRECTORY
 
 if TYPE_CHECKING:
-    from .checkpoints.loops import Site
+    from .checkpoints.marks import Site
 
 _ASYNCIO = os.path.dirname(asyncio.__file__) + os.sep
 _EVENTS = _ASYNCIO + "events.py"
+_RUNTIME = (PACKAGE_DIRECTORY, _ASYNCIO, os.path.join(os.path.dirname(os.path.dirname(asyncio.__file__)), "random.py"))
 
 
 def app_frames() -> Iterator[FrameType]:
@@ -55,13 +55,10 @@ def name(file: str, line: int) -> str:
 
 def site() -> Site:
     """The app's frames that led to the running call."""
-    frames = (frame for frame in app_frames() if frame.f_globals.get("__name__") != "random")
-    return tuple((frame.f_code.co_filename, frame.f_code.co_name, frame.f_lineno) for frame in frames)[::-1]
-
-
-@cache
-def version(file: str) -> int:
-    """Changes with the file, whose lines may then have moved."""
-    import linecache
-
-    return crc32("".join(linecache.getlines(file)).encode(errors="backslashreplace"))
+    frames = []
+    frame: FrameType | None = sys._getframe(2)
+    while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
+        if not file.startswith(_RUNTIME):
+            frames.append((file, frame.f_code.co_name, frame.f_lineno))
+        frame = frame.f_back
+    return tuple(frames[::-1])

@@ -79,7 +79,7 @@ class RoleRun:
         self.span: RoleSpan | None = None
         self.credit = Credit(link)
         self.tasks = Tasks(link)
-        self.progress = Progress(start)
+        self.progress = Progress(start, link)
         self.checkpoint = NextCheckpoint()
         self.position = Position(start)
         self.cursor = Cursor(start)

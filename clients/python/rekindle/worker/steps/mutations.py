@@ -8,7 +8,6 @@ variables, which belong to the process and not to the role.
 from __future__ import annotations
 
 import dataclasses
-import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
@@ -24,12 +23,11 @@ from ... import codecs
 from ...codecs import Body, Encoded, custom, exact
 from ...codecs.plain import lineage
 from ...errors import PayloadError
-from ...tracebacks import PACKAGE_DIRECTORY
+from ...source_files import is_own
 
 CONTENT_TYPE = "application/vnd.rekindle.changes"
 
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
-_LIBRARIES = (os.path.dirname(os.__file__) + os.sep, PACKAGE_DIRECTORY)
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
 _MAX_SMALL_ITEMS = 256
@@ -480,15 +478,6 @@ def _kind_of(value: object) -> _Kind | None:
     """Ignores `__class__`, by which a mock or a proxy claims a type whose operations it may lack."""
     cls: type = type(value)
     return _kind(cls)
-
-
-def is_own(module: ModuleType | None) -> bool:
-    """Whether the module is part of the app, and not of a library."""
-    file = getattr(module, "__dict__", {}).get("__file__")
-    if file is None:
-        # The cells of a notebook.
-        return module is sys.modules.get("__main__")
-    return not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
 
 
 @lru_cache(maxsize=1024)

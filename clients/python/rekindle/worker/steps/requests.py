@@ -24,8 +24,8 @@ from typing import Any
 from ...codecs import exact, functions
 from ...codecs.plain import lineage
 from ...errors import PayloadError
+from ...source_files import is_own
 from .call import Call
-from .mutations import is_own
 from .packing import undecorated
 from .residents import Residents, closure
 

@@ -16,9 +16,9 @@ from types import ModuleType
 from typing import Any
 
 from ...errors import PayloadError
+from ...source_files import is_own
 from ..replay.run import RoleRun
 from ..replay.scope import current_run
-from .mutations import is_own
 
 Path = tuple[Any, ...]
 """A module or one of the two scopes below, a variable, and possibly a member of its value."""

@@ -8,9 +8,11 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
+from typing import NoReturn
 
 from ... import codecs
 from ...codecs.envelope import Encoded, Part
+from ...errors import Aborted
 from . import Header
 from .holdback import Holdback
 from .introspection import Answer
@@ -37,6 +39,8 @@ class Link:
         self.is_gone = False
         self.holdback: Holdback | None = None
         """Exists once the role has created a task."""
+        self.on_divergence: Callable[[str], None] | None = None
+        """Is set while the instance runs."""
         self._start = start
         self._write = write
         self._watch = watch
@@ -74,6 +78,12 @@ class Link:
         """Makes the idle sweeper examine the instance."""
         self.is_active = True
         self._watch(self.id)
+
+    def stop_replay(self, cause: str) -> NoReturn:
+        """Ends the instance from inside the role's code. Nothing that the role does afterwards has an effect."""
+        if self.on_divergence is not None and not self.is_aborted:
+            self.on_divergence(cause)
+        raise Aborted
 
     def log(self, level: str, text: str) -> None:
         """Adds a line to the session's log."""

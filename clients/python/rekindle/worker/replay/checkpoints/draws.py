@@ -1,7 +1,7 @@
 """The values of `ctx.uuid`, `ctx.random` and `ctx.now`, through a restore.
 
 A restored role runs the code before its loop again, which must draw the values that it drew the first time. Every other
-draw must continue from the checkpoint. The line that draws tells which of the two it is.
+draw must continue from the checkpoint. The statement that draws tells which of the two it is.
 """
 
 from __future__ import annotations
@@ -10,58 +10,119 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from .loops import Site, Stop
+    from .marks import Site
+    from .route import Route
 
 _MAX_SITES = 64
 
 
-class Draws:
-    """Moves a generator, whose position `read` returns and `write` sets."""
+class Records:
+    """A value for each site. A running site takes over what the restored checkpoint has for its statement."""
 
-    def __init__(self, read: Callable[[], Any], write: Callable[[Any], None]) -> None:
+    def __init__(self, restored: Iterable[tuple[Site, Any]] = (), route: Route | None = None) -> None:
+        self.running: dict[Site, Any] = {}
+        self.restored = dict(restored)
+        self._route = route
+        self._origins: dict[Site, Site] = {}
+
+    def is_repeated(self, site: Site) -> bool | None:
+        """Whether a restored role reaches the site on its way back to its checkpoint. None if that is unknown."""
+        assert self._route is not None
+        self.take_over(site)
+        return self._route.is_repeated(site, self._origins.get(site))
+
+    def take_over(self, site: Site, rewritten: bool = False) -> None:
+        """With `rewritten`, the site may also replace a statement before the checkpoint that no longer exists."""
+        if self._route is not None and self.restored and site not in self.running:
+            find = self._route.find_removed if rewritten else self._route.find
+            if (saved := find(self.restored, site)) is not None:
+                self.running[site] = self.restored.pop(saved)
+                self._origins[site] = saved
+
+    def put(self, site: Site, value: Any) -> None:
+        """Sets a site's value."""
+        if self.restored:
+            self.take_over(site)
+        if site in self.running or len(self.running) + len(self.restored) < _MAX_SITES:
+            self.running[site] = value
+
+    def save(self, kept: set[Site]) -> list[tuple[Site, Any]]:
+        """Returns the entries of a checkpoint. The copies of a role save the same ones, whether restored or not."""
+        from .marks import portable
+
+        entries = {site: value for site, value in self.restored.items() if site in kept}
+        return sorted((entries | {portable(site): value for site, value in self.running.items()}).items())
+
+
+class Draws:
+    """Moves a generator, whose position `read` returns and `write` sets. `branch` moves it to the nth unused sequence."""
+
+    def __init__(self, read: Callable[[], Any], write: Callable[[Any], None], branch: Callable[[int], None]) -> None:
         self.read = read
         self._write = write
-        self.positions: dict[Site, Any] = {}
-        """Where each line began to draw, in the last round in which it did."""
+        self._branch = branch
+        self.records = Records()
+        """Where each line began to draw, in the last round in which it did, and how often it drew."""
         self._this_round: set[Site] = set()
-        self._stop: Stop | None = None
+        self._route: Route | None = None
         self._from_start = False
+        self._remaining = 0
+        """The draws that the last repeated line has yet to make. An edit may have given them lines of their own."""
         self._continuation: list[Any] = []
         """Holds the position for new draws while the generator repeats old ones."""
 
-    def restore(self, saved: Any, positions: dict[Site, Any], stop: Stop | None, from_start: bool) -> None:
+    def restore(self, saved: Any, route: Route | None, from_start: bool) -> None:
         """With `from_start`, draws whose place is unknown are taken to precede the loop."""
-        self.positions, self._stop, self._continuation = positions, stop, [saved]
+        self._route, self._continuation = route, [saved]
         self._from_start = from_start
         if not from_start:
             self.catch_up()
 
     def prepare(self, site: Site) -> None:
         """Moves the generator for a draw from this line."""
-        if self._stop is None and site in self._this_round:
-            return
-        from . import loops
+        is_first = site not in self._this_round
+        if self._route is not None:
+            self._move(site, is_first, self._route)
+            self._remaining -= 1
+        if is_first:
+            self._this_round.add(site)
+            self.records.put(site, [self.read(), 1])
+        elif record := self.records.running.get(site):
+            record[1] += 1
 
-        key, is_first = loops.portable(site), site not in self._this_round
-        self._this_round.add(site)
-        if self._stop is not None and (repeats := _is_repeated(site, self._stop)) is not None:
-            if not repeats or key not in self.positions:
-                self.catch_up()
-            elif is_first:
-                self._continuation = self._continuation or [self.read()]
-                self._write(self.positions[key])
-        elif self._stop is not None and is_first and not (self._from_start and self._is_next(key)):
+    def _move(self, site: Site, is_first: bool, route: Route) -> None:
+        records = self.records
+        repeats = records.is_repeated(site)
+        if repeats is False:
             self.catch_up()
-        if is_first and (key in self.positions or len(self.positions) < _MAX_SITES):
-            self.positions[key] = self.read()
+        elif not is_first:
+            # An edit may have joined two lines.
+            if repeats and route.is_edited(site):
+                records.restored = {saved: it for saved, it in records.restored.items() if it[0] != self.read()}
+        elif repeats:
+            self._repeat(site, route)
+        elif not (self._from_start and site in records.running and records.running[site][0] == self.read()):
+            self.catch_up()
 
-    def _is_next(self, key: Site) -> bool:
-        """Whether the line drew at the generator's position, as one does that the role repeats in order."""
-        return key in self.positions and self.positions[key] == self.read()
+    def _repeat(self, site: Site, route: Route) -> None:
+        records = self.records
+        if site not in records.running and self._remaining > 0 and self._continuation:
+            return
+        records.take_over(site, rewritten=True)
+        if site not in records.running and not route.is_edited(site):
+            self.catch_up()
+            return
+        self._continuation = self._continuation or [self.read()]
+        if site in records.running:
+            position, self._remaining = records.running[site]
+            self._write(position)
+        else:
+            # An added draw must neither shift the values after the checkpoint nor equal one of them.
+            self._branch(len(self._this_round))
 
     def prepare_held(self, site: Site) -> None:
         """Like `prepare`, for a generator that the role keeps in a variable."""
-        if self._stop is not None and _is_repeated(site, self._stop) is False:
+        if self._route is not None and self._route.is_repeated(site, None) is False:
             self.catch_up()
 
     def catch_up(self) -> None:
@@ -72,7 +133,7 @@ class Draws:
     def settle(self) -> None:
         """The role is back at its checkpoint, or beyond it."""
         self.catch_up()
-        self._stop = None
+        self._route = None
 
     def move_to(self, position: Any) -> None:
         """Like `settle`, at a known position."""
@@ -87,24 +148,19 @@ class Draws:
 class Readings:
     """What `ctx.now` last returned to each line, which a restored role gets again on its way back to its checkpoint."""
 
-    def __init__(self, saved: Iterable[tuple[Site, int]] = ()) -> None:
-        self.times = dict(saved)
+    def __init__(self, records: Records) -> None:
+        self.records = records
+        self._last: tuple[Site, int] | None = None
 
-    def read(self, site: Site, stop: Stop | None, now_ms: int) -> int:
-        """`stop` is set while the role may not have reached its checkpoint."""
-        from .loops import portable
-
-        key = portable(site)
-        if stop is not None and key in self.times and _is_repeated(site, stop):
-            return self.times[key]
-        if key in self.times or len(self.times) < _MAX_SITES:
-            self.times[key] = now_ms
+    def read(self, site: Site, route: Route | None, now_ms: int) -> int:
+        """`route` is set while the role may not have reached its checkpoint."""
+        records = self.records
+        if route is not None and records.is_repeated(site):
+            records.take_over(site, rewritten=True)
+            if site in records.running:
+                now_ms = records.running[site]
+            elif self._last is not None and route.may_be_split_from(site, self._last[0]):
+                now_ms = self._last[1]
+            self._last = site, now_ms
+        records.put(site, now_ms)
         return now_ms
-
-
-def _is_repeated(site: Site, stop: Stop) -> bool | None:
-    from .loops import Order, order
-
-    place = order(site, stop)
-    # After a checkpoint at the end of a round, the role may continue with the next round of an outer loop.
-    return None if place is None else place is not Order.AFTER and (place is not Order.OUTER or stop.is_head)

@@ -16,22 +16,25 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
-from .... import codecs
+from .... import codecs, source_files
 from ....codecs import Body, Encoded, exact
 from ....errors import PayloadError, printable
 from ... import undo
 from ...transport import Header
+from ...transport.link import Link
 from .. import places
-from .draws import Draws, Readings
+from .draws import Draws, Readings, Records
 
 if TYPE_CHECKING:
     from random import Random
     from uuid import UUID
 
     from .directories import SavedDirectory
-    from .loops import Site, Stop
+    from .marks import Marks, Site
+    from .route import Route
 
 _MAX_NAME_BYTES = 800
+_FIRST_CALLS = 8
 _DRAWING_METHODS = ("random", "getrandbits")
 
 
@@ -52,7 +55,7 @@ NO_STATE = NoState()
 class Progress:
     """What the SDK knows of a role's position."""
 
-    def __init__(self, start: Header) -> None:
+    def __init__(self, start: Header, link: Link) -> None:
         self.calls = 0
         """This incarnation's calls that the agent records."""
         self.replayed_sends: int = start.get("replay", 0)
@@ -63,13 +66,19 @@ class Progress:
         self.dispatching: tuple[Any, ...] | None = None
         """The position of `ctx.dispatch`, while it saves a checkpoint and until it has resumed from one."""
         self.source = ""
-        """The file of the role's function. The lines that a checkpoint names are valid only while it is unchanged."""
+        """The file of the role's function."""
         self.crashed: set[str] = set()
         """The members of pools that `ctx.dispatch` has seen crash."""
         self.patches: tuple[str, ...] = ()
         """The names for which `ctx.patched` has returned True."""
         self._patch_calls: dict[str, int] = {}
+        self.may_repeat_call = False
+        """The next call has no effect, and no record that it could take from another call."""
         self._start = start
+        self._link = link
+        self._first_calls = Records()
+        """The sites of the first calls before its first checkpoint, which a restored role must skip."""
+        self._marks: Marks | None = None
         self._occurrences: dict[str, int] = {}
         self._stable_round = 0
         self._uuids = 0
@@ -85,8 +94,8 @@ class Progress:
         """Set until the role is back at its checkpoint, or beyond it."""
         self._saved_calls = 0
         self._saved_record: tuple[str, bytes] = ("", b"")
-        self._stop: Stop | None = None
-        """Where the restored checkpoint was saved, if the code is still the same."""
+        self._route: Route | None = None
+        """Leads to the call that saved the restored checkpoint."""
         self._passed: set[Site] = set()
         self._directory: SavedDirectory | None = None
         self._has_draws = False
@@ -95,16 +104,16 @@ class Progress:
     @cached_property
     def _uuid_draws(self) -> Draws:
         self._has_draws = True
-        return Draws(lambda: self._uuids, partial(setattr, self, "_uuids"))
+        return Draws(lambda: self._uuids, partial(setattr, self, "_uuids"), self._branch_uuids)
 
     @cached_property
     def _random_draws(self) -> Draws:
         self._has_draws = True
-        return Draws(lambda: self._random and self._random.getstate(), self._set_random)
+        return Draws(lambda: self._random and self._random.getstate(), self._set_random, self._branch_random)
 
     @cached_property
     def _readings(self) -> Readings:
-        return Readings()
+        return Readings(Records())
 
     def key(self, name: str) -> str:
         """Returns the next key for a step or timer."""
@@ -151,7 +160,10 @@ class Progress:
         """Notes a call that the agent records."""
         self.calls += 1
         if self._saved_draws is not None:
+            self._refuse_repeated_call()
             self._end_resumption()
+        elif self._loop_comes_first is None and self.calls <= _FIRST_CALLS:
+            self._first_calls.running[places.site()] = None
 
     @property
     def random(self) -> Random:
@@ -168,7 +180,7 @@ class Progress:
 
     def read_clock(self, now_ms: int) -> int:
         """Returns `now_ms`, or the earlier time if a restored role repeats the calling line."""
-        return self._readings.read(places.site(), self._stop, now_ms)
+        return self._readings.read(places.site(), self._route, now_ms)
 
     def derive_uuid(self, purpose: str) -> UUID:
         """Returns a UUID that depends only on the session, the role and `purpose`."""
@@ -208,7 +220,7 @@ class Progress:
         """Whether the role is returning to its checkpoint with the state that it saved, as far as that is known."""
         if self._saved_draws is None or not self._is_repeat(state):
             return False
-        if self._stop is None or self._directory is not None:
+        if self._route is None or self._directory is not None:
             return True
         return _is_same_state(exact.decode(*self._saved_record)["state"], None if state is NO_STATE else state)
 
@@ -235,17 +247,11 @@ class Progress:
 
     def save(self, state: Any, directory: bytes | None, compensations: list[tuple[Any, ...]], now_ms: int) -> Encoded:
         """Encodes a checkpoint."""
-        from . import loops
-
         uuids, random = self._draws() if self.dispatching is None else self._head_draws
-        draws = (self._uuid_draws, self._random_draws) if self._has_draws else ()
         record = {
             "state": None if state is NO_STATE else state,
             "is_stateless": state is NO_STATE,
-            "source": places.version(self.source),
-            "stop": tuple(loops.stop_at(places.site())),
-            "positions": [sorted(it.positions.items()) for it in draws] or [[], []],
-            "times": sorted(self._readings.times.items()),
+            **self._save_sites(),
             "now": now_ms,
             "crashed": sorted(self.crashed),
             "directory": directory,
@@ -280,16 +286,12 @@ class Progress:
         self.taken, self.dispatching = record["taken"], record["dispatching"]
         self._saved_draws = self._head_draws = (record["uuids"], record["random"])
         self._dispatch_draws = record.get("dispatch_draws") or self._saved_draws
-        positions: list[list[tuple[Site, Any]]] = [[], []]
         # `begin_dispatch` places the draws of a role that saved inside `ctx.dispatch`.
-        if self.dispatching is None and record.get("source") == places.version(self.source):
-            from .loops import Stop
-
-            self._stop, positions = Stop(*record["stop"]), record["positions"]
-            self._readings = Readings(record.get("times", ()))
+        if self.dispatching is None and "stop" in record:
+            self._restore_sites(record)
             self._saved_record = content_type, bytes(body)
-        for draws, saved, its in zip((self._uuid_draws, self._random_draws), self._saved_draws, positions):
-            draws.restore(saved, dict(its), self._stop, from_start=bool(self._loop_comes_first))
+        for draws, saved in zip((self._uuid_draws, self._random_draws), self._saved_draws):
+            draws.restore(saved, self._route, from_start=bool(self._loop_comes_first))
         state = record["state"]
         # Version 0.2 saved no state as None.
         if record.get("is_stateless", not self.can_restore(state)):
@@ -315,6 +317,55 @@ class Progress:
         if self._directory is not None:
             self._directory.delete()
 
+    def _save_sites(self) -> dict[str, Any]:
+        from .loops import stop_at
+        from .marks import Marks
+
+        site = places.site()
+        draws = [self._uuid_draws.records, self._random_draws.records] if self._has_draws else []
+        tables = [self._first_calls, self._readings.records, *draws]
+        running = [site, *(its for table in tables for its in table.running)]
+        self._marks = self._marks or Marks()
+        marks, kept = self._marks.save(running, (its for table in tables for its in table.restored))
+        entries = [table.save(kept) for table in draws] or [[], []]
+        return {
+            "source": source_files.version(self.source),
+            "stop": tuple(stop_at(site)),
+            "positions": [[(its, position) for its, (position, _) in table] for table in entries],
+            "counts": [[count for _, (_, count) in table] for table in entries],
+            "times": self._readings.records.save(kept),
+            "first_calls": self._first_calls.save(kept),
+            "marks": marks,
+        }
+
+    def _restore_sites(self, record: dict[str, Any]) -> None:
+        from ...released.lines import NumberedLines
+        from .loops import Stop
+        from .marks import Marks
+        from .route import Route
+
+        is_unchanged = record.get("source") == source_files.version(self.source)
+        if "marks" in record:
+            self._marks = Marks(record["marks"], is_unchanged)
+        else:
+            self._marks = NumberedLines(record, is_unchanged, self.source)
+        self._route = route = Route(Stop(*record["stop"]), self._marks)
+        self._first_calls = Records(record.get("first_calls", ()), route)
+        self._readings = Readings(Records(record.get("times", ()), route))
+        counts = record.get("counts") or [[1] * len(table) for table in record["positions"]]
+        for draws, table, its in zip((self._uuid_draws, self._random_draws), record["positions"], counts):
+            draws.records = Records(((site, [position, count]) for (site, position), count in zip(table, its)), route)
+
+    def _refuse_repeated_call(self) -> None:
+        """The call would take effect again, or take the record of a call in the loop."""
+        if self._route is None or self.may_repeat_call or self._start.get("stopping"):
+            return
+        if self._route.repeats_call(places.site(), self._first_calls.restored):
+            self._link.stop_replay(
+                f"{places.caller()}: the role was restored from a checkpoint, and repeats this call from before that "
+                "checkpoint; put the call under `if ctx.restored is None:`, and keep its result in the checkpoint's state"
+            )
+
     def _round(self) -> int:
         return self._stable_round if self._start.get("stable_keys") else self.checkpoint_calls
 
@@ -323,24 +374,21 @@ class Progress:
             self._loop_comes_first = not self.calls
 
     def _is_repeat(self, state: Any) -> bool:
-        if self._stop is None or self.dispatching is not None or self._directory is not None:
+        if self._route is None or self.dispatching is not None or self._directory is not None:
             return True
-        from .loops import portable
-
-        site = portable(places.site())
-        if site and self._stop.site and site != self._stop.site:
+        if not self._route.may_be_stop(places.site()):
             return False
         saved = exact.decode(*self._saved_record)["state"]
-        return self._stop.is_head or _is_same_state(saved, None if state is NO_STATE else state)
+        return self._route.stop.is_head or _is_same_state(saved, None if state is NO_STATE else state)
 
     def _is_on_the_way(self) -> bool:
-        from .loops import Order, order
+        from .loops import Order
 
         site = places.site()
-        if self._stop is None or site in self._passed:
+        if self._route is None or site in self._passed:
             return False
         self._passed.add(site)
-        return order(site, self._stop) in (Order.BEFORE, Order.OUTER)
+        return self._route.order(site) in (Order.BEFORE, Order.OUTER)
 
     def _return_to_checkpoint(self) -> None:
         assert self._saved_draws is not None
@@ -351,7 +399,7 @@ class Progress:
         self._end_resumption()
 
     def _end_resumption(self) -> None:
-        self._saved_draws, self._stop, self._saved_record = None, None, ("", b"")
+        self._saved_draws, self._route, self._saved_record = None, None, ("", b"")
         self._uuid_draws.settle()
         self._random_draws.settle()
         if self._random is not None:
@@ -367,13 +415,13 @@ class Progress:
             from random import Random
 
             self._random = generator = Random(self._digest("random"))
-            if self._stop is not None:
+            if self._route is not None:
                 vars(generator).update({it: partial(self._draw, getattr(generator, it)) for it in _DRAWING_METHODS})
         return self._random
 
     def _draw(self, method: Callable[..., Any], *arguments: Any) -> Any:
         """A role may draw through a variable, without another use of `ctx.random`."""
-        if self._stop is not None:
+        if self._route is not None:
             self._random_draws.prepare_held(places.site())
         return method(*arguments)
 
@@ -383,6 +431,12 @@ class Progress:
     def _load_draws(self, uuids: int, random: Any) -> None:
         self._uuid_draws.move_to(uuids)
         self._random_draws.move_to(random)
+
+    def _branch_uuids(self, number: int) -> None:
+        self._uuids = int.from_bytes(self._digest(f"uuids/{self._saved_calls}/{number}")[:7], "big")
+
+    def _branch_random(self, number: int) -> None:
+        self._generator().seed(self._digest(f"random/{self._saved_calls}/{number}"))
 
     def _set_random(self, state: Any) -> None:
         if state is not None:

@@ -1,0 +1,135 @@
+"""Compares a plain payload with the value that it was decoded to: which keys were ignored, and which fields defaulted."""
+
+from __future__ import annotations
+
+import dataclasses
+import typing
+from collections import deque
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from typing import Any, NamedTuple, get_args, get_origin
+
+from . import custom
+from .fields import aliases, model_fields
+
+_COLLECTIONS = (list, tuple, set, frozenset, deque)
+
+
+class Shape(NamedTuple):
+    """How a class has read an object with these keys."""
+
+    name: str
+    keys: tuple[str, ...]
+    ignored: tuple[str, ...]
+    defaulted: tuple[str, ...]
+
+
+class _Field(NamedTuple):
+    name: str
+    keys: tuple[str, ...]
+    classes: tuple[Any, ...]
+
+
+def find(document: Any, value: Any, annotation: Any) -> set[Shape]:
+    """Returns the shapes of all dataclasses, models, named tuples and typed dicts in a value."""
+    shapes: set[Shape] = set()
+    if type(document) in (dict, list) and (classes := _classes(annotation)):
+        _visit(document, value, classes, shapes)
+    return shapes
+
+
+def _visit(document: Any, value: Any, classes: tuple[Any, ...], shapes: set[Shape]) -> None:
+    if document is value or type(document) not in (dict, list):
+        return
+    cls: Any = type(value)
+    if cls is dict:
+        typed = (it for it in classes if hasattr(it, "__required_keys__") and value.keys() <= it.__annotations__.keys())
+        cls = next(typed, cls)
+    if (fields := _fields(cls)) is None:
+        if isinstance(value, Mapping) and type(document) is dict:
+            document, value = document.values(), value.values()
+        elif not isinstance(value, _COLLECTIONS):
+            return
+        for item, decoded in zip(document, value, strict=False):
+            _visit(item, decoded, classes, shapes)
+    elif _is_root(cls):
+        _visit(document, value.root, fields[0].classes, shapes)
+    else:
+        if type(document) is list:
+            document = dict(zip((field.name for field in fields), document, strict=False))
+        shape, nested = _read(cls, tuple(document))
+        shapes.add(_without_migrated(shape, value) if shape.defaulted else shape)
+        for key, field in nested:
+            decoded = value.get(field.name) if type(value) is dict else getattr(value, field.name, None)
+            _visit(document[key], decoded, field.classes, shapes)
+
+
+@lru_cache(maxsize=1024)
+def _read(cls: Any, keys: tuple[str, ...]) -> tuple[Shape, list[tuple[str, _Field]]]:
+    """Also returns the fields that may hold further objects, with their keys."""
+    fields = _fields(cls) or ()
+    sources = [(next((key for key in field.keys if key in keys), None), field) for field in fields]
+    ignored = set(keys).difference(*(field.keys for field in fields))
+    defaulted = tuple(field.name for key, field in sources if key is None)
+    shape = Shape(cls.__name__, tuple(sorted(keys)), tuple(sorted(ignored)), defaulted)
+    return shape, [(key, field) for key, field in sources if key is not None and field.classes]
+
+
+def _without_migrated(shape: Shape, value: Any) -> Shape:
+    """A model's validator may have filled fields from other keys."""
+    given = getattr(value, "__pydantic_fields_set__", ())
+    defaulted = tuple(name for name in shape.defaulted if name not in given)
+    are_all_read = len(shape.defaulted) - len(defaulted) >= len(shape.ignored)
+    return shape._replace(defaulted=defaulted, ignored=() if are_all_read else shape.ignored)
+
+
+@lru_cache(maxsize=1024)
+def _is_root(cls: Any) -> bool:
+    return bool(getattr(cls, "__pydantic_root_model__", False))
+
+
+@lru_cache(maxsize=1024)
+def _fields(cls: Any) -> tuple[_Field, ...] | None:
+    if not _has_fields(cls):
+        return None
+    if declared := model_fields(cls):
+        return tuple(_Field(name, (*aliases(it), name), _classes(it.annotation)) for name, it in declared.items())
+    try:
+        hints = typing.get_type_hints(cls)
+    except NameError:
+        # pydantic has resolved them in the scope of a function.
+        hints = dict.fromkeys(cls.__annotations__, typing.AnyStr)
+    names = getattr(cls, "_fields", None) or getattr(cls, "__dataclass_fields__", hints)
+    names = [name for name in names if get_origin(hints.get(name)) is not typing.ClassVar]
+    return tuple(_Field(name, (name,), _classes(hints.get(name))) for name in names)
+
+
+def _has_fields(cls: Any) -> bool:
+    marks = ("__pydantic_validator__", "__required_keys__", "_fields")
+    return (dataclasses.is_dataclass(cls) or any(hasattr(cls, mark) for mark in marks)) and not custom.find(cls)
+
+
+def _classes(annotation: Any) -> tuple[Any, ...]:
+    """The outermost classes with fields, and the type variables, in an annotation."""
+    try:
+        return _cached_classes(annotation)
+    except TypeError:
+        return tuple(_search(annotation, ()))
+
+
+@lru_cache(maxsize=1024)
+def _cached_classes(annotation: Any) -> tuple[Any, ...]:
+    return tuple(_search(annotation, ()))
+
+
+def _search(annotation: Any, enclosing: tuple[Any, ...]) -> Iterator[Any]:
+    origin = get_origin(annotation) or annotation
+    if isinstance(origin, typing.TypeVar | typing.ForwardRef) or (isinstance(origin, type) and _has_fields(origin)):
+        yield origin
+    elif origin not in enclosing:
+        # A `NewType` or an alias, which may refer to itself.
+        targets = [getattr(origin, name) for name in ("__supertype__", "__value__") if hasattr(origin, name)]
+        for target in targets:
+            yield from _search(target, (*enclosing, origin))
+    for argument in get_args(annotation):
+        yield from _search(argument, enclosing)

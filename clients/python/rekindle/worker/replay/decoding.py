@@ -1,0 +1,143 @@
+"""Decodes the payloads that a role receives, and stops a replay that reads one differently than the first run did.
+
+Most payloads fit their types exactly, and cost nothing. A first decoding leaves a memo only if it refuses a payload,
+ignores a key or gives a field its default. A replay that finds no memo therefore knows that none of that happened.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import count, takewhile
+from typing import TYPE_CHECKING, Any, NoReturn
+from zlib import crc32
+
+from ... import codecs
+from ...codecs import Body, annotated, plain, shapes
+from ...codecs.fields import FieldLost
+from ...codecs.shapes import Shape
+from ...errors import PayloadError, printable
+
+if TYPE_CHECKING:
+    from .run import RoleRun
+
+INPUT = "the input"
+
+_PREFIX = "read/"
+_MAX_BYTES = 48 << 10
+"""Beyond this share of a role's memos, payloads of a kind that needs more are no longer checked."""
+_MAX_NAMES = 500
+
+
+def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: Any, signal: int | None = None) -> Any:
+    """Like `codecs.decode`. `what` names the payload, and `signal` is its number if it is a signal.
+
+    Raises:
+        PayloadError: It does not decode, and never has.
+    """
+    identity = "" if signal is None else str(signal)
+    try:
+        value = document = plain.parse(content_type, body)
+        if annotation is not None:
+            value = annotated.convert(document, annotation, body if content_type == codecs.JSON else None)
+    except PayloadError as error:
+        refuse(run, what, body, error, _must_decode(run, what), identity)
+    if signal is not None and was_decoded(run, what) and run.memos.get(_refusal_key(what, body, identity)) is not None:
+        raise PayloadError("it did not fit the type that the role expected when it arrived")
+    if annotation is not None and run.memos.is_supported:
+        for shape in shapes.find(document, value, annotation):
+            if shape.ignored or shape.defaulted or run.memos.are_incomplete:
+                _compare(run, what, shape)
+    return value
+
+
+def refuse(run: RoleRun, what: str, body: Body, error: PayloadError, is_replayed: bool, identity: str = "") -> NoReturn:
+    """Raises `error` if the first run has raised it too, or this is the first run. Otherwise stops the replay."""
+    key = _refusal_key(what, body, identity)
+    if run.memos.get(key) is None and not _is_unchecked(run, what):
+        if is_replayed:
+            if what != INPUT and not isinstance(error, FieldLost):
+                run.memos.dispute(key)
+            stop(run, what, error)
+        _remember(run, what, key, "refused")
+    raise error
+
+
+def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
+    """Stops a replay at recorded data that does not fit the code."""
+    if isinstance(error, FieldLost):
+        run.memos.dispute(error.key)
+    run.link.stop_replay(printable(f"{what} no longer decodes as it did: {error}"))
+
+
+def was_decoded(run: RoleRun, what: str) -> bool:
+    """Whether an earlier instance has certainly got past this point, so that its memos are stored."""
+    if what == INPUT and run.is_restored:
+        return True
+    return not run.cursor.has_progressed and (run.is_behind() or run.cursor.follows_wait)
+
+
+def _must_decode(run: RoleRun, what: str) -> bool:
+    if what == INPUT:
+        # An input that does not decode ends the role before its first call, and then the session.
+        has_run = run.cursor.has_past and not run.start.get("stopping")
+        return run.is_restored or run.is_behind() or has_run
+    return run.memos.is_supported and not run.memos.are_incomplete and was_decoded(run, what)
+
+
+def _compare(run: RoleRun, what: str, shape: Shape) -> None:
+    """Each version of the code that has been the first to read an object with these keys has left its own memo."""
+    key = f"{_PREFIX}{_digest(what)}/{_digest(shape.keys)}"
+    readings = [str(it) for it in takewhile(bool, (run.memos.get(f"{key}/{number}") for number in count()))]
+    own = f"{_digests(shape.ignored)}/{_digests(shape.defaulted)}"
+    if own in readings or _is_unchecked(run, what):
+        return
+    if was_decoded(run, what):
+        losses = [_loss(shape, reading) for reading in readings or ["/"]]
+        loss = losses[0] if all(losses) else None
+        if readings or not run.memos.are_incomplete:
+            if loss is not None and run.memos.get(loss.key) is None:
+                stop(run, what, loss)
+            return
+        if loss is not None:
+            run.link.warn_once(
+                f"{what} is unchecked, because an earlier release has recorded it: `{shape.name}` ignores "
+                f"`{shape.ignored[0]}` and gives `{shape.defaulted[0]}` its default, which is wrong if that is a rename"
+            )
+    is_small = len(shape.ignored) + len(shape.defaulted) <= _MAX_NAMES
+    _remember(run, what, f"{key}/{len(readings)}", own if is_small else None)
+
+
+def _loss(shape: Shape, reading: str) -> FieldLost | None:
+    ignored, _, defaulted = reading.partition("/")
+    lost = [key for key in shape.ignored if _digests([key]) not in ignored.split()]
+    added = [name for name in shape.defaulted if _digests([name]) not in defaulted.split()]
+    return FieldLost(shape.name, lost, added) if lost and added else None
+
+
+def _remember(run: RoleRun, what: str, key: str, value: str | None) -> None:
+    if run.memos.is_supported:
+        if value is None or run.memos.size(_PREFIX) > _MAX_BYTES:
+            key, value = _unchecked_key(what), "unchecked"
+            run.link.warn_once(f"{what} has had too many different shapes: a replay no longer checks how it decodes")
+        run.memos.put(key, value, lasting=True)
+
+
+def _is_unchecked(run: RoleRun, what: str) -> bool:
+    return run.memos.get(_unchecked_key(what)) is not None
+
+
+def _unchecked_key(what: str) -> str:
+    """There are 256 such keys, however many names a role uses."""
+    return _PREFIX + _digest(what)[:2]
+
+
+def _refusal_key(what: str, body: Body, identity: str) -> str:
+    return f"{_PREFIX}{_digest(what)}/refused/{crc32(body):x}/{identity}"
+
+
+def _digests(names: Iterable[str]) -> str:
+    return " ".join(_digest(name)[:6] for name in names)
+
+
+def _digest(value: object) -> str:
+    return f"{crc32(ascii(value).encode()):08x}"

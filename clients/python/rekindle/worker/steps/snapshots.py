@@ -1,0 +1,221 @@
+"""Gives a compensation its arguments, partials and captured values as they were when its step ended.
+
+The code comes from the running process, so that a release can fix it. The values come from the description in the
+step's outcome. That is read piece by piece, because the function that it names may be gone.
+"""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import json
+import os
+import re
+from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property, partial
+from types import CellType, FunctionType, MethodType
+from typing import Any
+
+from ... import codecs
+from ...codecs import envelope, exact
+from ...codecs.envelope import TAG
+from ...codecs.fields import FieldLost
+from ...errors import PayloadError
+from ..replay.run import RoleRun
+from . import mutations
+from .packing import OMITTED, Packed, undecorated
+from .residents import closure
+
+_PROCESS = int.from_bytes(os.urandom(4), "big")
+_TRAILER = b"\n\0step "
+_OMITTED_TEXT = json.dumps(OMITTED)
+_CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", )"[\w.]+:[^"]+"')
+
+
+def trailer(run: RoleRun, step: Callable[..., Any], count: int) -> bytes:
+    """Follows a description, where earlier releases ignore it. It names the step's positional parameters."""
+    return _TRAILER + " ".join([_loading(run), *parameters(step, count)]).encode()
+
+
+def parameters(step: Callable[..., Any], count: int) -> Sequence[str]:
+    """The names of a function's first parameters, as far as it has any."""
+    step = inspect.unwrap(step) if isinstance(step, FunctionType) else step
+    return step.__code__.co_varnames[: min(count, step.__code__.co_argcount)] if isinstance(step, FunctionType) else ()
+
+
+class Snapshot:
+    """A parsed description. Its *nodes* are parts of the exact encoding's document."""
+
+    def __init__(self, run: RoleRun, description: bytes, result: tuple[str, bytes], is_strict: bool) -> None:
+        """Without `is_strict`, a value that no longer decodes stays live."""
+        self._run = run
+        self._result = result
+        self._is_strict = is_strict
+        _, has_trailer, words = description.rpartition(_TRAILER)
+        self._loading, *self._names = words.decode().split() if has_trailer else [""]
+        self._open(description.partition(b"\n")[2])
+        if (_fields(self._function, "object") or [""])[0] == f"{Packed.__module__}:Packed":
+            self._open(self._decode(self._function).body)
+
+    def function(self, live: Any) -> Any:
+        """Returns the function with its recorded values.
+
+        Raises:
+            PayloadError: They do not decode, or do not fit the function.
+        """
+        return self._value(live, self._function)
+
+    def argument(self, live: Any, at: int, names: Sequence[str]) -> Any:
+        """Returns a positional argument. `names` are the step's parameters, which an edit may have reordered."""
+        if at < len(names) and names[at] in self._named:
+            return self._value(live, self._named[names[at]])
+        is_moved = at < len(self._names) and self._names[at] in names
+        # Earlier releases stored None for the arguments that a compensation did not take.
+        is_blank = not self._loading and all(node is None for node in self._arguments)
+        return live if is_moved or is_blank or at >= len(self._arguments) else self._value(live, self._arguments[at])
+
+    def keywords(self, live: dict[str, Any]) -> dict[str, Any]:
+        """Returns the keyword arguments."""
+        removed = [name for name in self._keywords if name not in live]
+        renamed = dict(zip((name for name in live if name not in self._named), removed, strict=False))
+        return {name: self._value(it, self._named.get(renamed.get(name, name), OMITTED)) for name, it in live.items()}
+
+    def _open(self, body: bytes) -> None:
+        document, self._buffers = envelope.split(body)
+        self._function, arguments, self._keywords = _fields(json.loads(document), "tuple")
+        self._arguments = _fields(arguments, "tuple")
+        self._named = dict(zip(self._names, self._arguments, strict=False)) | self._keywords
+
+    def _decode(self, node: Any) -> Any:
+        return exact.decode_node(node, self._buffers) if type(node) in (dict, list) else node
+
+    def _value(self, live: Any, node: Any) -> Any:
+        if type(node) not in (dict, list):
+            return live if node == OMITTED else node
+        try:
+            if isinstance(live, partial | FunctionType | MethodType):
+                return self._callable(live, node)
+            if live is self._run.loaded is not None or _fields(node, "rebuilt") or self._is_shared(live):
+                return live
+            return self._members(live, node) if _OMITTED_TEXT in json.dumps(node) else self._decode(node)
+        except PayloadError as error:
+            if isinstance(error, FieldLost) or (self._is_strict and not self._is_equal(live, node)):
+                raise
+            return live
+
+    def _is_shared(self, live: Any) -> bool:
+        """The process that ran the step undoes it in its own objects, such as a global table, and not in copies."""
+        return self._loading == _loading(self._run) and id(live) in self._process_objects
+
+    @cached_property
+    def _process_objects(self) -> set[int]:
+        role = self._run.role.function
+        return mutations.with_members({id(it): it for it in mutations.process_state(role, role, self._run.loaded)})
+
+    def _members(self, live: Any, node: Any) -> Any:
+        """A value of which some part could not be stored."""
+        if id(live) in self._process_objects:
+            return live
+        if type(live) is dict and type(node) is dict and TAG not in node:
+            return {key: self._value(live.get(key), it) for key, it in node.items() if key in live or it != OMITTED}
+        items = node if type(node) is list else _fields(node, "tuple")
+        if type(live) in (list, tuple) and 0 < len(items) <= len(live):
+            return type(live)(map(self._value, live, items))
+        if fields := _fields(node, "object") or _fields(node, "state"):
+            live = copy.copy(live)
+            for name, member in fields[1].get("__dict__", fields[1]).items():
+                if hasattr(live, name):
+                    object.__setattr__(live, name, self._value(getattr(live, name), member))
+        return live
+
+    def _callable(self, live: Any, node: Any) -> Any:
+        if isinstance(live, MethodType) and (method := _fields(node, "attribute")):
+            owner = live.__self__
+            is_resident = isinstance(owner, type) or id(owner) in self._process_objects
+            return live if is_resident else MethodType(live.__func__, self._value(owner, method[0]))
+        recorded, present = _recorded_bindings(node), _bindings(live)
+        removed = [recorded[name] for name in recorded if name not in present and name != "()"]
+        positions = [sum(type(name) is int for name in side) for side in (recorded, present)]
+        if positions[0] != positions[1] or (removed and not present.keys() <= recorded.keys()):
+            return self._reshaped(live, node, recorded, present.values())
+        values = {name: self._value(it, recorded[name]) for name, it in present.items() if name in recorded}
+        if isinstance(live, partial):
+            values = present | values
+            arguments = [values[at] for at in range(len(live.args))]
+            return partial(values["()"], *arguments, **{name: values[name] for name in live.keywords})
+        # As in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`.
+        late = [name for name in values if values[name] is None and self._is_result(present[name])]
+        fixed = {name: it for name, it in values.items() if name not in late and recorded[name] != OMITTED}
+        return _rebind(undecorated(live), fixed) if fixed else live
+
+    def _reshaped(self, live: Any, node: Any, recorded: dict[Any, Any], present: Iterable[Any]) -> Any:
+        """An edit passes the values in another way. Unless they are the same, the recorded call is made as it was."""
+        data = [it for it in recorded.values() if it != OMITTED and not (_fields(it, "name") or _fields(it, "rebuilt"))]
+        if all(any(self._is_equal(value, it) for value in present) for it in data):
+            return live
+        if _OMITTED_TEXT in json.dumps(node):
+            raise PayloadError("it captures other variables than when its step ran; restore their names")
+        return self._decode(node)
+
+    def _is_result(self, value: Any) -> bool:
+        return value is not None and _encoded(value) == self._result
+
+    def _is_equal(self, live: Any, node: Any) -> bool:
+        """Whether they differ at most in the names of their classes."""
+        content_type, body = _encoded([live])
+        document, buffers = envelope.split(body) if content_type == exact.EXACT else (body or b"null", b"")
+        texts = {_CLASS_NAME.sub(r"\1", json.dumps(it)) for it in (json.loads(document), [node])}
+        return len(texts) == 1 and self._buffers[: len(buffers)] == buffers
+
+
+def _loading(run: RoleRun) -> str:
+    """Identifies the process and its import of the app."""
+    return f"{hash((_PROCESS, os.getpid(), id(run.role.function))) & 0xFFFFFFFF:x}"
+
+
+def _encoded(value: Any) -> tuple[str, bytes]:
+    try:
+        return codecs.join(exact.encode(value))
+    except PayloadError:
+        return "unencodable", b""
+
+
+def _fields(node: Any, kind: str) -> list[Any]:
+    return node[TAG][1:] if type(node) is dict and TAG in node and node[TAG][0] == kind else []
+
+
+def _bindings(function: Any) -> dict[Any, Any]:
+    """The values that a function carries. `()` names the function of a partial, and `=0` the first default."""
+    if isinstance(function, partial):
+        return {"()": function.func, **dict(enumerate(function.args)), **function.keywords}
+    if not isinstance(function, FunctionType):
+        return {}
+    function = undecorated(function)
+    return dict(closure(function)) | _defaults(function.__defaults__ or ()) | (function.__kwdefaults__ or {})
+
+
+def _recorded_bindings(node: Any) -> dict[Any, Any]:
+    if fields := _fields(node, "partial"):
+        return {"()": fields[0], **dict(enumerate(fields[1])), **fields[2]}
+    for call in _fields(node, "rebuilt"):
+        builder, arguments, _ = _fields(call, "partial")
+        if _fields(builder, "name") == ["rekindle.codecs.functions:build"]:
+            cells, attributes = arguments[-2:]
+            defaults = _defaults(_fields(attributes.get("__defaults__"), "tuple"))
+            return {**cells, **defaults, **attributes.get("__kwdefaults__", {})}
+    return {}
+
+
+def _defaults(values: Iterable[Any]) -> dict[str, Any]:
+    return {f"={at}": value for at, value in enumerate(values)}
+
+
+def _rebind(function: FunctionType, values: dict[str, Any]) -> FunctionType:
+    variables = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
+    cells = tuple(CellType(values[name]) if name in values else cell for name, cell in variables)
+    defaults = tuple(values.get(name, it) for name, it in _defaults(function.__defaults__ or ()).items())
+    bound = FunctionType(function.__code__, function.__globals__, function.__name__, defaults or None, cells)
+    bound.__kwdefaults__ = {name: values.get(name, it) for name, it in (function.__kwdefaults__ or {}).items()} or None
+    bound.__qualname__ = function.__qualname__
+    vars(bound).update(vars(function))
+    return bound
