@@ -12,6 +12,7 @@ from .durations import Duration, milliseconds
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
 from .errors import printable
 from .signatures import Result
+from .worker.replay import decoding
 from .worker.steps import signatures
 from .worker.transport.introspection import Answer
 
@@ -54,7 +55,7 @@ class Child(Generic[Result]):
             except asyncio.CancelledError:
                 self._run.tasks.note_cancelled_call()
                 raise
-        result: Result = decode(end.result(), self._type)
+        result: Result = decode(self._run, end.result(), self._type)
         return result
 
     def __await__(self) -> Generator[Any, None, Result]:
@@ -116,7 +117,7 @@ async def start(run: RoleRun, started: Answer, end: Answer | None, type: Any) ->
     """Waits until the child has started."""
     try:
         delivery: Delivery = await started
-        decode(delivery, None)
+        decode(run, delivery, None)
     except (asyncio.CancelledError, SessionError) as error:
         if isinstance(error, asyncio.CancelledError):
             run.tasks.note_cancelled_call()
@@ -126,10 +127,11 @@ async def start(run: RoleRun, started: Answer, end: Answer | None, type: Any) ->
     return Child(delivery[0]["id"], run, end, type)
 
 
-def decode(delivery: Delivery, type: Any) -> Any:
+def decode(run: RoleRun, delivery: Delivery, type: Any) -> Any:
     """Returns the value in a `child` frame, or raises the reason why it has none."""
     header, body = delivery
     if header["status"] in ("queued", "completed"):
-        return codecs.decode(header["content_type"], body, type) if header.get("content_type") else None
+        content_type = header.get("content_type")
+        return decoding.decode(run, "the result of a child", content_type, body, type) if content_type else None
     error, what = _ERRORS.get(header["status"], (SessionFailed, "failed"))
     raise error(f"child session `{header['id']}` {what}: {header['reason']}", header["reason"])

@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar
 
 from . import codecs
 from .errors import PayloadError
+from .worker.replay.decoding import decode_message
 
 T = TypeVar("T", covariant=True)
 
@@ -62,7 +63,9 @@ class Message(Generic[T]):
         if self._encoded is None:
             return None
         try:
-            return codecs.decode(*self._encoded, type)
+            if type is None:
+                return codecs.decode(*self._encoded)
+            return decode_message(f"the message `{self.label}`", *self._encoded, type)
         except PayloadError as error:
             raise PayloadError(f"the payload of `{self.label}` from `{self.sender}` does not decode: {error}") from None
 

@@ -76,11 +76,11 @@ class Role:
         """The names that the role's function can see, among which the protocol's payload types are looked up."""
         return ChainMap(self._names, inspect.unwrap(self.function).__globals__)
 
-    def arguments(self, content_type: str, body: codecs.Body) -> tuple[Any, ...]:
+    def arguments(self, content_type: str, body: codecs.Body, decode: Callable[..., Any] = codecs.decode) -> tuple[Any, ...]:
         """Decodes the session's input to the arguments that follow the context."""
         if self._input is None or (not content_type and self._input.default is not self._input.empty):
             return ()
-        return (codecs.decode(content_type, body, self.input_type),)
+        return (decode(content_type, body, self.input_type),)
 
     def _resolve(self, annotation: Any) -> Any:
         if annotation is inspect.Parameter.empty or annotation is None:

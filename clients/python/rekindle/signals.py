@@ -16,6 +16,7 @@ from . import callbacks, codecs
 from .callbacks import CallbackRequest, Verify
 from .durations import Duration, seconds
 from .errors import PayloadError, PayloadTooLarge, UsageError, printable
+from .worker.replay import decoding
 from .worker.steps import signatures
 
 if TYPE_CHECKING:
@@ -166,7 +167,7 @@ class Callback(Generic[T]):
                 self._run.link.log("warning", f"a delivery of a callback is refused: `verify` {problem}")
                 _reply(self._run, number, ("", ()), "the delivery failed verification", mistyped=True)
                 return None
-        value = codecs.decode(content_type, body, self._type)
+        value = _decode(self._run, "callback", number, content_type, body, self._type)
         self.request = request
         _reply(self._run, number, ("", ()), None, mistyped=True)
         return number, value
@@ -382,7 +383,7 @@ class Signals:
             header, body = delivery
             try:
                 if judge is None:
-                    return header["number"], codecs.decode(header["content_type"], body, type)
+                    return header["number"], _decode(run, label, header["number"], header["content_type"], body, type)
                 if accepted := await judge(header["number"], header["content_type"], body):
                     return accepted
             except asyncio.CancelledError:
@@ -406,6 +407,10 @@ def _type_name(annotation: Any) -> str:
     if annotation is None:
         return ""
     return annotation.__name__ if isinstance(annotation, type) else str(annotation).removeprefix("typing.")
+
+
+def _decode(run: RoleRun, name: str, number: int, content_type: str, body: codecs.Body, type: Any) -> Any:
+    return decoding.decode(run, f"the signal `{name}`", content_type, body, type, decoding.Signal(name, number))
 
 
 def _encode(value: Any, what: str) -> codecs.Encoded:

@@ -14,10 +14,10 @@ MAX_CYCLE_FILES = 5
 
 # From the bottom up. A module belongs to its longest prefix, and to the application's API if it has none.
 LAYERS = {
-    "values": "codecs durations errors hooks interactive masking retry roles tracebacks tracing worker.undo client.models client.rollbacks "
-    "client.apps_pb2",
+    "values": "codecs durations errors hooks interactive masking retry roles source_files tracebacks tracing worker.undo "
+    "client.models client.rollbacks client.apps_pb2",
     "transport": "worker.transport",
-    "replay": "worker.replay",
+    "replay": "worker.replay worker.released.lines",
     "steps": "worker.steps worker.released",
     "diagnostics": "worker.diagnostics",
     "api": "",

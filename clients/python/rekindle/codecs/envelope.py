@@ -23,8 +23,8 @@ Body = bytes | bytearray
 Part = bytes | bytearray | memoryview
 Encoded = tuple[str, Sequence[Part]]
 """A content type and the pieces of the body. The pieces may share memory with the encoded value."""
-Substitute = Callable[[Any], Callable[[], Any] | None]
-"""Given a value that cannot be encoded, returns a call that yields it in another process, if there is one."""
+Substitute = Callable[[Any], Callable[[], Any] | str | None]
+"""Given a value that cannot be encoded, returns a call that yields it in another process, a placeholder, or None."""
 
 _ALIGNMENT = 16
 _USER_DEFINED = 2
@@ -121,14 +121,24 @@ class Writer:
         """Returns the envelope, or plain JSON if the document has no placeholders."""
         if not self.tags:
             return JSON, (document,)
-        padding = bytes(-(4 + len(document)) % _ALIGNMENT)
-        return content_type, [len(document).to_bytes(4, "big") + document + padding, *self._parts]
+        return content_type, assemble(document, self._parts)
+
+
+def split(body: Part) -> tuple[bytes, memoryview]:
+    """Returns the document of an envelope, and its buffers."""
+    end = 4 + int.from_bytes(body[:4], "big")
+    return bytes(body[4:end]), memoryview(body)[end + -end % _ALIGNMENT :]
+
+
+def assemble(document: bytes, buffers: Sequence[Part]) -> list[Part]:
+    """The inverse of `split`."""
+    padding = bytes(-(4 + len(document)) % _ALIGNMENT)
+    return [len(document).to_bytes(4, "big") + document + padding, *buffers]
 
 
 def read(body: Part, kinds: Mapping[str, Callable[..., Any]]) -> Any:
     """Parses an envelope. `kinds` builds values from the fields of placeholders other than buffers and numbers."""
-    end = 4 + int.from_bytes(body[:4], "big")
-    buffers = memoryview(body)[end + -end % _ALIGNMENT :]
+    text, buffers = split(body)
 
     def build(document: dict[str, Any]) -> Any:
         if TAG not in document:
@@ -144,7 +154,7 @@ def read(body: Part, kinds: Mapping[str, Callable[..., Any]]) -> Any:
             raise ValueError("a buffer is truncated")
         return _BUFFERS[kind](data, *rest)
 
-    return json.loads(bytes(body[4:end]), object_hook=build)
+    return json.loads(text, object_hook=build)
 
 
 def _describe(dtype: Any) -> Any:

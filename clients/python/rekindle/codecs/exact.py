@@ -19,7 +19,7 @@ from ..errors import PayloadError, summary
 from . import custom, envelope, exceptions, generics, sets
 from .custom.codec import Codec
 from .envelope import JSON, TAG, Body, Encoded, Substitute, Writer
-from .fields import absent, complete, complete_model, complete_tuple
+from .fields import absent, complete, complete_model, complete_tuple, undeclared
 from .plain import TEXT_TYPES, lineage, unsupported
 from .references import Rebuilt, name_of, resolve, variable_of
 
@@ -100,7 +100,7 @@ def _walk(value: Any, writer: Writer) -> Any:
     except PayloadError:
         if writer.substitute is None or (call := writer.substitute(value)) is None:
             raise
-    return _walk(Rebuilt(call), writer)
+    return call if isinstance(call, str) else _walk(Rebuilt(call), writer)
 
 
 def _noted(tag: dict[str, Any], writer: Writer, **notes: Any) -> Any:
@@ -210,7 +210,7 @@ def _attributes(value: Any) -> dict[str, Any]:
 def _dataclass(value: Any, writer: Writer) -> Any:
     attributes = _attributes(value)
     tag = writer.tag("object", name_of(type(value)), _walk(attributes, writer))
-    return _noted(tag, writer, unset=absent(type(value), attributes))
+    return _noted(tag, writer, unset=absent(type(value), attributes) + undeclared(type(value), attributes))
 
 
 def _model(value: Any, writer: Writer) -> Any:
@@ -235,7 +235,7 @@ def _exception(error: BaseException, writer: Writer) -> Any:
 
 def _custom(codec: Codec, value: Any, writer: Writer) -> Any:
     # A saved call uses the process's own table or generator, and not a copy.
-    if codec.assign is not None and writer.substitute is not None and (call := writer.substitute(value)):
+    if codec.assign is not None and writer.substitute is not None and callable(call := writer.substitute(value)):
         return _walk(Rebuilt(call), writer)
     return writer.tag("codec", codec.name, _walk(codec.encode(value), writer))
 
@@ -330,7 +330,9 @@ def _object(name: str, attributes: dict[str, Any], unset: Collection[str] = ()) 
     cls = resolve(name)
     value = cls.__new__(cls)
     for attribute, item in complete(cls, attributes, unset).items():
-        object.__setattr__(value, attribute, item)
+        # A class with slots has no place for a field that has been removed.
+        if hasattr(value, "__dict__") or hasattr(cls, attribute):
+            object.__setattr__(value, attribute, item)
     return value
 
 

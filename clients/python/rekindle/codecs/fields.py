@@ -1,6 +1,7 @@
 """Fits a recorded value to a class that has gained fields since: each gets its default, or the value is refused.
 
-A record notes the fields that its value lacked from the start as `unset`. Those stay absent.
+A record notes the fields that its value lacked from the start as `unset`. Those stay absent. With a leading `+`, that
+note also lists the attributes that never were fields.
 """
 
 from __future__ import annotations
@@ -9,8 +10,10 @@ import contextlib
 import dataclasses
 import inspect
 from collections.abc import Callable, Collection, Sequence
-from functools import lru_cache, partial
+from contextvars import ContextVar
+from functools import cached_property, lru_cache, partial
 from typing import Any
+from zlib import crc32
 
 from ..errors import PayloadError
 
@@ -19,9 +22,37 @@ _UNSTABLE_CALLS = frozenset(
     {"now", "utcnow", "today", "time", "time_ns", "strftime", "choice", "randint", "randrange", "getpid", "gethostname"}
 )
 
+LOSS_PREFIX = "lost/"
+
+accepted_losses: ContextVar[Collection[str]] = ContextVar("rekindle_accepted_losses", default=())
+"""Has the key of each `FieldLost` that an operator has accepted for the running role."""
+
 
 class ClassChanged(PayloadError):
     """A recorded value does not fit the present definition of its class."""
+
+
+class FieldLost(ClassChanged):
+    """A recorded field has no place in its class, and a new one would take its default. That is how a rename looks."""
+
+    def __init__(self, class_name: str, lost: Sequence[str], added: Sequence[str]) -> None:
+        super().__init__(
+            f"a recorded `{class_name}` would lose its field `{'`, `'.join(lost)}`, and `{'`, `'.join(added)}` would take "
+            "its default: if that is a rename, keep the old field, or name it in a pydantic `validation_alias`; "
+            "otherwise continue with `rekindle session resume --accept-changes`"
+        )
+        self.key = f"{LOSS_PREFIX}{crc32(ascii((class_name, sorted(lost), sorted(added))).encode()):x}"
+
+
+def aliases(field: Any) -> list[str]:
+    """The keys besides its name from which pydantic reads a field."""
+    alias = getattr(field, "validation_alias", None) or getattr(field, "alias", None)
+    return [getattr(choice, "path", [choice])[0] for choice in getattr(alias, "choices", [alias]) if choice]
+
+
+def undeclared(cls: Any, attributes: Collection[str]) -> list[str]:
+    """The notes for the attributes of a dataclass that are not among its fields."""
+    return [f"+{name}" for name in attributes if name not in cls.__dataclass_fields__]
 
 
 def absent(cls: type, attributes: Collection[str]) -> list[str]:
@@ -36,11 +67,20 @@ def complete(
     added = [name for name in _declared(cls) if name not in attributes and name not in unset]
     if not added:
         return attributes
-    if not dataclasses.is_dataclass(cls) and not _model_fields(cls):
-        return attributes | _constructed(cls, attributes, arguments, added)
+    lost = [name for name in attributes if f"+{name}" not in unset and _was_field(cls, name)]
+    if not dataclasses.is_dataclass(cls) and not model_fields(cls):
+        constructed = _constructed(cls, attributes, arguments, added)
+        kept = [repr(value) for value in constructed.values()]
+        _refuse_loss(cls, [name for name in lost if repr(attributes[name]) not in kept], list(constructed))
+        return attributes | constructed
     values = dict(attributes)
+    if lost and model_fields(cls):
+        values = _migrated(cls, values, lost, added)
+        lost = [name for name in lost if name in values]
+        added = [name for name in added if name not in values]
     for name in added:
-        values |= _model_default(cls, name, values) if name in _model_fields(cls) else _dataclass_default(cls, name)
+        values |= _model_default(cls, name, values) if name in model_fields(cls) else _dataclass_default(cls, name)
+    _refuse_loss(cls, lost, [name for name in added if name in values])
     # pydantic writes fields in the order of the attributes.
     return {name: values[name] for name in _declared(cls) if name in values} | values
 
@@ -55,7 +95,7 @@ def complete_model(cls: Any, state: Any, unset: Collection[str] | None) -> Any:
             attributes[name] = _validated(cls, name, extra.pop(name))
     if unset is None:
         # `model_construct` may have left them out.
-        unset = [name for name, field in _model_fields(cls).items() if _is_required(field)]
+        unset = [name for name, field in model_fields(cls).items() if _is_required(field)]
     state["__dict__"] = complete(cls, attributes, unset)
     key = "__pydantic_private__" if hasattr(cls, "model_fields") else "__private_attribute_values__"
     for name, private in cls.__private_attributes__.items():
@@ -74,7 +114,37 @@ def complete_tuple(cls: Any, items: list[Any], names: Sequence[str] | None) -> l
     for name in cls._fields:
         if name not in values:
             raise _required(cls, name)
+    if names is not None and tuple(names) != cls._fields:
+        _refuse_loss(cls, [it for it in names if it not in cls._fields], [it for it in cls._fields if it not in names])
     return [values[name] for name in cls._fields]
+
+
+def _refuse_loss(cls: type, lost: list[str], added: list[str]) -> None:
+    if lost and added and (loss := FieldLost(cls.__name__, lost, added)).key not in accepted_losses.get():
+        raise loss
+
+
+def _was_field(cls: Any, name: str) -> bool:
+    """Whether a recorded attribute is neither a field of the class, nor something else that the class still sets."""
+    if name in _declared(cls) or name.startswith("__") or isinstance(getattr(cls, name, None), cached_property):
+        return False
+    methods = (vars(base).get(method) for base in cls.__mro__ for method in ("__init__", "__post_init__"))
+    codes = [method.__code__ for method in methods if inspect.isfunction(method)]
+    return not any(name in (*code.co_names, *code.co_consts) for code in codes)
+
+
+def _migrated(cls: Any, values: dict[str, Any], lost: list[str], added: list[str]) -> dict[str, Any]:
+    """Moves recorded values to the fields that a model's aliases and validators give them."""
+    for name in added:
+        if source := next((alias for alias in aliases(model_fields(cls)[name]) if alias in lost and alias in values), None):
+            values[name] = _validated(cls, name, values.pop(source))
+    lost = [name for name in lost if name in values]
+    with contextlib.suppress(Exception):
+        if lost and cls.__pydantic_decorators__.model_validators:
+            model = cls.model_validate(dict(values))
+            filled = {name: getattr(model, name) for name in added if name in model.model_fields_set - set(values)}
+            return {name: it for name, it in values.items() if name not in lost or len(filled) < len(lost)} | filled
+    return values
 
 
 @lru_cache(maxsize=1024)
@@ -82,14 +152,15 @@ def _declared(cls: Any) -> tuple[str, ...]:
     if dataclasses.is_dataclass(cls):
         return tuple(field.name for field in dataclasses.fields(cls))
     optional = (parameter.name for parameter in _parameters(cls) if parameter.default is not parameter.empty)
-    return tuple(_model_fields(cls) or optional)
+    return tuple(model_fields(cls) or optional)
 
 
 def _parameters(cls: Any) -> list[inspect.Parameter]:
     return list(inspect.signature(cls.__init__).parameters.values())[1:] if inspect.isfunction(cls.__init__) else []
 
 
-def _model_fields(cls: Any) -> Any:
+def model_fields(cls: Any) -> Any:
+    """The fields of a pydantic model or dataclass by name. Other classes have none."""
     holders = ("__pydantic_fields__", "model_fields", "__fields__")
     return next((getattr(cls, holder) for holder in holders if hasattr(cls, holder)), {})
 
@@ -112,7 +183,7 @@ def _dataclass_default(cls: Any, name: str) -> dict[str, Any]:
 
 
 def _model_default(cls: Any, name: str, values: dict[str, Any]) -> dict[str, Any]:
-    field = _model_fields(cls)[name]
+    field = model_fields(cls)[name]
     if _is_required(field):
         raise _required(cls, name)
     make = field.default_factory or field.get_default
@@ -128,7 +199,7 @@ def _model_default(cls: Any, name: str, values: dict[str, Any]) -> dict[str, Any
 def _validated(cls: Any, name: str, value: Any) -> Any:
     from pydantic import TypeAdapter
 
-    return TypeAdapter(_model_fields(cls)[name].rebuild_annotation()).validate_python(value)
+    return TypeAdapter(model_fields(cls)[name].rebuild_annotation()).validate_python(value)
 
 
 def _constructed(cls: Any, attributes: dict[str, Any], arguments: Sequence[Any], added: list[str]) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from types import ModuleType
 from typing import Any
 
 from ..errors import PayloadError
+from ..source_files import is_own
 
 # Python 3.13 alone defines the path classes in a private module.
 _PUBLIC_MODULES = {"pathlib._local": "pathlib"}
@@ -40,7 +41,7 @@ def name_of(target: Any) -> str:
     module = str(getattr(target, "__module__", None))
     name = f"{_PUBLIC_MODULES.get(module, module)}:{getattr(target, '__qualname__', None)}"
     try:
-        if resolve(name) is target:
+        if _import(name) is target:
             return name
     except PayloadError:
         pass
@@ -62,7 +63,20 @@ def variable_of(instance: Any) -> str | None:
 
 
 def resolve(name: str) -> Any:
-    """The inverse of `name_of` and `variable_of`."""
+    """The inverse of `name_of` and `variable_of`. Follows a class to another module of the app, if only one defines it."""
+    try:
+        return _import(name)
+    except PayloadError:
+        path = name.partition(":")[2]
+        outermost = path.partition(".")[0]
+        members = ((key, vars(it).get(outermost)) for key, it in sys.modules.copy().items() if it and is_own(it))
+        homes = [key for key, member in members if isinstance(member, type) and member.__module__ == key]
+        if len(homes) != 1:
+            raise
+    return _import(f"{homes[0]}:{path}")
+
+
+def _import(name: str) -> Any:
     local = local_objects.get()
     if local and name in local:
         return local[name]
@@ -72,7 +86,9 @@ def resolve(name: str) -> Any:
         for attribute in path.split("."):
             target = getattr(target, attribute)
     except (ImportError, AttributeError) as error:
-        raise PayloadError(f"a recorded value refers to `{name}`, which cannot be imported: {error}") from None
+        raise PayloadError(
+            f"a recorded value refers to `{name}`, which cannot be imported: {error}; keep that name as an alias"
+        ) from None
     return target
 
 

@@ -61,7 +61,8 @@ def _visit(document: Any, value: Any, classes: tuple[Any, ...], shapes: set[Shap
         shapes.add(_without_migrated(shape, value) if shape.defaulted else shape)
         for key, field in nested:
             decoded = value.get(field.name) if type(value) is dict else getattr(value, field.name, None)
-            _visit(document[key], decoded, field.classes, shapes)
+            is_generic = any(isinstance(it, typing.TypeVar) for it in field.classes)
+            _visit(document[key], decoded, field.classes + classes * is_generic, shapes)
 
 
 @lru_cache(maxsize=1024)

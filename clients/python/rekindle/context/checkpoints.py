@@ -131,6 +131,7 @@ class Checkpoints(Base):
             state, directory = None, await directories.pack(state)
             if not run.can_checkpoint():
                 return
+        self._steps.compensations = [compensation.as_recorded(run) for compensation in self._steps.compensations]
         compensations = [compensation.for_checkpoint(run) for compensation in self._steps.compensations]
         content_type, parts = progress.save(state, directory, compensations, run.now_ms)
         size = codecs.size((content_type, parts))

@@ -73,7 +73,7 @@ class Children(Base):
         _, end = children.request(run, name, input, key, timeout, sizes, priority, started=False, finished=True)
         assert end is not None
         try:
-            return children.decode(await end, type)
+            return children.decode(run, await end, type)
         except asyncio.CancelledError:
             self._run.tasks.note_cancelled_call()
             raise

@@ -123,7 +123,7 @@ class Steps(Base):
         if timeout is not None:
             call.timeout = seconds(timeout)
         if compensate is not None:
-            call.compensation = Compensation(call.key, name, compensate, args, 0, "", b"", undo_keywords)
+            call.compensation = Compensation(call.key, name, compensate, args, 0, "", b"", undo_keywords, fn)
         step = Step(self._steps, call)
         try:
             return await call.answer

@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from .. import codecs, hooks, tracing
 from ..codecs import Body, Encoded, failures
-from ..codecs.fields import ClassChanged
+from ..codecs.fields import LOSS_PREFIX, ClassChanged, accepted_losses
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary, terminal_error
 from ..roles import Role
 from .diagnostics import mistakes
 from .released import hash_order
+from .replay import decoding
 from .replay.cancellation import Cancellation
 from .replay.mailbox import Delivery
 from .replay.observation import Observation, describe, log_failure
@@ -68,6 +69,8 @@ class Instance:
         context = host.context.copy()
         context.run(current_instance.set, self)
         context.run(current_run.set, run)
+        if losses := run.memos.with_prefix(LOSS_PREFIX):
+            context.run(accepted_losses.set, losses)
         self._main = context.run(asyncio.Task, self._live(input, checkpoint), loop=run.loop)
 
     # Frames from the agent
@@ -131,8 +134,8 @@ class Instance:
         elif (step := self.steps.pending.get(header.get("request", 0))) is not None:
             try:
                 step.receive(kind, header, body)
-            except ClassChanged as error:
-                self._diverge(f"{step.call.place}: the outcome of step `{step.call.name}` does not decode: {error}")
+            except Aborted:
+                return
             except mutations.Unrepeatable as error:
                 self._diverge(
                     f"{step.call.place}: step `{step.call.name}` changed an object that it was given, and the replay "
@@ -226,6 +229,9 @@ class Instance:
             failure = error
         if failure is not None or self._observation is not None:
             self._observe_end(failure)
+        if isinstance(failure, ClassChanged):
+            # An adapter has decoded a record of its own.
+            decoding.stop(self.run, "a recorded value", failure)
         if self.link.is_aborted:
             raise Aborted
         terminal = None if failure is None else terminal_error(failure)
@@ -280,25 +286,20 @@ class Instance:
 
     async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
         role = self._role()
-        try:
-            arguments = role.arguments(self.run.start.get("content_type", ""), input)
-        except PayloadError as error:
-            raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
+        self.run.role = role
+        self.run.progress.is_restored = checkpoint is not None
         self.run.progress.source = role.source
         self._prepare_matching(role)
-        restored = None
-        if checkpoint is not None:
-            restored, saved, self.run.now_ms = self.run.progress.restore(*checkpoint)
-            compensations = (Compensation(*fields) for fields in saved)
-            self.steps.compensations = [it if it.has_residents else it.unpacked() for it in compensations]
-        if self._adopted:
-            known = {compensation.order for compensation in self.steps.compensations}
-            self.steps.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]
-            self._adopted = ()
+        restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
         if self.run.start.get("undo") == "only":
             self._start_span()
             return _NO_VALUE
-        self._in_role, self.run.role = True, role
+        decode = partial(decoding.decode, self.run, decoding.INPUT)
+        try:
+            arguments = role.arguments(self.run.start.get("content_type", ""), input, decode)
+        except PayloadError as error:
+            raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
+        self._in_role = True
         self.run.tasks.record_timer = partial(timers.record_cancellation, self.run, self.steps)
         try:
             self.run.loaded = await self._host.loader.load(role.name)
@@ -310,7 +311,8 @@ class Instance:
             self.run.cursor.begin()
             if self._app.role_hooks:
                 self._observation = Observation(self._app.role_hooks, describe(self.run), self.link.warn_once)
-            value = await role.function(self.context, *arguments)
+            self.run.progress.main = main = role.function(self.context, *arguments)
+            value = await main
         finally:
             self._in_role, self.run.tasks.record_timer = False, None
         if role is not self._app.first_role:
@@ -329,6 +331,21 @@ class Instance:
             self.link.write(f'{{"type":"memo","key":"code","value":"{run.resources.code}"}}')
         if run.resources.lease is not None and (on_change is None or run.has_unsigned):
             hash_order.watch(run.tasks, role)
+
+    def _restore(self, checkpoint: tuple[str, Body] | None) -> Any:
+        """Registers the compensations of the steps that the role does not replay, and returns `ctx.restored`."""
+        restored, what = None, "the checkpoint"
+        try:
+            if checkpoint is not None:
+                restored, saved, self.run.now_ms = self.run.progress.restore(*checkpoint)
+                self.steps.compensations = [Compensation.restore(self.run, fields) for fields in saved]
+            what = "a saved compensation"
+            known = {compensation.order for compensation in self.steps.compensations}
+            self.steps.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]
+        except PayloadError as error:
+            decoding.stop(self.run, what, error)
+        self._adopted = ()
+        return restored
 
     def _start_span(self) -> None:
         if tracing.has_provider():

@@ -21,6 +21,8 @@ from ..codecs.references import name_of
 from ..errors import PayloadError
 
 MARK = ";undo="
+INCOMPLETE_MARK = ";arguments="
+"""Replaces `MARK` if the description lacks values, so that only the role that replays the step can use it."""
 _MAX_BYTES = 1 << 20
 _MAX_DEPTH = 8
 
@@ -65,7 +67,7 @@ def attach(outcome: Encoded, function: Any, arguments: tuple[Any, ...], keywords
     return attach_encoded(outcome, exact.encode((for_level_6(function), arguments, keywords)))
 
 
-def attach_encoded(outcome: Encoded, encoded: Encoded) -> Encoded:
+def attach_encoded(outcome: Encoded, encoded: Encoded, mark: str = MARK) -> Encoded:
     """Adds a compensation's encoded function, arguments and keywords to an outcome.
 
     Raises:
@@ -73,12 +75,12 @@ def attach_encoded(outcome: Encoded, encoded: Encoded) -> Encoded:
     """
     content_type, body = codecs.join(codecs.check_size(encoded, "it", _MAX_BYTES))
     description = content_type.encode() + b"\n" + body
-    return f"{outcome[0]}{MARK}{len(description)}", [*outcome[1], description]
+    return f"{outcome[0]}{mark}{len(description)}", [*outcome[1], description]
 
 
 def detach(content_type: str, body: Body) -> tuple[str, Body, Body]:
     """Returns the content type and body without the description, and the description."""
-    inner, _, length = content_type.partition(MARK)
+    inner, _, length = content_type.partition(MARK if MARK in content_type else INCOMPLETE_MARK)
     if not length or length == "0":
         return inner, body, b""
     return inner, body[: -int(length)], body[-int(length) :]

@@ -1,4 +1,4 @@
-"""Tells whether a role's code repeats what an earlier instance has done. Only logs and hooks depend on it."""
+"""Tells whether a role's code repeats what an earlier instance has done."""
 
 from __future__ import annotations
 
@@ -22,8 +22,11 @@ class Cursor:
         self._start = start
         self._answers: int = trace.get("replayed", 0)
         self._waited = bool(trace.get("waited"))
+        self.follows_wait = self._waited and "recovery" not in start
+        """The last instance has handled every recorded answer, and has left its worker in good order."""
+        self.has_past = self._waited or bool(start.get("replay"))
         self._is_copy = bool(start.get("replica") or trace.get("trial"))
-        self._has_progressed = False
+        self.has_progressed = False
         self._repeated: Lines = {}
         self.is_replaying = False
         self.needs_frames = True
@@ -45,7 +48,7 @@ class Cursor:
             self._answers -= 1
             self.is_replaying = self._is_copy or self._waited or self._answers > 0
         elif kind in _ANSWERS or kind == "run" or (kind == "cancel" and not self._answers):
-            self._answers, self.is_replaying, self._has_progressed = 0, self._is_copy, True
+            self._answers, self.is_replaying, self.has_progressed = 0, self._is_copy, True
             self.needs_frames = False
             if self.lines or self._repeated:
                 self.lines, self._repeated = {}, {}
@@ -65,5 +68,5 @@ class Cursor:
             if len(_before_failure) > _REMEMBERED_FAILURES:
                 del _before_failure[next(iter(_before_failure))]
         cause = self._start.get("recovery", {}).get("cause", "")
-        is_repeated = not self._has_progressed and f" raised {type(error).__name__}" in cause
+        is_repeated = not self.has_progressed and f" raised {type(error).__name__}" in cause
         return not (self._is_copy or is_repeated or (self.is_replaying and self._start.get("stopping")))

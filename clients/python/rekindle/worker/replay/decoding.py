@@ -1,14 +1,16 @@
 """Decodes the payloads that a role receives, and stops a replay that reads one differently than the first run did.
 
-Most payloads fit their types exactly, and cost nothing. A first decoding leaves a memo only if it refuses a payload,
-ignores a key or gives a field its default. A replay that finds no memo therefore knows that none of that happened.
+A role stores one memo when it first decodes by a type. After that, a first decoding leaves a memo only if it refuses a
+payload, ignores a key or gives a field its default, so a replay that finds none knows that none of that happened.
+Without the first memo, an earlier release has run the role. The replay then counts as the first decoding.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from itertools import count, takewhile
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 from zlib import crc32
 
 from ... import codecs
@@ -16,6 +18,7 @@ from ...codecs import Body, annotated, plain, shapes
 from ...codecs.fields import FieldLost
 from ...codecs.shapes import Shape
 from ...errors import PayloadError, printable
+from .scope import current_run
 
 if TYPE_CHECKING:
     from .run import RoleRun
@@ -23,35 +26,58 @@ if TYPE_CHECKING:
 INPUT = "the input"
 
 _PREFIX = "read/"
+_COMPLETE = "read"
+_ENTRY_BYTES = 32
 _MAX_BYTES = 48 << 10
 """Beyond this share of a role's memos, payloads of a kind that needs more are no longer checked."""
 _MAX_NAMES = 500
 
 
-def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: Any, signal: int | None = None) -> Any:
-    """Like `codecs.decode`. `what` names the payload, and `signal` is its number if it is a signal.
+class Signal(NamedTuple):
+    """Identifies a signal, request or callback."""
+
+    name: str
+    number: int
+
+
+def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: Any, signal: Signal | None = None) -> Any:
+    """Like `codecs.decode`. `what` names the payload.
 
     Raises:
         PayloadError: It does not decode, and never has.
     """
-    identity = "" if signal is None else str(signal)
+    identity = "" if signal is None else str(signal.number)
     try:
         value = document = plain.parse(content_type, body)
         if annotation is not None:
             value = annotated.convert(document, annotation, body if content_type == codecs.JSON else None)
     except PayloadError as error:
-        refuse(run, what, body, error, _must_decode(run, what), identity)
-    if signal is not None and was_decoded(run, what) and run.memos.get(_refusal_key(what, body, identity)) is not None:
+        refuse(run, what, body, error, _must_decode(run, what, signal), identity)
+        raise
+    if signal is not None and _was_decoded(run, what) and run.memos.get(_refusal_key(what, body, identity)) is not None:
         raise PayloadError("it did not fit the type that the role expected when it arrived")
-    if annotation is not None and run.memos.is_supported:
-        for shape in shapes.find(document, value, annotation):
-            if shape.ignored or shape.defaulted or run.memos.are_incomplete:
+    if run.memos.is_supported:
+        found = shapes.find(document, value, annotation)
+        is_complete = _is_complete(run)
+        is_older = not is_complete and _was_decoded(run, what)
+        for shape in sorted(found):
+            if shape.ignored or shape.defaulted or is_older:
                 _compare(run, what, shape)
+        if not (is_complete or is_older) and (found or what != INPUT):
+            run.memos.put(_COMPLETE, "", lasting=True)
     return value
 
 
-def refuse(run: RoleRun, what: str, body: Body, error: PayloadError, is_replayed: bool, identity: str = "") -> NoReturn:
-    """Raises `error` if the first run has raised it too, or this is the first run. Otherwise stops the replay."""
+def decode_message(what: str, content_type: str, body: Body, annotation: Any) -> Any:
+    """Like `decode`. A message is decoded on first use, which may be in a step or a thread."""
+    run = current_run.get()
+    if run is None or run.link.is_closed or asyncio._get_running_loop() is not run.loop:
+        return codecs.decode(content_type, body, annotation)
+    return decode(run, what, content_type, body, annotation)
+
+
+def refuse(run: RoleRun, what: str, body: Body, error: PayloadError, is_replayed: bool, identity: str = "") -> None:
+    """Notes that a payload does not decode. Stops a replay, unless the first run has had an error too."""
     key = _refusal_key(what, body, identity)
     if run.memos.get(key) is None and not _is_unchecked(run, what):
         if is_replayed:
@@ -59,7 +85,6 @@ def refuse(run: RoleRun, what: str, body: Body, error: PayloadError, is_replayed
                 run.memos.dispute(key)
             stop(run, what, error)
         _remember(run, what, key, "refused")
-    raise error
 
 
 def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
@@ -69,19 +94,29 @@ def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
     run.link.stop_replay(printable(f"{what} no longer decodes as it did: {error}"))
 
 
-def was_decoded(run: RoleRun, what: str) -> bool:
-    """Whether an earlier instance has certainly got past this point, so that its memos are stored."""
-    if what == INPUT and run.is_restored:
+def _is_complete(run: RoleRun) -> bool:
+    return run.memos.get(_COMPLETE) is not None
+
+
+def _was_decoded(run: RoleRun, what: str) -> bool:
+    """Whether an earlier instance has got past this point, so that its memos are stored."""
+    if what == INPUT and (run.progress.is_restored or _is_complete(run)):
         return True
-    return not run.cursor.has_progressed and (run.is_behind() or run.cursor.follows_wait)
+    return not run.cursor.has_progressed and (run.cursor.follows_wait or not run.recorded.is_repeated(run.progress))
 
 
-def _must_decode(run: RoleRun, what: str) -> bool:
+def _must_decode(run: RoleRun, what: str, signal: Signal | None) -> bool:
     if what == INPUT:
-        # An input that does not decode ends the role before its first call, and then the session.
-        has_run = run.cursor.has_past and not run.start.get("stopping")
-        return run.is_restored or run.is_behind() or has_run
-    return run.memos.is_supported and not run.memos.are_incomplete and was_decoded(run, what)
+        # An input that does not decode ends the role before its first call, and then stops the session.
+        if run.start.get("stopping"):
+            return run.progress.is_restored or _is_complete(run) or not run.recorded.is_repeated(run.progress)
+        return run.cursor.has_past or _was_decoded(run, what)
+    if not (run.memos.is_supported and _was_decoded(run, what)):
+        return False
+    if _is_complete(run):
+        return True
+    # A role that has skipped a signal has waited for another of that name.
+    return signal is not None and not run.start.get("stopping") and not run.recorded.may_await(f"signal/{signal.name}")
 
 
 def _compare(run: RoleRun, what: str, shape: Shape) -> None:
@@ -91,10 +126,10 @@ def _compare(run: RoleRun, what: str, shape: Shape) -> None:
     own = f"{_digests(shape.ignored)}/{_digests(shape.defaulted)}"
     if own in readings or _is_unchecked(run, what):
         return
-    if was_decoded(run, what):
+    if _was_decoded(run, what):
         losses = [_loss(shape, reading) for reading in readings or ["/"]]
         loss = losses[0] if all(losses) else None
-        if readings or not run.memos.are_incomplete:
+        if readings or _is_complete(run):
             if loss is not None and run.memos.get(loss.key) is None:
                 stop(run, what, loss)
             return
@@ -116,7 +151,8 @@ def _loss(shape: Shape, reading: str) -> FieldLost | None:
 
 def _remember(run: RoleRun, what: str, key: str, value: str | None) -> None:
     if run.memos.is_supported:
-        if value is None or run.memos.size(_PREFIX) > _MAX_BYTES:
+        size = sum(_ENTRY_BYTES + len(its) + len(text) for its, text in run.memos.with_prefix(_PREFIX).items())
+        if value is None or size > _MAX_BYTES:
             key, value = _unchecked_key(what), "unchecked"
             run.link.warn_once(f"{what} has had too many different shapes: a replay no longer checks how it decodes")
         run.memos.put(key, value, lasting=True)

@@ -22,6 +22,10 @@ class Memos:
         """The value that an earlier instance has stored, or a lasting one of this instance."""
         return self._values.get(key)
 
+    def with_prefix(self, prefix: str) -> dict[str, str]:
+        """Those that `get` returns for the keys with a prefix."""
+        return {key: value for key, value in self._values.items() if key.startswith(prefix)}
+
     def put(self, key: str, value: str, lasting: bool = False) -> None:
         """Stores a value until the role's next checkpoint or, with `lasting`, until the session ends."""
         if self.is_supported and key not in self._values:

@@ -42,6 +42,10 @@ class Recorded:
         """The role's cleanup does not return to the requests that were open."""
         self._keys = []
 
+    def may_await(self, name: str) -> bool:
+        """Whether a request of this name may be among those that are still to be repeated."""
+        return self.answers > 0 or any(f"/{name}/" in key for key in self._keys)
+
     def is_repeated(self, progress: Progress) -> bool:
         """Whether the role has made every recorded request again."""
         return max(self.answers, self.outputs, self._sends) <= 0 and all(map(progress.has_passed, self._keys))

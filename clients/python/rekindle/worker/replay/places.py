@@ -62,3 +62,13 @@ def site() -> Site:
             frames.append((file, frame.f_code.co_name, frame.f_lineno))
         frame = frame.f_back
     return tuple(frames[::-1])
+
+
+def suspended(coroutine: Any) -> Site:
+    """The app's frames in which a coroutine waits. It has none while it runs."""
+    frames = []
+    while (frame := getattr(coroutine, "cr_frame", None)) is not None and not coroutine.cr_running:
+        if not (file := frame.f_code.co_filename).startswith(_RUNTIME):
+            frames.append((file, frame.f_code.co_name, frame.f_lineno))
+        coroutine = coroutine.cr_await
+    return tuple(frames)

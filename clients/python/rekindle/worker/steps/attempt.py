@@ -389,6 +389,7 @@ class Attempt:
             try:
                 encoded = call.compensation.describe(run, encoded)
             except PayloadError as refusal:
+                encoded = call.compensation.describe_storable(run, encoded)
                 if run.start["undo"] != "try":
                     run.link.warn_once(
                         f"{call.place}: step `{call.name}` cannot be compensated after a rollback or a branch of the "

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
 from ...codecs import Body, Encoded, exact
+from ...codecs.fields import FieldLost
 from ...errors import PayloadError, UsageError
 from .. import undo
+from ..replay import decoding
 from ..replay.run import RoleRun
 from ..transport import Header
-from . import mutations
-from .packing import Packed, pack
+from . import mutations, snapshots
+from .packing import OMITTED, Packed, fits, pack, pack_storable
+
+_SAVED_FIELDS = 8
+_MAX_SPARE_BYTES = 1024
+"""An argument that the compensation does not take is stored up to this size, because a later release may take it."""
 
 
 class Compensation(NamedTuple):
@@ -28,6 +35,28 @@ class Compensation(NamedTuple):
     content_type: str
     body: bytes
     keywords: dict[str, Any] = {}
+    step: Callable[..., Any] | None = None
+    description: bytes = b""
+    """From the step's outcome. While it is set, the function and the arguments are the live ones."""
+
+    @classmethod
+    def restore(cls, run: RoleRun, fields: tuple[Any, ...]) -> Compensation:
+        """The inverse of `for_checkpoint`.
+
+        Raises:
+            PayloadError: It no longer decodes.
+        """
+        saved = cls(*fields)
+        if saved.has_residents:
+            return saved
+        saved = saved.unpacked()
+        is_blank = run.progress.has_blank_arguments and saved.arguments and all(it is None for it in saved.arguments)
+        if is_blank and not (run.progress.is_source_unchanged and saved._parameters()[1]):
+            saved = saved._replace(arguments=(OMITTED,) * len(saved.arguments))
+        # A local function of release 0.3 has no signature under another version of Python, and may never be needed.
+        if not isinstance(saved.function, undo.LocalFunction):
+            saved.recorded_arguments(run)
+        return saved
 
     @classmethod
     def adopt(cls, header: Header, outcome: Body) -> Compensation:
@@ -51,25 +80,59 @@ class Compensation(NamedTuple):
         function, arguments, keywords = self.function.unpack()
         return self._replace(function=function, arguments=arguments, keywords=keywords)
 
+    def as_recorded(self, run: RoleRun) -> Compensation:
+        """Returns it with the values that it had when its step ended, or stops the replay."""
+        if not self.description:
+            return self
+        consent = f"live/{self.name}"
+        names = snapshots.parameters(self.step, len(self.arguments))
+        try:
+            result = self.content_type, self.body
+            snapshot = snapshots.Snapshot(run, self.description, result, is_strict=run.memos.get(consent) is None)
+            function, keywords = snapshot.function(self.function), snapshot.keywords(self.keywords)
+            read = snapshot.argument if self._replace(function=function)._parameters()[1] else snapshot.spare_argument
+            arguments = tuple(read(it, at, names) for at, it in enumerate(self.arguments))
+        except PayloadError as error:
+            if not isinstance(error, FieldLost):
+                run.memos.dispute(consent)
+            decoding.stop(run, f"the compensation of step `{self.name}`", error)
+        return self._replace(function=function, arguments=arguments, keywords=keywords, description=b"")
+
     def describe(self, run: RoleRun, outcome: Encoded) -> Encoded:
         """Returns the step's outcome in the form that `adopt` takes.
 
         Raises:
             PayloadError: Another process could not run the compensation.
         """
-        arguments = self._needed_arguments()
+        arguments = self._stored_arguments(run)
         if not run.has_ledger:
             return undo.attach(outcome, self.function, arguments, self.keywords)
         packed = pack(run, self.function, arguments, self.keywords)
-        if packed.has_residents:
-            return undo.attach_encoded(outcome, exact.encode((packed, (), {})))
-        return undo.attach_encoded(outcome, (packed.content_type, (packed.body,)))
+        content_type, parts = exact.encode((packed, (), {})) if packed.has_residents else (packed.content_type, [packed.body])
+        return undo.attach_encoded(outcome, (content_type, [*parts, snapshots.trailer(run, self.step, len(arguments))]))
 
-    def recorded_arguments(self) -> tuple[Any, ...]:
-        """Returns the positional arguments that undo the recorded result."""
+    def describe_storable(self, run: RoleRun, outcome: Encoded) -> Encoded:
+        """Adds the values that can be stored to the outcome, if `describe` has refused others."""
+        with contextlib.suppress(PayloadError):
+            if run.memos.is_supported:
+                content_type, parts = pack_storable(self.function, self._stored_arguments(run), self.keywords)
+                parts = [*parts, snapshots.trailer(run, self.step, len(self.arguments))]
+                return undo.attach_encoded(outcome, (content_type, parts), undo.INCOMPLETE_MARK)
+        return outcome
+
+    def recorded_arguments(self, run: RoleRun) -> tuple[Any, ...]:
+        """Returns the positional arguments that undo the recorded result. Stops the replay if one was not stored."""
         takes_result, takes_arguments = self._parameters()
         result = (exact.decode(self.content_type, self.body),) if takes_result else ()
-        return result + (self.arguments if takes_arguments else ())
+        if not takes_arguments:
+            return result
+        if any(map(_is_omitted, self.arguments)) and run.memos.get(consent := f"omitted/{self.name}") is None:
+            run.memos.dispute(consent)
+            run.link.stop_replay(
+                f"the compensation of step `{self.name}` now takes the step's arguments, which were not stored: give its "
+                "new parameters defaults, or pass None for them with `rekindle session resume --accept-changes`"
+            )
+        return result + tuple(None if _is_omitted(it) else it for it in self.arguments)
 
     def bind(self, result: Any) -> Callable[[], Any]:
         """Returns the call that undoes the step, given its result."""
@@ -83,22 +146,25 @@ class Compensation(NamedTuple):
         Raises:
             PayloadError: Another process could not run the compensation.
         """
-        arguments = self._needed_arguments()
+        arguments = self._stored_arguments(run)
         try:
             exact.encode((self.function, arguments, self.keywords))
-            return tuple(self._replace(arguments=arguments))
+            return tuple(self._replace(arguments=arguments))[:_SAVED_FIELDS]
         except PayloadError as error:
             problem = f"{error}; pass a top-level function, or a `functools.partial` of one"
         if run.has_ledger:
             try:
                 packed = pack(run, self.function, arguments, self.keywords)
-                return tuple(self._replace(function=packed, arguments=(), keywords={}))
+                return tuple(self._replace(function=packed, arguments=(), keywords={}))[:_SAVED_FIELDS]
             except PayloadError as error:
                 problem = f"{error}; it may use encodable values, `ctx`, `ctx.loaded` and global variables"
         raise PayloadError(f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {problem}")
 
-    def _needed_arguments(self) -> tuple[Any, ...]:
-        return self.arguments if self._parameters()[1] else (None,) * len(self.arguments)
+    def _stored_arguments(self, run: RoleRun) -> tuple[Any, ...]:
+        if not self.arguments or self._parameters()[1]:
+            return self.arguments
+        may_store = run.resources.settings.get("record_arguments", True)
+        return tuple(it if may_store and fits(it, _MAX_SPARE_BYTES) else OMITTED for it in self.arguments)
 
     def _parameters(self) -> tuple[bool, bool]:
         return _parameters(self.function, len(self.arguments), self.keywords) or (True, False)
@@ -128,6 +194,10 @@ def needed_keywords(
         f"step `{step}`: the compensation `{name}{signature}` cannot be called as `{name}(result, *args)` with the "
         f"step's {len(arguments)} positional arguments; bind its other parameters with `functools.partial`"
     )
+
+
+def _is_omitted(value: object) -> bool:
+    return type(value) is str and value == OMITTED
 
 
 def _parameters(function: Callable[..., Any], count: int, keywords: Iterable[str]) -> tuple[bool, bool] | None:

@@ -20,8 +20,8 @@ from zlib import crc32
 
 from ...codecs import exact
 from ...codecs.plain import lineage
+from ...source_files import is_own
 from ..replay.run import RoleRun
-from .mutations import is_own
 from .residents import Residents, closure
 
 VERSION = "py1"

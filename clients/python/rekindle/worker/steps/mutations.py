@@ -154,7 +154,7 @@ class _Comparison:
             kept = _common_prefix(before, after)
             if kept == len(before) == len(after) or (kind is _OBJECT and _holds_resource(after)):
                 continue
-            of_process = of_process or _with_members(self._process_state)
+            of_process = of_process or with_members(self._process_state)
             if id(value) not in of_process:
                 changed.append((value, kind, before, after, kept))
         changes, changed_ids = [], {id(it[0]) for it in changed}
@@ -254,7 +254,7 @@ def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loa
     return objects
 
 
-def _with_members(objects: dict[int, Any]) -> set[int]:
+def with_members(objects: dict[int, Any]) -> set[int]:
     """Adds the nearest members, such as `CLIENTS["mail"]`. Not the items of lists, which may be a log of arguments."""
     ids, pending = set(objects), deque(objects.values())
     limit = len(ids) + _MAX_PROCESS_OBJECTS

@@ -13,8 +13,14 @@ from typing import Any
 
 from ... import codecs
 from ...codecs import exact
+from ...codecs.envelope import Substitute
+from ...errors import PayloadError
 from ..replay.run import RoleRun
 from . import residents
+
+OMITTED = "\0omitted"
+"""Stands for a value that was not stored."""
+_MAX_VALUE_BYTES = 64 << 10
 
 
 @dataclass
@@ -58,6 +64,38 @@ def pack(run: RoleRun, function: object, *rest: object) -> Packed:
 
     content_type, body = codecs.join(exact.encode((function, *rest), substitute=substitute))
     return Packed(content_type, body, has_residents)
+
+
+def pack_storable(function: object, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> codecs.Encoded:
+    """Like `pack`, with `OMITTED` for each value that cannot be stored. Of a local function, it has only the values."""
+    from ...codecs import functions
+
+    seen: set[int] = set()
+
+    def substitute(value: Any) -> partial[Any] | str:
+        if not isinstance(value, FunctionType) or id(value) in seen:
+            return OMITTED
+        seen.add(id(value))
+        value = undecorated(value)
+        cells = dict.fromkeys(value.__code__.co_freevars, OMITTED) | dict(residents.closure(value))
+        defaults = {"__defaults__": value.__defaults__ or (), "__kwdefaults__": value.__kwdefaults__ or {}}
+        return partial(functions.build, "", "", "", None, {name: small(it) for name, it in cells.items()}, defaults)
+
+    def small(value: Any) -> Any:
+        if isinstance(value, partial):
+            return partial(value.func, *map(small, value.args), **{name: small(it) for name, it in value.keywords.items()})
+        return value if fits(value, _MAX_VALUE_BYTES, lambda _: OMITTED) else OMITTED
+
+    values = tuple(map(small, arguments)), {name: small(it) for name, it in keywords.items()}
+    return exact.encode((small(function), *values), substitute=substitute)
+
+
+def fits(value: object, limit_bytes: int, substitute: Substitute | None = None) -> bool:
+    """Whether a value can be encoded within a size."""
+    try:
+        return codecs.size(exact.encode(value, substitute=substitute)) <= limit_bytes
+    except PayloadError:
+        return False
 
 
 def undecorated(function: FunctionType) -> FunctionType:

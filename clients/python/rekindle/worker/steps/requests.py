@@ -50,7 +50,17 @@ class Request:
         self._residents = Residents(call.run, call.function)
         self._known: dict[int, tuple[object, str]] = {}
         """Holds each value, so that its id is not reused."""
+        self._omitted: list[dict[str, Any]] = []
         self.digest = self._value(partial(call.function, *call.arguments, **call.keywords))
+        self.hidden = self._digest_omitted() if self._omitted else ""
+        """Covers the attributes that `digest` omits for the name of their class. A claim is reported if it differs."""
+
+    def _digest_omitted(self) -> str:
+        is_opaque, tokens = self.is_opaque, set(self.tokens)
+        # The list grows if one client holds another.
+        digest = self._hash(ascii(sorted(self._value(attributes) for attributes in self._omitted)).encode())
+        self.is_opaque, self.tokens = is_opaque, tokens
+        return digest
 
     def _value(self, value: Any) -> str:
         if (known := self._known.get(id(value))) is not None:
@@ -111,6 +121,7 @@ class Request:
         if path := self._residents.path(value):
             return path
         if _is_resource(cls):
+            self._omitted.append(_settings(value))
             return str(getattr(value, "base_url", "")) if hasattr(cls, "base_url") else None
         attributes = _attributes(value)
         if cls.__module__.startswith("rekindle."):
@@ -119,7 +130,11 @@ class Request:
         if not _is_transparent(cls):
             self.is_opaque = True
             return None
-        return self._fields(_configuration(cls, attributes) if cls.__name__.endswith(_CLIENTS) else attributes)
+        if not cls.__name__.endswith(_CLIENTS):
+            return self._fields(attributes)
+        configuration = _configuration(cls, attributes)
+        self._omitted.append({name: it for name, it in attributes.items() if configuration.keys().isdisjoint((name, name.lstrip("_")))})
+        return self._fields(configuration)
 
     def _fields(self, fields: Mapping[str, Any]) -> object:
         return [(name, self._value(fields[name])) for name in sorted(fields)]
@@ -173,6 +188,17 @@ def _configuration(cls: type, attributes: dict[str, Any]) -> dict[str, Any]:
     kept = {name.lstrip("_"): value for name, value in attributes.items()}
     parameters = inspect.signature(cls).parameters
     return {name: kept[name] for name in parameters} if set(parameters) <= set(kept) else attributes
+
+
+def _settings(resource: object) -> dict[str, Any]:
+    """The public data of a library's client, such as an account or its headers. The standard library's is bookkeeping."""
+    with contextlib.suppress(Exception):
+        if type(resource).__module__.partition(".")[0] not in (*sys.stdlib_module_names, "rekindle"):
+            parameters = inspect.signature(type(resource)).parameters
+            public = {name: it for name, it in _attributes(resource).items() if name[0] != "_" or name[1:] in parameters}
+            plain = {name: dict(it) if isinstance(it, Mapping) else it for name, it in public.items()}
+            return {name: it for name, it in plain.items() if exact.is_json((it,))}
+    return {}
 
 
 @lru_cache(maxsize=1024)

@@ -11,7 +11,7 @@ import inspect
 import json
 import os
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
 from types import CellType, FunctionType, MethodType
 from typing import Any
@@ -32,12 +32,12 @@ _OMITTED_TEXT = json.dumps(OMITTED)
 _CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", )"[\w.]+:[^"]+"')
 
 
-def trailer(run: RoleRun, step: Callable[..., Any], count: int) -> bytes:
+def trailer(run: RoleRun, step: object, count: int) -> bytes:
     """Follows a description, where earlier releases ignore it. It names the step's positional parameters."""
     return _TRAILER + " ".join([_loading(run), *parameters(step, count)]).encode()
 
 
-def parameters(step: Callable[..., Any], count: int) -> Sequence[str]:
+def parameters(step: object, count: int) -> Sequence[str]:
     """The names of a function's first parameters, as far as it has any."""
     step = inspect.unwrap(step) if isinstance(step, FunctionType) else step
     return step.__code__.co_varnames[: min(count, step.__code__.co_argcount)] if isinstance(step, FunctionType) else ()
@@ -74,6 +74,13 @@ class Snapshot:
         is_blank = not self._loading and all(node is None for node in self._arguments)
         return live if is_moved or is_blank or at >= len(self._arguments) else self._value(live, self._arguments[at])
 
+    def spare_argument(self, live: Any, at: int, names: Sequence[str]) -> Any:
+        """Like `argument`, for one that the compensation does not take."""
+        try:
+            return self.argument(live, at, names)
+        except PayloadError:
+            return OMITTED
+
     def keywords(self, live: dict[str, Any]) -> dict[str, Any]:
         """Returns the keyword arguments."""
         removed = [name for name in self._keywords if name not in live]
@@ -87,7 +94,7 @@ class Snapshot:
         self._named = dict(zip(self._names, self._arguments, strict=False)) | self._keywords
 
     def _decode(self, node: Any) -> Any:
-        return exact.decode_node(node, self._buffers) if type(node) in (dict, list) else node
+        return exact.decode(exact.EXACT, b"".join(envelope.assemble(envelope.dump(node), [self._buffers])))
 
     def _value(self, live: Any, node: Any) -> Any:
         if type(node) not in (dict, list):
@@ -95,7 +102,7 @@ class Snapshot:
         try:
             if isinstance(live, partial | FunctionType | MethodType):
                 return self._callable(live, node)
-            if live is self._run.loaded is not None or _fields(node, "rebuilt") or self._is_shared(live):
+            if (live is not None and live is self._run.loaded) or _fields(node, "rebuilt") or self._is_shared(live):
                 return live
             return self._members(live, node) if _OMITTED_TEXT in json.dumps(node) else self._decode(node)
         except PayloadError as error:
@@ -105,7 +112,9 @@ class Snapshot:
 
     def _is_shared(self, live: Any) -> bool:
         """The process that ran the step undoes it in its own objects, such as a global table, and not in copies."""
-        return self._loading == _loading(self._run) and id(live) in self._process_objects
+        hashing: object = type(live).__hash__
+        is_mutable = hashing in (None, object.__hash__) and live is not None
+        return is_mutable and self._loading == _loading(self._run) and id(live) in self._process_objects
 
     @cached_property
     def _process_objects(self) -> set[int]:
@@ -145,8 +154,11 @@ class Snapshot:
             return partial(values["()"], *arguments, **{name: values[name] for name in live.keywords})
         # As in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`.
         late = [name for name in values if values[name] is None and self._is_result(present[name])]
+        if values:
+            live = undecorated(live)
+            late += [name for name, cell in _cells(live) if self._is_shared(cell)]
         fixed = {name: it for name, it in values.items() if name not in late and recorded[name] != OMITTED}
-        return _rebind(undecorated(live), fixed) if fixed else live
+        return _rebind(live, fixed) if fixed else live
 
     def _reshaped(self, live: Any, node: Any, recorded: dict[Any, Any], present: Iterable[Any]) -> Any:
         """An edit passes the values in another way. Unless they are the same, the recorded call is made as it was."""
@@ -210,9 +222,12 @@ def _defaults(values: Iterable[Any]) -> dict[str, Any]:
     return {f"={at}": value for at, value in enumerate(values)}
 
 
+def _cells(function: FunctionType) -> Iterable[tuple[str, CellType]]:
+    return zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
+
+
 def _rebind(function: FunctionType, values: dict[str, Any]) -> FunctionType:
-    variables = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-    cells = tuple(CellType(values[name]) if name in values else cell for name, cell in variables)
+    cells = tuple(CellType(values[name]) if name in values else cell for name, cell in _cells(function))
     defaults = tuple(values.get(name, it) for name, it in _defaults(function.__defaults__ or ()).items())
     bound = FunctionType(function.__code__, function.__globals__, function.__name__, defaults or None, cells)
     bound.__kwdefaults__ = {name: values.get(name, it) for name, it in (function.__kwdefaults__ or {}).items()} or None

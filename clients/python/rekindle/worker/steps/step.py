@@ -8,10 +8,10 @@ from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Literal
 
 from ...codecs import Body, exact, failures
-from ...codecs.fields import ClassChanged
 from ...errors import PayloadError
 from .. import undo
 from ..released import swaps
+from ..replay import decoding
 from ..transport import Header
 from . import intents, mutations, previews, signatures
 from .attempt import Attempt, Attempts
@@ -48,8 +48,13 @@ class StepTable:
         """Runs the compensations as idempotent steps, newest first."""
         self.compensations.sort(key=lambda compensation: compensation.order)
         while self.compensations:
-            done = self.compensations.pop().unpacked()
-            call = Call(run, f"undo/{done.key}", f"compensate {done.name}", done.function, done.recorded_arguments())
+            done = self.compensations.pop()
+            try:
+                done = done.as_recorded(run).unpacked()
+                arguments = done.recorded_arguments(run)
+            except PayloadError as error:
+                decoding.stop(run, f"the compensation of step `{done.name}`", error)
+            call = Call(run, f"undo/{done.key}", f"compensate {done.name}", done.function, arguments)
             call.keywords, call.compensates, call.idempotent = done.keywords, done.order, True
             Step(self, call)
             await call.answer
@@ -87,7 +92,8 @@ class Step:
         """Handles a frame for the current request.
 
         Raises:
-            mutations.Unrepeatable, ClassChanged: The replay would differ from the recorded run.
+            mutations.Unrepeatable: The replay would differ from the recorded run.
+            Aborted: The outcome no longer decodes, and the replay has stopped.
         """
         call = self.call
         if "assigned" in header:
@@ -102,11 +108,14 @@ class Step:
             self.attempt.true_number += header.get("reruns", 0)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
         elif kind == "result":
+            is_replayed = self._state == "requested"
             try:
-                self._conclude(header, body)
-            except ClassChanged:
-                raise
+                if is_replayed:
+                    call.context.copy().run(self._conclude, header, body)
+                else:
+                    self._conclude(header, body)
             except PayloadError as error:
+                decoding.refuse(call.run, f"the outcome of step `{call.name}`", body, error, is_replayed)
                 self._raise(error)
         elif call.answer.done():
             self._enter("ended")
@@ -200,6 +209,8 @@ class Step:
         request = Request(call)
         if is_exposed or request.tokens:
             fields += f',"request":"{request.digest}"' + ',"opaque":true' * request.is_opaque
+        if is_exposed and request.hidden and run.memos.is_supported:
+            fields += f',"hidden":"{request.hidden}"'
         if request.tokens:
             fields += f',"tokens":{json.dumps(sorted(request.tokens))}'
         return fields
@@ -210,8 +221,9 @@ class Step:
         self._table.has_new_outcome |= not is_replayed
         self._enter("ended")
         content_type = header.get("content_type", "")
-        if undo.MARK in content_type:
-            content_type, body, _ = undo.detach(content_type, body)
+        description: Body = b""
+        if ";" in content_type:
+            content_type, body, description = undo.detach(content_type, body)
         if content_type == mutations.CONTENT_TYPE:
             content_type, body, changes, is_shared = mutations.unwrap(body)
             if is_replayed:
@@ -220,7 +232,11 @@ class Step:
         if header["outcome"] == "ok":
             if call.compensation is not None:
                 done = call.compensation._replace(order=header["order"], content_type=content_type, body=bytes(body))
+                done = done._replace(description=bytes(description))
                 self._table.compensations.append(done)
+                if is_replayed:
+                    # A trial must find what would prevent the compensation.
+                    done.as_recorded(call.run)
             if not call.answer.done():
                 call.answer.set_result(exact.decode(content_type, body))
         elif content_type:

@@ -98,6 +98,28 @@ async def query(text):
     return count("query")
 
 
+class MailClient:
+    def __init__(self, host):
+        self.host = host
+
+    def send(self):
+        return provider.apply(self.recipient)
+
+
+@nondeterministic
+async def addressed(ctx, later):
+    client = MailClient("smtp")
+    client.recipient = choose("ada", later)
+    await ctx.step("mail", client.send, idempotent=True)
+    crash_once()
+
+
+@pytest.mark.parametrize(("later", "reports"), [("ada", 0), ("bob", 1)])
+def test_a_claim_is_reported_if_its_client_has_other_attributes(later, reports):
+    assert len(testing.simulate(addressed, later).orphaned_steps) == reports
+    assert provider.standing() == ["ada"]
+
+
 @nondeterministic
 async def swapped(ctx):
     await asyncio.gather(*map(charge, choose(["ada", "bob"], ["bob", "ada"])))

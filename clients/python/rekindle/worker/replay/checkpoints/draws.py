@@ -106,7 +106,7 @@ class Draws:
 
     def _repeat(self, site: Site, route: Route) -> None:
         records = self.records
-        if site not in records.running and self._remaining > 0 and self._continuation:
+        if site not in records.running and self._remaining > 0 and self._continuation and route.marks.has_changed(site):
             return
         records.take_over(site, rewritten=True)
         if site not in records.running and not route.is_edited(site):

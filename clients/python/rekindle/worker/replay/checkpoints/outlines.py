@@ -14,7 +14,6 @@ from ....codecs.functions import syntax
 
 _Definition = ast.FunctionDef | ast.AsyncFunctionDef
 _BLOCKS = (ast.stmt, ast.ExceptHandler, ast.match_case)
-_CONTEXT_MEMBERS = frozenset({"checkpoint", "now", "random", "signal", "sleep", "uuid"})
 _SHAPE_DIGITS = 4
 
 
@@ -129,9 +128,8 @@ def _header(statement: ast.stmt) -> list[ast.AST]:
 
 
 def _word(statement: ast.stmt) -> str:
-    nodes = list(expressions(statement))
-    members = _CONTEXT_MEMBERS.intersection(node.attr for node in nodes if isinstance(node, ast.Attribute))
-    shape = sorted(members or {name_of(node.func) for node in nodes if isinstance(node, ast.Call)})
+    called = {name_of(node.func) for node in expressions(statement) if isinstance(node, ast.Call)}
+    shape = ["checkpoint"] if "checkpoint" in called else sorted(called)
     return _digest(shape)[:_SHAPE_DIGITS] + _digest(syntax(_header(statement)))[:5]
 
 

@@ -72,6 +72,13 @@ class Progress:
         self.patches: tuple[str, ...] = ()
         """The names for which `ctx.patched` has returned True."""
         self._patch_calls: dict[str, int] = {}
+        self.main: object = None
+        """The coroutine of the role's function. A call in another task belongs to the line at which that waits."""
+        self.is_restored = False
+        self.is_source_unchanged = False
+        """Since the restored checkpoint was saved."""
+        self.has_blank_arguments = False
+        """Release 0.4 or earlier has saved that checkpoint, with None for the arguments that a compensation did not take."""
         self.may_repeat_call = False
         """The next call has no effect, and no record that it could take from another call."""
         self._start = start
@@ -163,7 +170,7 @@ class Progress:
             self._refuse_repeated_call()
             self._end_resumption()
         elif self._loop_comes_first is None and self.calls <= _FIRST_CALLS:
-            self._first_calls.running[places.site()] = None
+            self._first_calls.running[places.suspended(self.main) + places.site()] = None
 
     @property
     def random(self) -> Random:
@@ -278,6 +285,8 @@ class Progress:
         """
         content_type, body, _ = undo.detach(content_type, body)
         record = exact.decode(content_type, body)
+        self.is_source_unchanged = record.get("source") == source_files.version(self.source)
+        self.has_blank_arguments = "marks" not in record
         self._stable_round = record.get("round", record["calls"])
         self.checkpoint_calls = self._saved_calls = record["calls"]
         self.patches = tuple(record.get("patches", ()))
@@ -344,11 +353,10 @@ class Progress:
         from .marks import Marks
         from .route import Route
 
-        is_unchanged = record.get("source") == source_files.version(self.source)
         if "marks" in record:
-            self._marks = Marks(record["marks"], is_unchanged)
+            self._marks = Marks(record["marks"], self.is_source_unchanged)
         else:
-            self._marks = NumberedLines(record, is_unchanged, self.source)
+            self._marks = NumberedLines(record, self.is_source_unchanged, self.source)
         self._route = route = Route(Stop(*record["stop"]), self._marks)
         self._first_calls = Records(record.get("first_calls", ()), route)
         self._readings = Readings(Records(record.get("times", ()), route))
@@ -360,9 +368,11 @@ class Progress:
         """The call would take effect again, or take the record of a call in the loop."""
         if self._route is None or self.may_repeat_call or self._start.get("stopping"):
             return
-        if self._route.repeats_call(places.site(), self._first_calls.restored):
+        site = places.suspended(self.main) + places.site()
+        if self._route.repeats_call(site, self._first_calls.restored):
+            file, _, line = site[-1]
             self._link.stop_replay(
-                f"{places.caller()}: the role was restored from a checkpoint, and repeats this call from before that "
+                f"{places.name(file, line)}: the role was restored from a checkpoint, and repeats this call from before that "
                 "checkpoint; put the call under `if ctx.restored is None:`, and keep its result in the checkpoint's state"
             )
 
