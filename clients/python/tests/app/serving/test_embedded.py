@@ -221,6 +221,11 @@ def test_a_command_finds_the_cluster_of_a_parent_directory(project):
     script = project.held_at("b")
     # Compiled TypeScript leaves such a directory, without a cluster.
     (project.cwd / "src/shop/.rekindle").mkdir(parents=True)
-    assert Commands(project.cwd / "src/shop").json("session", "show", "order-1")["status"] == "running"
+    below = Commands(project.cwd / "src/shop")
+    command = [below.binary, "embedded", "-o", "json"]
+    with subprocess.Popen(command, cwd=below.cwd, env=below.environment, stdout=subprocess.PIPE) as user:
+        address = user.stdout.readline()
+        user.terminate()
+    assert json.loads(address)["directory"] == str(project.cwd / ".rekindle")
     project.release("b")
     finish(script)
