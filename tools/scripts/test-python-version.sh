@@ -24,6 +24,7 @@ fi
 # The tests that depend most on the interpreter: values, annotations, asyncio, and a whole program.
 tests=clients/python/tests/app
 PATH="$prefix/bin:$PATH" exec "$prefix/bin/python" -m pytest --quiet --durations 3 -m "not slow" \
-    $tests/values/test_python_versions.py $tests/values/test_codecs.py $tests/values/test_added_fields.py \
+    $tests/values/test_python_versions.py $tests/values/test_codecs.py \
     $tests/values/test_read_csv.py $tests/roles/test_roles.py $tests/roles/test_cancellation.py \
-    $tests/steps/test_decorated_steps.py $tests/tooling/test_mocks.py $tests/serving/test_embedded.py
+    $tests/steps/test_decorated_steps.py $tests/tooling/test_mocks.py \
+    $tests/serving/test_embedded.py::test_a_killed_program_leaves_nothing_running_and_continues

@@ -197,7 +197,7 @@ def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
 
 @pytest.mark.slow
 def test_a_new_project_passes_its_tests_and_the_type_check(cluster, tmp_path):
-    project = tmp_path / "shop"
+    project = tmp_path / "starter"
     run(cluster, BINARY, "init", project, "--template", "typescript")
     run(cluster, "tsc", cwd=project)
     npm_install(cluster, project)
