@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tools.cluster import TIMEOUT, Cluster, ClusterError
+from tools.cluster import TIMEOUT, Cluster, ClusterError, until
 
 WORKLOAD = Path(__file__).parent / "workload"
 # A node flag that keeps a busy machine from adding recoveries.
@@ -73,6 +73,10 @@ class Scratch(Cluster):
         agent = self.spawn(name, "agent", "start", "--name", name, "--listen", listen, "--data-dir", name, *flags)
         self.wait_for(name, lambda: listen in self.run("cluster", "status", "-o", "json").stdout)
         return agent
+
+    def raise_level(self) -> None:
+        """Puts the binary's highest feature level in force."""
+        until(lambda: self.run("cluster", "level", "--raise").returncode == 0, "the feature level to be raised")
 
     def write(self, name: str, text: str) -> str:
         """Writes a file into the working directory of the commands, and returns its name."""

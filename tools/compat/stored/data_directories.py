@@ -121,6 +121,8 @@ def check(commit: str, binary: Path) -> list[str]:
         if commit not in _WITHOUT_WORKFLOWS:
             expectations |= workflow_sessions.complete(cluster, web)
         if commit not in _WITHOUT_LEDGERS:
+            # The other sessions have ended at the level of their release. These meet the newest rules.
+            cluster.raise_level()
             ledger_sessions.resume(cluster, ledger_sessions.PYTHON, web)
             expectations |= ledger_sessions.judge(cluster, ledger_sessions.PYTHON)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]

@@ -57,6 +57,7 @@ def check(commit: str, binary: Path) -> list[str]:
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
             archive.extractall(cluster.directory)
         with _embedded(cluster) as web:
+            cluster.raise_level()
             _serve_latest(cluster)
             ledger_sessions.resume(cluster, _LEDGERS, web)
             for session in ("pinned", "portable"):
