@@ -35,7 +35,9 @@ def use_released_sdks(tree: Path) -> None:
     """Installs the release's TypeScript package, without the mark that lets the binary replace it."""
     apps = tree / "clients/conformance/apps"
     prepare = tree / "clients/typescript/bin/prepare.js"
-    subprocess.run(["node", prepare, "served.mjs", os.devnull, ".", "--compile-only"], cwd=apps, check=True)
+    # The user's cache holds one compiled SDK, which should stay the current one.
+    environment = os.environ | {"XDG_CACHE_HOME": str(tree / ".cache")}
+    subprocess.run(["node", prepare, "served.mjs", os.devnull, ".", "--compile-only"], cwd=apps, env=environment, check=True)
     (apps / "node_modules/rekindle/.installed-by-rekindle").unlink()
 
 
