@@ -1,4 +1,4 @@
-"""Runs many programs with one source file, one cluster, one kill and one trial."""
+"""Runs many programs with one app, one cluster, one kill and one trial."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Setup:
-    """How a batch runs. `timeout` applies to each phase."""
+    """How a batch runs. Its sessions hang if none of them ends a phase within `timeout`."""
 
     binary: Path
     python_sdk: Path
@@ -128,7 +128,9 @@ class _Batch:
             started = time.monotonic()
             listed = self._list()
             listing_seconds = time.monotonic() - started
-            results = self._pool.map(is_done, pending, [listed.get(session.id) for session in pending])
+            results = list(self._pool.map(is_done, pending, [listed.get(session.id) for session in pending]))
+            if any(results):
+                deadline = time.monotonic() + self._setup.timeout
             pending = [session for session, result in zip(pending, results) if not result]
             time.sleep(max(_POLL_INTERVAL, 5 * listing_seconds) if pending else 0)
         self._each(pending, lambda session: session.collect(self._client))

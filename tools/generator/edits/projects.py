@@ -37,8 +37,8 @@ class PythonProject:
 
     def write(self, sources: list[Source], settings: Settings, is_minified: bool) -> None:
         """Minifying puts each statement on one line, and drops the comments."""
-        text = python_source.module(sources, settings)
-        self.file.write_text(ast.unparse(ast.parse(text)) if is_minified else text)
+        for name, text in python_source.modules(sources, settings).items():
+            self.file.with_stem(name).write_text(ast.unparse(ast.parse(text)) if is_minified else text)
 
 
 class TypeScriptProject:

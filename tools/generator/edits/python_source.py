@@ -5,7 +5,7 @@ from __future__ import annotations
 from .layout import APP, SET_MEMBERS, Settings, arguments, arrange, indent
 from .syntax import DEFAULT_PRICE, PRICE, Call, Fetch, Group, Model, Patch, Source, Statement, Step
 
-_MODULE = """\
+_IMPORTS = """\
 import asyncio
 import dataclasses
 
@@ -13,6 +13,8 @@ import outside
 import pydantic
 import rekindle
 
+"""
+_SHARED = """\
 app = rekindle.App("{app}", evict_after=0.05, max_restarts=2, processes=1{options})
 
 @app.workflow
@@ -34,10 +36,14 @@ _RECOVERY_OPTIONS = {
 _DRAWS = "{ctx.uuid().hex[:8]}/{ctx.random.randrange(10**9)}/{ctx.now().timestamp()}"
 
 
-def module(sources: list[Source], settings: Settings) -> str:
-    """An app with one workflow for each source."""
+def modules(sources: list[Source], settings: Settings) -> dict[str, str]:
+    """The modules of an app, by name. Each source has its own, because the SDK's work grows with the size of a module."""
     options = "".join(f', {name}="{value}"' for name, value in settings._asdict().items() if value)
-    return _MODULE.format(app=APP, options=options) + "".join(map(program, sources))
+    return {
+        "app": "from shared import app\n" + "".join(f"import {source.name}\n" for source in sources),
+        "shared": _IMPORTS + _SHARED.format(app=APP, options=options),
+        **{source.name: f"{_IMPORTS}from shared import app, child\n\n{program(source)}" for source in sources},
+    }
 
 
 def program(source: Source) -> str:

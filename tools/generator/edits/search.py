@@ -28,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Adds the flags of this mode."""
     group = parser.add_argument_group("edited programs")
     group.add_argument("--edits", action="store_true", help="edit source files between a kill or a wait and the replay")
-    group.add_argument("--batch", type=int, default=MAX_PROGRAMS, help="programs that share a file, a worker and a kill")
+    group.add_argument("--batch", type=int, default=MAX_PROGRAMS, help="programs that share an app, a worker and a kill")
     group.add_argument("--claim-timeout", default="5s", help="of the app; with 1h, no outcome depends on the machine's speed")
     for flag, choices in _ROTATIONS.items():
         group.add_argument(flag, nargs="+", choices=choices, default=choices, help="batches take these in turn")
