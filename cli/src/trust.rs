@@ -3,14 +3,20 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use rekindle_console::exit;
+use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure, variables};
 use rekindle_net::transport::{Dialer, TlsFiles, Transport};
+use rekindle_rpc::Client;
 
 use crate::args::{Global, TlsFlags, Trust};
 
 const HTTPS: &str = "https://";
+/// Where distributions keep the public CAs.
+const SYSTEM_ROOTS: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+const MAX_TOKEN_BYTES: u64 = 4 << 10;
 
 impl Global {
     /// The transport and credential for a client. A token takes precedence over the secret, since it may grant less.
@@ -25,6 +31,40 @@ impl Global {
             None => Credential::new(self.secret()?.as_ref()),
         };
         Ok(Dialer { transport: self.tls.transport()?, credential })
+    }
+
+    /// A client that connects with whatever suffices for the SDKs' workers, such as a token and no certificate.
+    pub(crate) fn worker_client(&self) -> Result<Client> {
+        let credential = match self.worker_token()? {
+            Some(token) => Credential::bearer(&token),
+            None => Credential::new(self.secret()?.as_ref()),
+        };
+        let transport = match self.tls.lone_ca() {
+            Some(ca) => Transport::uncertified(&ca)?,
+            None if self.endpoints.iter().any(|endpoint| endpoint.contains(HTTPS)) => {
+                Transport::uncertified(&system_roots()?)?
+            }
+            None => self.tls.transport()?,
+        };
+        let endpoints = self.endpoints.iter().map(|endpoint| endpoint.replacen(HTTPS, "", 1));
+        Ok(Client::connect(endpoints)?.with_timeout(self.timeout).with_dialer(Dialer { transport, credential }))
+    }
+
+    /// As in the SDKs, the file may be a mounted secret that its group or others can read.
+    fn worker_token(&self) -> Result<Option<Token>> {
+        let (source, text) = match (&self.token_file, std::env::var("REKINDLE_TOKEN")) {
+            (Some(file), _) => {
+                let name = file.display().to_string();
+                let text = rekindle_files::read(file, MAX_TOKEN_BYTES, Links::Followed)
+                    .with_context(|| format!("cannot read {name}"))?;
+                (name, text)
+            }
+            (None, Ok(text)) if self.secret_file.is_none() && !text.is_empty() => {
+                ("REKINDLE_TOKEN".to_owned(), text.into_bytes())
+            }
+            (None, _) => return Ok(None),
+        };
+        Token::parse(text.trim_ascii()).map(Some).with_context(|| format!("{source} does not hold a token"))
     }
 
     /// Reduces `https://host:port` to `host:port` if TLS is configured. Otherwise the scheme stays: an SDK then uses the
@@ -55,7 +95,22 @@ impl Global {
     }
 }
 
+fn system_roots() -> Result<PathBuf> {
+    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let found = named.or_else(|| SYSTEM_ROOTS.into_iter().map(PathBuf::from).find(|file| file.exists()));
+    found.context("the endpoints need TLS, but this system has no CA certificates\nhint: set REKINDLE_TLS_CA")
+}
+
 impl TlsFlags {
+    /// The CA's file, if there is neither a certificate nor a key.
+    fn lone_ca(&self) -> Option<PathBuf> {
+        let files = self.tls_dir.as_deref().map(TlsFiles::in_directory);
+        let has_identity = self.tls_cert.is_some()
+            || self.tls_key.is_some()
+            || files.as_ref().is_some_and(|files| files.certificate.exists() || files.key.exists());
+        self.tls_ca.clone().or(files.map(|files| files.ca)).filter(|_| !has_identity)
+    }
+
     /// The transport for these flags; plain TCP if none is set.
     pub(crate) fn transport(&self) -> Result<Transport> {
         let TlsFlags { tls_dir, tls_ca, tls_cert, tls_key } = self;

@@ -11,10 +11,12 @@ mod errors;
 mod files;
 mod network;
 mod prefixed;
+mod uncertified;
 
 use std::any::Any;
 use std::fmt;
 use std::io::{self, Read};
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
@@ -26,6 +28,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tonic::codegen::http::Uri;
@@ -65,7 +68,7 @@ enum Kind {
     #[default]
     Plain,
     Tls(Arc<Tls>),
-    /// A simulated network.
+    /// A simulated network, or one that only dials.
     Other(Arc<dyn Network>),
 }
 
@@ -99,6 +102,11 @@ impl Transport {
     pub fn tls(files: TlsFiles) -> Result<Self, TlsError> {
         let now = RwLock::new(LoadedTls::read(&files)?);
         Ok(Transport(Kind::Tls(Arc::new(Tls { files, now, log_throttle: LogThrottle::default() }))))
+    }
+
+    /// A transport for a client that verifies servers against these CAs, and has no certificate. No server may use it.
+    pub fn uncertified(ca: &Path) -> Result<Self, TlsError> {
+        Ok(Transport::over(Arc::new(uncertified::Uncertified::trusting(ca)?)))
     }
 
     /// A plain transport over a custom network.
@@ -254,14 +262,18 @@ impl Tls {
     }
 
     async fn dial(&self, uri: &Uri) -> io::Result<client::TlsStream<TcpStream>> {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = TcpStream::connect((host, uri.port_u16().unwrap_or_default())).await?;
-        stream.set_nodelay(true)?;
-        let mut stream = TlsConnector::from(self.now().client).connect(name, stream).await?;
+        let mut stream = handshake(self.now().client, uri).await?;
         await_admission(&mut stream).await?;
         Ok(stream)
     }
+}
+
+async fn handshake(config: Arc<ClientConfig>, uri: &Uri) -> io::Result<TlsClient> {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    let stream = TcpStream::connect((host, uri.port_u16().unwrap_or_default())).await?;
+    stream.set_nodelay(true)?;
+    TlsConnector::from(config).connect(name, stream).await
 }
 
 /// Waits until the server has verified our certificate: it then sends a session ticket, or otherwise an alert.

@@ -16,7 +16,7 @@ use tokio::process::Command;
 use super::check;
 use crate::args::Global;
 use crate::args::serving::Worker;
-use crate::commands::{block_on, client};
+use crate::commands::block_on;
 
 /// The worker replaces this process, so that it gets the signals of a container runtime.
 pub(crate) fn run(args: &Worker, global: &Global, output: &Output) -> Result<ExitCode> {
@@ -37,7 +37,7 @@ pub(crate) fn run(args: &Worker, global: &Global, output: &Output) -> Result<Exi
     }
     if args.check {
         command.arg("--trial");
-        let checked = block_on(async { check::in_worker(command, &client(global)?).await })?;
+        let checked = block_on(async { check::in_worker(command, &global.worker_client()?).await })?;
         return check::report(&checked, "nothing was registered", output);
     }
     Err(command.as_std_mut().exec()).context("cannot start the worker")

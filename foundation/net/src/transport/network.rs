@@ -1,4 +1,4 @@
-//! A pluggable network, for the simulation.
+//! A pluggable network, for the simulation and for clients without a certificate.
 
 use std::io;
 use std::sync::Arc;

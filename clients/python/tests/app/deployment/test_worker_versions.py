@@ -46,7 +46,7 @@ LOOP = """
 import rekindle
 
 protocol = "global protocol P(role user, role desk) { rec L { VERSION() from user to desk; ok() from desk to user; continue L; } }"
-app = rekindle.App("NAME", protocol=protocol, evict_after=0.05)
+app = rekindle.App("NAME", protocol=rekindle.Protocol(protocol), evict_after=0.05)
 app.external("user")
 
 @app.role("desk")
@@ -200,6 +200,16 @@ def test_a_rollout_and_its_undoing_move_the_sessions_that_replay(team: Team, cli
         session.send("pay")
         assert session.result(TIMEOUT) == "v1"
     assert sorted((team.directory / "effects").read_text().split()) == sorted(session.id for session in sessions)
+
+
+def test_a_check_verifies_an_https_endpoint_and_takes_the_token_from_a_variable(team: Team) -> None:
+    holder, file = Commands(), team.write(ORDERS)
+    endpoint = f"https://{team.cluster.endpoints[0]}"
+    holder.environment |= {"REKINDLE_ENDPOINTS": endpoint, "REKINDLE_TOKEN": team.token().read_text()}
+    refused = holder.run("worker", file, "--check")
+    assert refused.returncode != 0 and "certificate" in refused.stderr
+    holder.environment["SSL_CERT_FILE"] = team.access(team.token())["REKINDLE_TLS_CA"]
+    assert f"this cluster has no app {team.app}" in holder.cli("worker", file, "--check").stderr
 
 
 def test_an_upgrade_that_would_wait_for_absent_code_is_refused(team: Team, client: rekindle.Client) -> None:

@@ -134,7 +134,7 @@ def test_a_stranded_session_is_loud_until_its_change_is_accepted(tmp_path, monke
     with app_of(tmp_path, "newer", source.replace("1000", "1500")).serve(version="newer") as client:
         handle = client.start("shop.order", "waiting", id="s")
         client.start("shop.wait")
-        until(lambda: any(it.levelno == logging.WARNING and "stranded sessions (1)" in it.message for it in caplog.records))
+        until(lambda: any(it.levelno == logging.WARNING and "stranded sessions (1)" in it.getMessage() for it in caplog.records))
         assert (handle.status().status, handle.status().stranded) == ("waiting", True)
         [_, row] = cli(tmp_path, "session", "list", "--stranded").stdout.splitlines()
         assert "stranded: " in row and "`older`" in row and "amount" in row
