@@ -127,6 +127,12 @@ def test_a_wrong_token_or_option_is_refused(workers):
         assert complaint in workers.read("log")
 
 
+def test_a_token_without_endpoints_is_refused(workers):
+    for options, variables, name in [({"token": "a"}, {}, "`token`"), ({}, {"REKINDLE_TOKEN": "a"}, "REKINDLE_TOKEN")]:
+        assert workers.launch("node", APPS / "served.mjs", json.dumps(options), **variables).wait(TIMEOUT) == 1
+        assert f"{name} is set, but no cluster is named" in workers.read("log")
+
+
 def test_a_worker_command_that_stays_blocked_exits_and_its_successor_continues(tmp_path):
     log, job = tmp_path / "log", {"scenario": "blocks", "directory": str(tmp_path), "crash": "none"}
     with (

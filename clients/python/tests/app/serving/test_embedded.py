@@ -229,3 +229,49 @@ def test_a_command_finds_the_cluster_of_a_parent_directory(project):
     assert json.loads(address)["directory"] == str(project.cwd / ".rekindle")
     project.release("b")
     finish(script)
+
+
+@pytest.mark.slow
+def test_sigterm_to_every_process_loses_no_step_although_the_block_is_never_left(project):
+    project.write("""
+        import signal
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+        handle = app.serve().__enter__().start(order, id="order-1")
+        while handle.status() != "completed":
+            time.sleep(0.05)
+    """)
+    script = project.held_at("b")
+    for id in project.processes():
+        os.kill(id, signal.SIGTERM)
+    assert any("running steps" in line for line in script.stderr)
+    project.release("b")
+    finish(script)
+    until(lambda: not project.processes())
+    finish(project.python())
+    assert project.effects() == ["a", "b", "c"]
+
+
+@pytest.mark.slow
+def test_a_copy_runs_beside_its_original(project):
+    project.write("""
+        with app.serve() as client:
+            client.start(order, id=sys.argv[1]).result()
+            print(*sorted(it.id for it in client.list()))
+            sys.stdin.read()
+    """)
+    finish(project.python("app.py", "first"))
+    for name in ("early", "unmarked"):
+        shutil.copytree(project.cwd / ".rekindle/cluster", project.cwd / ".rekindle" / name / "cluster")
+    # Release 0.4.0 does not record where a directory is.
+    (project.cwd / ".rekindle/unmarked/cluster/home").unlink()
+    for id, directory in [("one", ".rekindle/early"), ("two", ".rekindle"), ("three", ".rekindle/unmarked")]:
+        script = project.python("app.py", id, REKINDLE_DIR=directory)
+        assert script.stdout.readline() == f"first {id}\n", script.communicate()
+    finish(script)
+    assert finish(project.python("app.py", "three", REKINDLE_DIR=directory))[0] == "first three\n"
+
+
+@pytest.mark.slow
+def test_an_option_without_effect_gives_a_warning(project):
+    project.write('@app.workflow(stall_timeout=5)\nasync def idle(ctx): pass\napp.run(idle)')
+    assert "`stall_timeout` has no effect on an embedded cluster" in finish(project.python())[1]
