@@ -79,8 +79,9 @@ class Tasks:
         return all(introspection.waits_for_agent(task, self.running, self._owns) for task in (main, *self.running))
 
     def waits_for_process(self, task: asyncio.Task[Any]) -> bool:
-        """Whether it waits for a thread, a timer of asyncio or I/O, whose timing a replay does not repeat."""
-        return introspection.is_suspended(task) and not introspection.waits_for_agent(task, self.running, self._owns)
+        """Whether it next continues after a thread, a timer of asyncio or I/O, whose timing a replay does not repeat."""
+        has_waited = introspection.awaited_by(task) is not None
+        return has_waited and not introspection.is_woken_by_agent(task, self.running, self._owns)
 
     def _owns(self, primitive: object) -> bool:
         """Whether only these tasks can release a lock or queue."""

@@ -101,6 +101,11 @@ def waits_for_turn(task: Any) -> bool:
 
 def waits_for_agent(task: Any, siblings: Collection[Any], is_own_primitive: Callable[[object], bool]) -> bool:
     """Whether `task` waits only for the agent or for `siblings`. False if that cannot be established."""
+    return is_suspended(task) and is_woken_by_agent(task, siblings, is_own_primitive)
+
+
+def is_woken_by_agent(task: Any, siblings: Collection[Any], is_own_primitive: Callable[[object], bool]) -> bool:
+    """Like `waits_for_agent`, also for a task whose wait has just ended."""
 
     def internal(future: Any) -> bool:
         if isinstance(future, Answer) or future in siblings:
@@ -109,9 +114,8 @@ def waits_for_agent(task: Any, siblings: Collection[Any], is_own_primitive: Call
         return gathered is not None and all(child.done() or internal(child) for child in gathered)
 
     waiter = task._fut_waiter
-    if waiter is None or waiter.done():
-        return False
-    if internal(waiter):
+    # A sibling that has ended is no longer listed.
+    if internal(waiter) or (isinstance(waiter, asyncio.Task) and waiter.done()):
         return True
     frame = None
     for frame in _frames(task):

@@ -1,5 +1,6 @@
 """Signatures depend on values alone. Journals store them, so their digests must not change."""
 
+import asyncio
 import dataclasses
 import json
 import threading
@@ -12,7 +13,9 @@ import pydantic
 import pytest
 
 import rekindle
+from rekindle.worker.replay.tasks import Tasks
 from rekindle.worker.steps import signatures
+from rekindle.worker.transport.introspection import Answer
 
 CACHE = {}
 
@@ -94,6 +97,21 @@ def test_state_of_the_process_and_unreadable_values_make_a_call_opaque(monkeypat
     cycle = []
     cycle.append(cycle)
     assert sign(pay, cycle)["opaque"]
+
+
+@pytest.mark.parametrize(("kind", "has_raced"), [(asyncio.Future, True), (Answer, False)])
+def test_a_task_whose_thread_has_just_ended_still_races(kind, has_raced):
+    async def wait(future):
+        await future
+
+    async def main():
+        future = kind()
+        task = asyncio.create_task(wait(future))
+        await asyncio.sleep(0)
+        future.set_result(None)
+        return Tasks(link=None).waits_for_process(task)
+
+    assert asyncio.run(main()) == has_raced
 
 
 @pytest.mark.parametrize("varies", ["body", ["bdy"], [1]])
