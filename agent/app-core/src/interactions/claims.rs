@@ -71,8 +71,9 @@ impl Request {
         let digests = own.request.zip(its.request).or(own.arguments.zip(its.arguments));
         let signatures = its.signature.as_deref().zip(own.signature.as_deref());
         if let Some((recorded, requested)) = signatures.filter(|_| leftover.is_loose || digests.is_none())
-            && let Some(differences) = recorded.differences(requested)
+            && let Some(mut differences) = recorded.differences(requested)
         {
+            differences.retain(|it| !(has_same_key && recorded.accepted.contains(&it.0)));
             let is_complete = !recorded.opaque && !requested.opaque && recorded.code == requested.code;
             let has_same_target = !own.is_child || own.request == its.request;
             if differences.is_empty() && is_complete && has_same_target {

@@ -78,7 +78,7 @@ pub(crate) fn settle(
     reporter: &Reporter,
     calls: &mut CallLog,
 ) -> Result<(), String> {
-    instance.matcher.settle(reporter)?;
+    instance.matcher.settle(track, reporter)?;
     queue_matched((track, instance), env, reporter, calls)
 }
 

@@ -380,9 +380,11 @@ impl StepLog {
 
 /// Reports the request of a step that records no start. Returns the ticket for which the step waits.
 fn store_request(step: &Step, env: &Env, reporter: &mut Reporter) -> Ticket {
-    let has_effect = step.attempt.number == 1 && step.call.as_ref().is_some_and(|it| !it.readonly);
-    match step.signature().filter(|_| has_effect) {
-        Some(signature) if signature.pauses && !Mutant::EffectOutrunsRequest.is_injected() => reporter.mark_choice(),
+    let has_effect = step.call.as_ref().is_some_and(|it| !it.readonly);
+    match step.signature().filter(|_| step.attempt.number == 1) {
+        Some(signature) if signature.pauses && has_effect && !Mutant::EffectOutrunsRequest.is_injected() => {
+            reporter.mark_choice()
+        }
         Some(_) => reporter.flush_shortly(env.now),
         None => {}
     }

@@ -135,7 +135,15 @@ impl Runner<'_> {
         {
             self.check_claims()?;
         }
-        review::settle(self.track, self.instance, self.env, self.stores)
+        let may_omit = self.instance.matcher.held() == 0;
+        let has_settled = review::settle(self.track, self.instance, self.env, self.stores)?;
+        // Its next step would stop it anyway, which a trial has to show.
+        match (has_settled && may_omit).then(|| self.steps.unclaimed(self.instance)).flatten() {
+            Some(open) => Err(self.differ(&format!(
+                "its replay differs: step `{open}` was interrupted and may have had its effect, but the role does not return to that call"
+            ))),
+            None => Ok(has_settled),
+        }
     }
 
     fn differ(&mut self, text: &str) -> Violation {

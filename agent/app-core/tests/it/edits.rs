@@ -148,3 +148,17 @@ fn a_role_that_never_blocks_is_judged_after_a_timeout() {
     let evidence = run::run(&spec(), &release, after_request).expect("it ends");
     assert!(evidence.pauses[0].contains("it does not return to step `charge(1)`"), "{evidence:?}");
 }
+
+/// Each run replays twice: after its crash, and after its eviction, when the journal has the new amount too.
+#[test]
+fn a_changed_request_keeps_its_record_although_a_later_one_equals_it() {
+    let (old, new) = (sequential(&[Charge(1), Charge(1)]), sequential(&[Charge(2), Charge(2)]));
+    for pauses in [false, true] {
+        let release = Release { old: old.clone(), new: new.clone(), edit: Edit::Plain, pauses };
+        for crash in run::run(&spec(), &release, None).expect("it ends").crash_points {
+            let evidence = run::run(&spec(), &release, Some(crash)).expect("it ends");
+            assert!(evidence.pauses.len() <= usize::from(pauses), "{evidence:?}");
+            assert_eq!(evidence.outside.effects.len(), 3, "{evidence:?}");
+        }
+    }
+}

@@ -54,7 +54,11 @@ impl Matcher {
             if is_owed && !Mutant::OmissionIgnored.is_injected() {
                 matcher.unrepeated.insert(record.key.clone());
             }
-            matcher.groups.entry(split_key(&record.key).0.to_owned()).or_default().add(record);
+            let group = matcher.groups.entry(split_key(&record.key).0.to_owned()).or_default();
+            if group.records.is_empty() {
+                group.is_listed = calls.state.lists_change(track.role, record.name());
+            }
+            group.add(record);
         }
         matcher
     }
@@ -111,11 +115,14 @@ impl Matcher {
         group.requested = own.max(group.requested);
         let signature = request.signature().filter(|_| own > 0 && !Mutant::MatchesByCount.is_injected());
         let is_unchecked = group.free_record(own).is_some_and(|it| signature.and_then(|own| it.fit(own)).is_none());
-        let count =
-            if is_unchecked { Some(own) } else { signature.and_then(|it| group.equal(it, track.progress.position)) };
-        if let Some(count) = count {
+        let count = if is_unchecked { Some(own) } else { signature.and_then(|it| group.equal(it, horizon(track))) };
+        // After a change, the journal has later calls with the new value. The request may belong to an earlier record all the same.
+        let is_next = |count: &u64| {
+            *count == own || group.free.first() == Some(count) || group.records[count].is_due(horizon(track))
+        };
+        if let Some(count) = count.filter(is_next) {
             let exhausted = (group.free.len() == 1 && !self.held.is_empty()).then(|| name.to_owned());
-            self.take(request, count, Fit::default(), reporter);
+            self.take(request, count, Fit::default(), reporter)?;
             if let Some(name) = exhausted {
                 let new: Vec<_> = self.held.extract_if(.., |it| it.group() == name).collect();
                 new.into_iter().try_for_each(|request| self.issue(request))?;
@@ -128,21 +135,21 @@ impl Matcher {
         } else {
             self.held.push(request);
             if Mutant::ChangedBeforeBlocked.is_injected() {
-                self.settle(reporter)?;
+                self.settle(track, reporter)?;
             }
         }
         Ok(())
     }
 
     /// The role is blocked, so no equal request will take the free records. Gives them to the held requests that fit them best.
-    pub(crate) fn settle(&mut self, reporter: &Reporter) -> Result<(), String> {
+    pub(crate) fn settle(&mut self, track: &Track, reporter: &Reporter) -> Result<(), String> {
         let held = std::mem::take(&mut self.held);
-        let pairs = self.pair(&held);
+        let pairs = self.pair(&held, horizon(track));
         for (at, request) in held.into_iter().enumerate() {
             match pairs.get(&at) {
                 Some(&(count, fit)) => {
                     self.check_place(&request, Some(fit))?;
-                    self.take(request, count, fit, reporter);
+                    self.take(request, count, fit, reporter)?;
                 }
                 None => self.issue(request)?,
             }
@@ -150,28 +157,32 @@ impl Matcher {
         Ok(())
     }
 
-    /// The count and the fit of the record for each request that has changed, by the request's index.
-    fn pair(&self, held: &[Request]) -> BTreeMap<usize, (u64, Fit)> {
+    /// The count and the fit of the record for each request that has changed, by the request's index. Records that are due go first.
+    fn pair(&self, held: &[Request], position: u64) -> BTreeMap<usize, (u64, Fit)> {
         let mut by_group = BTreeMap::<&str, Vec<(usize, &Signature)>>::new();
         for (at, request) in held.iter().enumerate() {
             by_group.entry(request.group()).or_default().extend(request.signature().map(|it| (at, it)));
         }
         let mut pairs = BTreeMap::new();
         for (group, requests) in by_group.iter().filter_map(|(name, it)| Some((self.groups.get(*name)?, it))) {
-            let due: Vec<u64> = group.free.range(..=group.requested).copied().collect();
+            let counted: Vec<u64> = group.free.range(..=group.requested).copied().collect();
             let mut options = Vec::new();
             for (rank, &(at, signature)) in requests.iter().enumerate() {
                 let own = split_key(held[at].key()).1;
                 // If no call was added or removed, equal requests have only moved the others' counts.
-                let moved = due.get(rank).copied().filter(|_| due.len() == requests.len());
-                for count in group.similar(signature).chain(moved).chain([own]) {
-                    let fit = group.free_record(count).and_then(|record| record.fit(signature));
-                    options.extend(fit.map(|fit| (fit, count != moved.unwrap_or(own), count, at)));
+                let moved = counted.get(rank).copied().filter(|_| counted.len() == requests.len());
+                for count in group.similar(signature).chain(group.equal(signature, position)).chain(moved).chain([own])
+                {
+                    let Some(record) = group.free_record(count) else { continue };
+                    let is_later = !record.is_due(position);
+                    options.extend(
+                        record.fit(signature).map(|fit| (is_later, fit, count != moved.unwrap_or(own), count, at)),
+                    );
                 }
             }
             options.sort_unstable();
             let mut taken = BTreeSet::new();
-            for (fit, _, count, at) in options {
+            for (_, fit, _, count, at) in options {
                 if !pairs.contains_key(&at) && taken.insert(count) {
                     pairs.insert(at, (count, fit));
                 }
@@ -180,9 +191,10 @@ impl Matcher {
         pairs
     }
 
-    fn take(&mut self, mut request: Request, count: u64, fit: Fit, reporter: &Reporter) {
+    fn take(&mut self, mut request: Request, count: u64, fit: Fit, reporter: &Reporter) -> Result<(), String> {
+        self.check_passing(&request, count, fit)?;
         self.check_shift(&request, Some(count));
-        let Some(group) = self.groups.get_mut(request.group()) else { return };
+        let Some(group) = self.groups.get_mut(request.group()) else { return Ok(()) };
         let record = group.take(count, fit);
         self.unrepeated.remove(&record.key);
         let signatures = record.signature().zip(request.signature());
@@ -199,6 +211,7 @@ impl Matcher {
             request.body = subject.clone();
         }
         self.release(request, count);
+        Ok(())
     }
 
     fn issue(&mut self, request: Request) -> Result<(), String> {
@@ -228,11 +241,28 @@ impl Matcher {
         if record.call.is_readonly && !record.call.is_unordered && !record.signature().is_some_and(|it| it.pauses) {
             return Ok(());
         }
-        let text = format!(
-            "its replay differs: it requests {} in another order than before, so another call has got its outcome",
-            record.describe(&record.call.shown)
-        );
+        let text = disorder(record);
         Err(self.differ(&text, record.call.position))
+    }
+
+    /// Fails if a request differs from a record that an earlier request has equalled, and passed over.
+    fn check_passing(&mut self, request: &Request, count: u64, fit: Fit) -> Result<(), String> {
+        let Some((group, signature)) = self.groups.get_mut(request.group()).zip(request.signature()) else {
+            return Ok(());
+        };
+        let (record, passed_at) = (&group.records[&count], group.passed_over.remove(&count));
+        // A call of which nothing else is compared still must not change places with another.
+        if fit.differences == 0 && (!signature.exempts("*") || record.is_twin(signature)) {
+            return Ok(());
+        }
+        if let Some(position) = passed_at {
+            let text = disorder(record);
+            return Err(self.differ(&text, position));
+        }
+        if let Some(later) = group.twin(signature).filter(|_| !group.is_listed) {
+            group.passed_over.entry(later).or_insert(record.call.position);
+        }
+        Ok(())
     }
 
     /// Notes an opaque call that may have changed places with the one before it. `count` is that of its record.
@@ -286,7 +316,8 @@ impl Matcher {
     }
 
     fn first_deviation(&self, position: u64) -> u64 {
-        self.changes.iter().filter(|it| it.stops).map(|it| it.position).fold(position, u64::min)
+        let passed_over = self.groups.values().flat_map(|it| it.passed_over.values().copied());
+        self.changes.iter().filter(|it| it.stops).map(|it| it.position).chain(passed_over).fold(position, u64::min)
     }
 
     fn advice(&self, is_about_arguments: bool) -> String {
@@ -315,4 +346,16 @@ impl Matcher {
     pub(crate) fn pass_checkpoint(&mut self) {
         self.groups.retain(|_, group| !group.free.is_empty());
     }
+}
+
+/// The position up to which records are due.
+fn horizon(track: &Track) -> u64 {
+    if track.recorded().is_some() { track.progress.position } else { u64::MAX }
+}
+
+fn disorder(record: &Record) -> String {
+    let call = record.describe(&record.call.shown);
+    format!(
+        "its replay differs: it requests {call} in another order than before, so one call has got the outcome of another"
+    )
 }

@@ -57,6 +57,15 @@ impl Record {
         self.fit(request) == Some(Fit::default())
     }
 
+    pub(super) fn is_twin(&self, request: &Signature) -> bool {
+        self.equals(request) && self.signature().is_some_and(|it| it.arguments == request.arguments)
+    }
+
+    /// Whether the recorded run had requested it at this position.
+    pub(super) fn is_due(&self, position: u64) -> bool {
+        self.call.position <= position
+    }
+
     pub(super) fn is_open(&self) -> bool {
         matches!(self.state, State::Open | State::Retracted)
     }
@@ -125,6 +134,10 @@ pub(super) struct Group {
     free_by_digest: BTreeMap<u64, BTreeSet<u64>>,
     /// Those that a differing request has taken, with its fit, by each of their digests. All are also under `None`.
     mistaken: BTreeMap<Option<u64>, Vec<(u64, Fit)>>,
+    /// The later records that equal a changed request, each with the position of the record that it took instead.
+    pub(super) passed_over: BTreeMap<u64, u64>,
+    /// An earlier replay has continued with a change of this name.
+    pub(super) is_listed: bool,
     pub(super) last_taken: Option<u64>,
     /// The highest count that the worker has asked for.
     pub(super) requested: u64,
@@ -160,22 +173,16 @@ impl Group {
         record
     }
 
-    /// The first free record that equals the request. Exempt arguments decide among those that were pending at this position or, if
-    /// nothing else is compared, among all.
+    /// The first free record that equals the request. Exempt arguments decide among those that are due at this position.
     pub(super) fn equal(&self, request: &Signature, position: u64) -> Option<u64> {
         let is_equal = |count: &u64| self.records[count].equals(request);
         if Mutant::EqualRequestsReversed.is_injected() {
             return self.free.iter().copied().rfind(is_equal);
         }
-        if request.arguments.iter().any(|it| request.exempts(&it.0)) {
-            let is_identical = |count: &u64| {
-                let record = &self.records[count];
-                (record.call.position <= position || request.exempts("*"))
-                    && record.signature().is_some_and(|it| it.arguments == request.arguments)
-            };
-            if let Some(count) = self.similar(request).filter(is_identical).filter(is_equal).min() {
-                return Some(count);
-            }
+        if request.arguments.iter().any(|it| request.exempts(&it.0))
+            && let Some(count) = self.twin(request).filter(|count| self.records[count].is_due(position))
+        {
+            return Some(count);
         }
         self.free.first().copied().filter(is_equal).or_else(|| {
             let required = request.arguments.iter().filter(|it| !it.2 && !request.exempts(&it.0));
@@ -184,6 +191,11 @@ impl Group {
             let candidates = rarest.iter().copied().take(CANDIDATES * CANDIDATES).find(is_equal);
             candidates.or_else(|| self.similar(request).filter(is_equal).min())
         })
+    }
+
+    /// The first free record that equals the request even in its exempt arguments.
+    pub(super) fn twin(&self, request: &Signature) -> Option<u64> {
+        self.similar(request).find(|count| self.records[count].is_twin(request))
     }
 
     /// Free records that share a digest with the request.
