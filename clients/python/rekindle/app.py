@@ -126,10 +126,10 @@ class App:
                 raise AppError(f'`{option}` must be "pause" or "report", but is {value!r}')
         if edition == 2:
             on_orphan, on_change, commit = on_orphan or "pause", on_change or "pause", commit or "pipelined"
-        self.on_change = on_change
+        self.on_change: str | None = on_change
         if commit not in (None, "sync", "pipelined"):
             raise AppError(f'`commit` must be "sync" or "pipelined", but is {commit!r}')
-        self.settings = _present(
+        self.settings: dict[str, Any] = _present(
             commit=commit,
             global_protocol=global_protocol,
             max_concurrent=_count("max_concurrent", max_concurrent),

@@ -22,6 +22,10 @@ use crate::services::cluster::ClusterService;
 const STATE: Format = Format::file("snapshot of an app session", 1);
 /// The same encoding from [`Feature::Ledger`] on. Its version keeps out earlier releases, which would skip the fields that they do not know.
 const LEDGER_STATE: Format = Format::file("snapshot of an app session", 2);
+/// Likewise from [`Feature::Matching`] on.
+const MATCHING_STATE: Format = Format::file("snapshot of an app session", 3);
+const FORMATS: [(Format, Feature); 3] =
+    [(MATCHING_STATE, Feature::Matching), (LEDGER_STATE, Feature::Ledger), (STATE, Feature::Applications)];
 /// An export is retried, because the session may replace a checkpoint and delete its blob before the blob is copied.
 const MAX_ATTEMPTS: usize = 10;
 
@@ -67,7 +71,8 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, Request
 
 async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
     load_values(cluster, id, &mut saved).await?;
-    let format = if cluster.replica.state().level().has(Feature::Ledger) { LEDGER_STATE } else { STATE };
+    let level = cluster.replica.state().level();
+    let format = FORMATS.into_iter().find(|(_, feature)| level.has(*feature)).map_or(STATE, |(format, _)| format);
     Ok(seal(run_blocking(|| format.encode(&saved)), saved))
 }
 
@@ -182,13 +187,14 @@ pub(super) fn decode(bytes: &[u8], level: Level) -> Result<Saved, RequestError> 
             "a file of `session export` can only be replayed\nhint: take one with `rekindle session snapshot`",
         ));
     }
-    let format = if state.first() == Some(&STATE.version()) { STATE } else { LEDGER_STATE };
+    let known = FORMATS.into_iter().find(|(format, _)| state.first() == Some(&format.version()));
+    let (format, feature) = known.unwrap_or((MATCHING_STATE, Feature::Matching));
     let mut saved: Saved = format.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
-    if format == LEDGER_STATE && !level.has(Feature::Ledger) {
+    if !level.has(feature) {
         let message = format!(
             "the snapshot needs feature level {}, and the cluster is at {level}\n\
              hint: `rekindle cluster level` shows why the level is not raised",
-            Feature::Ledger.since()
+            feature.since()
         );
         return Err(RequestError::Unfit { reason: "LEVEL", message });
     }
