@@ -298,3 +298,16 @@ def test_options_that_need_a_keeper_are_refused_by_name(team: Team) -> None:
     options = {"hosting": "process", "memory": "1GiB", "image": "shop", "standby": 1, "restart_above": "2GiB"}
     error = team.launch(team.write_service("shop", f"**{options}"), team.token(), roles=["shop"])
     assert [name for name in options if f"`{name}" not in error] == []
+
+
+def test_a_changed_session_moves_with_a_warning(team: Team, client: rekindle.Client) -> None:
+    source = ORDERS.replace("note, ctx.session", 'note, "VERSION"')
+    old = team.version("v1", source)
+    sessions = [client.start(team.app, "plain") for _ in range(2)]
+    until(lambda: all(session.status().status == "waiting" for session in sessions))
+    checked = team.cluster.cli("deploy", "--check", team.write(source))
+    assert "2 of them changed" in checked.stdout and "warning: in 2 sessions" in checked.stderr
+    team.version("v2", source)
+    assert "has a changed request" in team.cluster.cli("session", "upgrade", sessions[0].id).stderr
+    stop(old)
+    until(lambda: team.sessions() == [("v2", 2, 0)])
