@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
+from functools import lru_cache, partial
+from types import FunctionType
 from typing import Any, NamedTuple
 
 from ...codecs import Body, Encoded, exact
@@ -202,6 +203,14 @@ def _is_omitted(value: object) -> bool:
 
 def _parameters(function: Callable[..., Any], count: int, keywords: Iterable[str]) -> tuple[bool, bool] | None:
     """Whether the function takes the step's result, and whether it takes its `count` arguments. None if nothing fits."""
+    # The cache must not keep a role's captured values alive.
+    is_top_level = type(function) is FunctionType and "<" not in function.__qualname__
+    fit = _fit if is_top_level and function.__closure__ is None else _fit.__wrapped__
+    return fit(function, count, tuple(keywords))
+
+
+@lru_cache(maxsize=1024)
+def _fit(function: Callable[..., Any], count: int, keywords: tuple[str, ...]) -> tuple[bool, bool] | None:
     try:
         signature = inspect.signature(function)
     except (TypeError, ValueError):

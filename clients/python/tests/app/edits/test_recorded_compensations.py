@@ -77,6 +77,7 @@ def test_the_refund_equals_the_charge(roll_out, variant, changes):
     assert len(module.refunds) == source.count("compensate=")
 
 
+@pytest.mark.slow
 def test_an_argument_that_the_checkpoint_lacks_pauses(roll_out):
     handle, module = roll_out(edit(SOURCE, CHECKPOINT | {'taken", price': 'taken", lock'}), TAKEN)
     assert handle.status().status == "paused" and "step `j` now takes the step's arguments" in handle.status().reason
