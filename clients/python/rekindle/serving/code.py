@@ -1,25 +1,34 @@
-"""Identifies the code that this process has loaded, so that a message can say whether it has changed since a record."""
+"""Identifies the code that this process runs, so that a message can say whether it has changed since a record."""
 
 from __future__ import annotations
 
 import contextlib
-import os
-import sys
+from collections.abc import Iterator
 from functools import cache
+from itertools import islice
 from pathlib import Path
 from zlib import crc32
+
+_MAX_FILES = 1000
 
 
 @cache
 def digest(source: str | None) -> str:
-    """Covers the imported modules in and below the directory of the app's file, as they are at the first call."""
+    """Covers the modules and packages beside the app's file, as they are at the first call.
+
+    The imported ones would not do, because they differ between a script, a web server and a worker.
+    """
     if source is None:
         return ""
-    directory = os.path.join(os.path.dirname(source), "")
-    files = {getattr(module, "__dict__", {}).get("__file__") for module in list(sys.modules.values())}
-    own = (file for file in {source, *files} if isinstance(file, str) and file.startswith(directory))
     checksum = 0
-    for file in sorted(file for file in own if f"-packages{os.sep}" not in file.removeprefix(directory)):
+    for file in (Path(source), *islice(_modules(Path(source).parent), _MAX_FILES)):
         with contextlib.suppress(OSError):
-            checksum = crc32(Path(file).read_bytes(), checksum)
+            checksum = crc32(file.read_bytes(), checksum)
     return f"{checksum:08x}"
+
+
+def _modules(directory: Path) -> Iterator[Path]:
+    with contextlib.suppress(OSError):
+        yield from sorted(directory.glob("*.py"))
+        for marker in sorted(directory.glob("*/__init__.py")):
+            yield from _modules(marker.parent)
