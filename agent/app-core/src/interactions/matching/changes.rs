@@ -151,7 +151,7 @@ pub(super) fn dispute(changes: &[Change]) -> Option<(String, Dispute)> {
 
 /// Says whether the code has changed since the record, if that is known, and what to do in that case.
 pub(super) fn advice(has_new_code: Option<bool>, is_about_arguments: bool) -> String {
-    const EDIT: &str = "restore it, or keep the old calls for running sessions with `ctx.patched`";
+    const EDIT: &str = "restore it, or keep the old calls for running sessions with `ctx.patched`, and the old `name` of a renamed step";
     const NONDETERMINISM: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps; iterate over a set with `sorted(...)`";
     let advice = match has_new_code {
         Some(true) => format!("the code has changed since the record: {EDIT}"),

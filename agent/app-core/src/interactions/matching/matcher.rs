@@ -133,7 +133,7 @@ impl Matcher {
         } else if signature.is_none() || group.free.is_empty() {
             self.issue(request)?;
         } else {
-            self.held.push(request);
+            self.held.push(Request { horizon: horizon(track), ..request });
             if Mutant::ChangedBeforeBlocked.is_injected() {
                 self.settle(track, reporter)?;
             }
@@ -174,6 +174,11 @@ impl Matcher {
                 for count in group.similar(signature).chain(group.equal(signature, position)).chain(moved).chain([own])
                 {
                     let Some(record) = group.free_record(count) else { continue };
+                    // Another request has taken the record with its count, so it was added, and did not replace a later call.
+                    let is_added = group.records.contains_key(&own) && group.free_record(own).is_none();
+                    if is_added && !record.is_due(held[at].horizon) && !record.equals(signature) {
+                        continue;
+                    }
                     let is_later = !record.is_due(position);
                     options.extend(
                         record.fit(signature).map(|fit| (is_later, fit, count != moved.unwrap_or(own), count, at)),
@@ -296,7 +301,7 @@ impl Matcher {
         self.dispute = Some(Box::new((dispute, self.first_deviation(u64::MAX))));
         let advice = self.advice(true);
         Err(format!(
-            "its replay differs: {text}; {advice}; `session resume --accept-changes` keeps the recorded outcomes"
+            "its replay differs: {text}; {advice}; `session resume --accept-changes` keeps the recorded outcomes, while the role's variables have the new values"
         ))
     }
 
@@ -356,6 +361,6 @@ fn horizon(track: &Track) -> u64 {
 fn disorder(record: &Record) -> String {
     let call = record.describe(&record.call.shown);
     format!(
-        "its replay differs: it requests {call} in another order than before, so one call has got the outcome of another"
+        "its replay differs: it requests {call} in another order than before, and a new or moved call stands in its place"
     )
 }

@@ -20,6 +20,8 @@ pub(crate) struct Request {
     pub(crate) body: Payload,
     /// Its key in the journal, if that is not the one that the worker has sent.
     pub(crate) assigned: Option<String>,
+    /// If it is held, the position up to which records were due when it arrived.
+    pub(super) horizon: u64,
 }
 
 impl Request {
@@ -42,7 +44,7 @@ impl Request {
             let app = app.map(|app| digest(&Payload::json(app.clone()), true));
             signature.arguments.extend(app.map(|app| Argument("workflow".to_owned(), app, false)));
         }
-        Ok(Request { header, body, assigned: None })
+        Ok(Request { header, body, assigned: None, horizon: 0 })
     }
 
     /// Empty for a frame that is not matched. Retries and compensations already have the key of their step.

@@ -53,6 +53,9 @@ class Digests:
         self.code: list[object] = []
         """The names and shapes of functions and of the process's objects. A harmless edit may change them."""
         self.is_opaque = False
+        self.skips_objects = False
+        """The step has opted out of the cost of walking its arguments."""
+        self.skipped: list[str] = []
         self._run = run
         self._function = function
         self._varies = varies
@@ -61,6 +64,10 @@ class Digests:
     def add(self, name: str, value: Any, is_optional: bool = False) -> None:
         """Adds an argument, or a field of one."""
         if name in self._varies or value is self._run.context:
+            return
+        if self.skips_objects and type(value) not in _LITERALS:
+            self.skipped.append(name)
+            self.is_opaque = True
             return
         column = self.columns.setdefault(name, [])
         if not is_optional:
@@ -146,7 +153,7 @@ class Digests:
         if cls.__module__.startswith("rekindle."):
             return [self._form(getattr(value, attribute, None), name, is_optional) for attribute in _HANDLE_ATTRIBUTES]
         # Only an object without a value of its own can stand for the process's state.
-        if cls.__hash__ in (None, object.__hash__) and self._name_resident(value, self._residents.path(value)):
+        if not is_constant(value) and self._name_resident(value, self._residents.path(value)):
             return None
         if _is_transparent(cls):
             # Its attributes declare no defaults, so any may have been added.
@@ -170,6 +177,12 @@ def held(function: Any) -> Iterator[tuple[str, Any]]:
         function = function.__wrapped__
     if isinstance(function, FunctionType) and function.__closure__:
         yield from closure(function)
+
+
+def is_constant(value: object) -> bool:
+    """Whether it is hashed by its value, which therefore does not change."""
+    method: object = type(value).__hash__
+    return value is None or not (method is None or method is object.__hash__)
 
 
 def is_default(value: object, default: object) -> bool:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from ...errors import UsageError
 from ..replay.run import RoleRun
 from .call import Call
-from .digests import VERSION, Digests, digest, held, is_default
+from .digests import VERSION, Digests, digest, held, is_constant, is_default
 
 ALL = ("*",)
 """As `varies`, exempts all arguments."""
@@ -73,8 +73,10 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> str:
     """Returns JSON. `opaque_calls` has the instance's last such call of each name."""
     function, arguments, keywords = call.function, call.arguments, call.keywords
     while isinstance(function, partial):
-        function, arguments, keywords = function.func, (*function.args, *arguments), function.keywords | keywords
+        arguments, keywords = (*function.args, *arguments), function.keywords | keywords
+        function = function.func
     digests = Digests(call.run, function, call.varies)
+    digests.skips_objects = call.is_untracked
     _add_arguments(digests, function, arguments, keywords, "**" in call.varies)
     for name, value in held(function):
         digests.add_held(name, value)
@@ -83,8 +85,8 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> str:
     if not call.is_declared:
         digests.add_code(function)
     signature = _signature(call.run, digests)
-    if call.varies:
-        signature["varies"] = [*call.varies, *(keywords.keys() - digests.columns.keys() if "**" in call.varies else ())]
+    if call.varies or digests.skipped:
+        signature["varies"] = [*call.varies, *map(_short, digests.skipped)][:_MAX_ENTRIES]
     if call.varies == ALL:
         signature.pop("opaque", None)
         signature.pop("code", None)
@@ -124,18 +126,17 @@ def _add_arguments(
         default = defaults.get(name, _ABSENT)
         if (value := given.pop(name, _ABSENT)) is not _ABSENT:
             digests.add(name, value, default is not _ABSENT and is_default(value, default))
-        elif default is not _ABSENT and _is_constant(default, function):
+        elif default is not _ABSENT and (is_constant(default) or "<" in getattr(function, "__qualname__", "")):
+            # A nested function binds values through its defaults. Other mutable defaults are state of the process.
             digests.add_held(name, default)
     if len(arguments) > len(positional):
         digests.add(rest, arguments[len(positional) :])
-    for name in () if omits_extra else sorted(given):
+    if omits_extra:
+        digests.skipped += given
+        return
+    for name in sorted(given):
         # The keyword is part of what the function gets.
         digests.add(name, [name, given[name]])
-
-
-def _is_constant(default: object, function: Any) -> bool:
-    """A nested function binds values through its defaults. Other mutable defaults are state of the process."""
-    return type(default).__hash__ not in (None, object.__hash__) or default is None or "<" in getattr(function, "__qualname__", "")
 
 
 def _parameters(function: Any) -> _Parameters:

@@ -24,7 +24,7 @@ def sign(function, *arguments, varies=(), **keywords):
     run = SimpleNamespace(context=object(), loaded=None, pauses_on_change=False)
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
     call = SimpleNamespace(run=run, function=function, arguments=arguments, keywords=keywords)
-    call.varies, call.is_declared = varies, False
+    call.varies, call.is_declared, call.is_untracked = varies, False, False
     return json.loads(signatures.of_step(call, {}))
 
 
