@@ -23,7 +23,7 @@ MAX_PROGRAMS = 250
 """An app has at most 256 workflows."""
 
 _CLIENT_THREADS = 32
-_POLL_INTERVAL = 0.3
+_POLL_INTERVAL = 0.5
 _UNFINISHED = ("queued", "running", "waiting", "paused")
 
 T = TypeVar("T")
@@ -125,14 +125,12 @@ class _Batch:
         """Passes each open session its entry in the list until it is done. One that never is ends as it stands."""
         pending, deadline = self._open, time.monotonic() + self._setup.timeout
         while pending and time.monotonic() < deadline:
-            started = time.monotonic()
             listed = self._list()
-            listing_seconds = time.monotonic() - started
             results = list(self._pool.map(is_done, pending, [listed.get(session.id) for session in pending]))
             if any(results):
                 deadline = time.monotonic() + self._setup.timeout
             pending = [session for session, result in zip(pending, results) if not result]
-            time.sleep(max(_POLL_INTERVAL, 5 * listing_seconds) if pending else 0)
+            time.sleep(_POLL_INTERVAL if pending else 0)
         self._each(pending, lambda session: session.collect(self._client))
 
     def _list(self) -> dict[str, rekindle.SessionInfo]:

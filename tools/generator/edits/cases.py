@@ -102,13 +102,6 @@ class Case:
         return trace(self.new, 2, len(self.past))
 
     @property
-    def new_runs(self) -> list[list[Stage]]:
-        """Also the run in which the last stage left no record. The request of an interrupted read need not be stored."""
-        last = self.past[-1].calls
-        is_read = all(call.step and call.step.recovery == "readonly" and it == self.stop.request for call, it in last)
-        return [self.new_run, trace(self.new, 2, self.stop.stage)] if is_read else [self.new_run]
-
-    @property
     def past(self) -> list[Stage]:
         """The stages that begin before the edit."""
         return self.old_run[: self.stop.stage + 1]

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
-from functools import reduce
-from operator import or_
 from typing import NamedTuple
 
 from ..history import Violation
@@ -35,15 +33,22 @@ class Outcome(Evidence):
     has_moved: bool | None = None
     warnings: list[str] = field(default_factory=list)
 
-    @property
-    def has_stopped_after_report(self) -> bool:
-        """Whether its replay ended with a reported change, and a later, live call then fitted the taken record better."""
-        return self.status == "paused" and bool(self.orphans) and "in another order" in self.reason
-
 
 def check(case: Case, outcome: Outcome, on_change: str | None) -> list[Violation]:
     """Returns the rules that a session has broken."""
     return list(dict.fromkeys(_Judge(case, outcome, on_change == "pause").check()))
+
+
+def is_late_stop(case: Case, outcome: Outcome) -> bool:
+    """Whether the replay ended with the warning that its trial gave, and a live call then fitted a taken record better.
+
+    A trial runs no step and gets no answer, so it cannot see that call.
+    """
+    if case.is_safe or not outcome.verdict or outcome.status != "paused" or "in another order" not in outcome.reason:
+        return False
+    if outcome.verdict.name == "unchecked":
+        return any(step.is_opaque and step.name in outcome.reason for step in case.new.steps())
+    return outcome.verdict.name == "changed" and bool(outcome.orphans)
 
 
 def _planned(receipt: Receipt) -> Receipt:
@@ -94,7 +99,7 @@ class _Judge:
             self._require(self._is_paused or not outcome.orphans, "no pause", f"{outcome.orphans} is only reported")
 
     def _check_effects(self) -> None:
-        allowed = reduce(or_, map(requests, [self._case.old_run, *self._case.new_runs]))
+        allowed = requests(self._case.old_run) | requests(self._case.new_run)
         for receipt in self._receipts:
             self._require(_planned(receipt) in allowed, "data", f"neither version asks for {_text(receipt)}")
         keyed = {(_planned(it), it.key) for it in self._effects if _planned(it) in allowed}
@@ -123,6 +128,8 @@ class _Judge:
         edits = [event for event in outcome.events if event.event == "edit"]
         if not self._must_pause or not edits or self._case.is_racy:
             return
+        if is_late_stop(self._case, outcome) and not outcome.orphans:
+            return
         held = {(_compared(it), it.key) for it in outcome.receipts("halt")}
         for receipt in self._effects:
             is_old = self._receipts[receipt][0] < edits[0] or (_compared(receipt), receipt.key) in held
@@ -133,7 +140,7 @@ class _Judge:
         if case.is_safe:
             asked, planned = Counter(_planned(Receipt.parse(request)) for request, _ in result), requests(case.new_run)
             difference = ", ".join(map(_text, (asked - planned) + (planned - asked)))
-            self._require(asked in map(requests, case.new_runs), "run", f"the result differs from the new code's run in {difference}")
+            self._require(asked == planned, "run", f"the result differs from the new code's run in {difference}")
         keys: set[str] = set()
         for request, receipt in (map(Receipt.parse, pair) for pair in result if pair[1]):
             is_right = _compared(request) == _compared(receipt) or self._is_told(request)
@@ -156,8 +163,7 @@ class _Judge:
         self._require(verdict.name != "unchecked" or has_closures, "needless doubt", said)
         if self._case.is_racy:
             return
-        # A trial runs no step and gets no answer, so it cannot see such a call.
-        has_stopped = self._is_paused and not (verdict.name == "changed" and outcome.has_stopped_after_report)
+        has_stopped = self._is_paused and not is_late_stop(self._case, outcome)
         real = "differs" if has_stopped else "changed" if outcome.orphans else "same"
         agrees = real == ("same" if verdict.name == "unchecked" else verdict.name)
         self._require(agrees, "verdict", f"{said}, the replay {real} ({outcome.orphans or ''}{outcome.reason})")

@@ -82,7 +82,7 @@ def _run_batch(seeds: list[int], setup: Setup, directory: Path) -> Counter[str]:
         counts.update(["programs", f"on {setup.hosting} workers"])
         counts.update(safe=case.is_safe, racy=case.is_racy, killed=case.stop.point != "wait")
         counts.update([f"verdicts `{outcome.verdict.name}`"] if outcome.verdict else [])
-        counts["stops after a report"] += outcome.has_stopped_after_report
+        counts["late stops"] += judge.is_late_stop(case, outcome)
         if violations := judge.check(case, outcome, setup.settings.on_change):
             counts.update({"failed", *(f"[{violation.rule}]" for violation in violations)})
             _report(session, violations, setup, directory / f"{session.id}.txt")

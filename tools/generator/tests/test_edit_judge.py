@@ -16,6 +16,7 @@ WAIT = Group((Call("signal", "", 0),))
 SIGNAL = "|0|||signal|"
 REPORTED = {"orphans": [Report("flow", "pay_1")], "verdict": "changed"}
 PAUSED = {"status": "paused", "verdict": "differs"}
+REORDERED = {"reason": "it requests step `pay_1` in another order"}
 FAILED = {"status": "failed", "reason": "as planned"}
 
 
@@ -69,6 +70,9 @@ HISTORIES = [
     (CHANGED, PAID, "fee:goods,1", {**REPORTED, "orphans": [Report("flow", "mail_1")]}, {"request"}),
     (CHANGED, PAID, "fee:goods,1", {**REPORTED, "on_change": "pause"}, {"no pause"}),
     (CHANGED, PAID, "", {**PAUSED, "verdict": "changed"}, {"verdict"}),
+    (INSERTED, PAID, "", PAUSED | REPORTED | REORDERED, set()),
+    (INSERTED, PAID, "", PAUSED | REPORTED, {"verdict"}),
+    (INSERTED, PAID, "", {**PAUSED, **REORDERED, "verdict": "changed"}, {"verdict"}),
     (CHANGED, PAID + "effect:fee,1", "fee:fee,1", {}, {"key"}),
     (CHANGED, PAID + "effect:fee,2", "fee:fee,2", {}, {"surplus"}),
     (CHANGED, PAID + "effect:tip,2", "", PAUSED, {"data"}),
