@@ -6,11 +6,12 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 # For each item of the README, how the lines with its figures begin.
 SOURCES = [
-    ("| W1, 32 orders",),
-    ("| W2, request",),
-    ("| W4, from SIGKILL", "After the leader is killed"),
+    ("| [crawler]",),
+    ("| W1, 32 orders", "| the same with default steps |"),
     ("| W1, one at a time",),
-    ("| W2, each message",),
+    ("| W2, request", "| W2, each message"),
+    ("| W4, from SIGKILL", "After an attached worker is killed"),
+    ("After the leader is killed",),
     ("| W5, CPU",),
 ]
 

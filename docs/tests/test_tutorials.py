@@ -11,16 +11,13 @@ from pages import ROOT, find_files
 # Text that each page promises and its commands must print.
 EXPECTED = {
     "README.md": ["payment of 42"],
-    "docs/tutorials/quickstart.md": ["book: paid 42"],
-    "docs/deployment-files/crawler.md": ["same index"],
+    "docs/guides/install.md": ["book: paid 42"],
     "docs/deployment-files/python-workers.md": [
         "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"
     ],
-    "docs/tutorials/first-cluster.md": ["released 1.4.0"],
-    "docs/deployment-files/typed-workers.md": [],
 }
 # The pages that every new user runs. The others are in the slow tier.
-FIRST_PAGES = ("README.md", "docs/tutorials/quickstart.md")
+FIRST_PAGES = ("README.md", "docs/guides/install.md")
 # A page with an `output` block is run without being listed above.
 PAGES = sorted(
     set(EXPECTED)

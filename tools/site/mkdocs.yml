@@ -68,38 +68,36 @@ nav:
   - Home:
       - index.md
       - contents.md
-  - Tutorials:
+  - The path:
       - guides/install.md
-      - tutorials/quickstart.md
       - tutorials/first-workflow.md
-      - tutorials/saga.md
+      - tutorials/steps.md
+      - tutorials/approvals.md
+      - tutorials/fan-out.md
+      - tutorials/service.md
+      - tutorials/testing.md
+      - guides/running/changing-code.md
+      - tutorials/production.md
       - tutorials/first-application.md
       - tutorials/rollback.md
-      - tutorials/first-cluster.md
-      - tutorials/typescript.md
       - tutorials/rust.md
+      - tutorials/typescript.md
       - repository/examples/README.md
   - Concepts:
+      - concepts/guarantees.md
       - concepts/how-it-works.md
-      - concepts/applications.md
       - concepts/recovery-lines.md
-      - concepts/recovery-table.md
       - concepts/transparency.md
       - concepts/failures.md
       - concepts/glossary.md
   - Writing apps:
+      - guides/writing/recipes.md
       - guides/writing/own-process.md
-      - guides/writing/errors.md
-      - guides/writing/sagas.md
-      - guides/writing/signals.md
       - guides/writing/callbacks.md
       - guides/writing/outputs.md
-      - guides/writing/child-sessions.md
       - guides/writing/flow-control.md
       - guides/map.md
       - guides/writing/ai-agents.md
-      - guides/writing/testing.md
-      - guides/writing/existing-service.md
       - guides/writing/sql.md
       - guides/writing/from-dbos.md
   - Several roles:
@@ -113,14 +111,11 @@ nav:
       - guides/running/applications.md
       - guides/running/projects.md
       - guides/running/schedules.md
-      - guides/running/changing-code.md
       - guides/running/rewind.md
-      - guides/running/bulk-operations.md
       - guides/running/observability.md
       - guides/running/web-ui.md
       - guides/running/troubleshooting.md
   - Operations:
-      - guides/operating/production.md
       - guides/operating/nodes.md
       - guides/operating/security.md
       - guides/operating/monitoring.md
@@ -129,18 +124,6 @@ nav:
       - guides/operating/networks.md
       - guides/operating/kubernetes.md
       - repository/docker/README.md
-  - Deployment files:
-      - deployment-files/crawler.md
-      - deployment-files/python-workers.md
-      - deployment-files/recovery.md
-      - deployment-files/checkpoints.md
-      - deployment-files/side-effects.md
-      - deployment-files/workers.md
-      - deployment-files/typed-workers.md
-      - deployment-files/testing.md
-      - deployment-files/troubleshooting.md
-      - File format: reference/deployment.md
-      - reference/worker-api.md
   - Reference:
       - reference/workflows.md
       - reference/trials.md
@@ -159,6 +142,11 @@ nav:
       - reference/errors.md
       - reference/limits.md
       - repository/CHANGELOG.md
+  - Appendix:
+      - deployment-files/guide.md
+      - deployment-files/python-workers.md
+      - File format: reference/deployment.md
+      - reference/worker-api.md
   - Internals:
       - repository/CONTRIBUTING.md
       - repository/ARCHITECTURE.md
@@ -166,12 +154,12 @@ nav:
 extra:
   # The section that receives a directory's other pages.
   sections:
-    tutorials: Tutorials
+    tutorials: The path
     concepts: Concepts
     guides/writing: Writing apps
     guides/roles: Several roles
     guides/running: Running apps
     guides/operating: Operations
-    deployment-files: Deployment files
+    deployment-files: Appendix
     reference: Reference
     internals: Internals
