@@ -74,6 +74,7 @@ fn every_mutant_is_caught() {
     }
 }
 
+/// Logging is set up on another thread, because it could otherwise change a run and hide its failure.
 #[test]
 fn the_same_seed_is_the_same_run() {
     for (seed, nodes) in [(2, 3), (3, 3), (4, 5)] {

@@ -25,6 +25,7 @@ fn a_role_records_what_it_does() {
     assert_eq!(roles["B"].result, Some(1.into()));
 }
 
+/// A stateless worker has to check `next`, or it requests a message that never comes.
 #[test]
 fn a_role_that_begins_after_its_last_event_finishes() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -53,6 +53,7 @@ fn regression_cases_pass() {
 }
 
 /// Other recovery strategies can deadlock. Deadlocks are detected, with no false positives.
+/// Only the cycle is queried, or a role that waits for it would restart the detection endlessly.
 #[test]
 fn deadlocks_are_detected_without_false_positives() {
     let fates: Vec<SessionOutcome> = (1..=400)

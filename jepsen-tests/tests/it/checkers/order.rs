@@ -57,6 +57,7 @@ fn an_unknown_outcome_allows_only_its_possible_effects() {
     rejects(&judge(&history(40, Answer::SeenOpen)), "entry 6");
 }
 
+/// The checker has to track all possible states, or it skips most of what follows a read.
 #[test]
 fn a_read_does_not_hide_a_violation() {
     let read = operation(1, get(), Known(Answer::Absent), (0, 10));
