@@ -184,11 +184,12 @@ class AsyncHandle(Generic[Result]):
         It is buffered until the protocol allows it, unless it answers a `question`. For up to ten minutes, the cluster
         ignores further signals with the same role, label and `idempotency_key`.
         """
-        request = messages.signal(self.id, role, label, payload, question)
-        if idempotency_key is not None:
-            session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
-            request.request_id = messages.keyed_request_id(request, session, idempotency_key)
-        await _call(Attempts(self._router), "Signal", request)
+        with messages.suggesting_send():
+            request = messages.signal(self.id, role, label, payload, question)
+            if idempotency_key is not None:
+                session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+                request.request_id = messages.keyed_request_id(request, session, idempotency_key)
+            await _call(Attempts(self._router), "Signal", request)
 
     async def send(
         self,

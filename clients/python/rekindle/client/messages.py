@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import os
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
@@ -122,6 +123,16 @@ def listing(
         since_ms=max(0, int(since.timestamp() * 1000)) if since else 0,
         limit=page_size,
     )
+
+
+@contextlib.contextmanager
+def suggesting_send() -> Iterator[None]:
+    """Adds a hint to a refusal of `handle.signal`, whose name suggests that it answers `ctx.signal`."""
+    try:
+        yield
+    except InvalidRequest as error:
+        hint = "`handle.signal` is for the roles of a protocol; to answer `ctx.signal`, call `handle.send(name, value)`"
+        raise InvalidRequest(f"{error}\nhint: {hint}", error.code) from None
 
 
 def signal(id: str, role: str, label: str, payload: Any, question: Question | int | None) -> pb.AppSignalRequest:

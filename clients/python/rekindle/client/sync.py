@@ -211,11 +211,12 @@ class Handle(Generic[Result]):
             InvalidRequest: The role never sends this label.
             SessionEnded: The session has finished.
         """
-        request = messages.signal(self.id, role, label, payload, question)
-        if idempotency_key is not None:
-            session = _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
-            request.request_id = messages.keyed_request_id(request, session, idempotency_key)
-        _call(Attempts(self._router), "Signal", request)
+        with messages.suggesting_send():
+            request = messages.signal(self.id, role, label, payload, question)
+            if idempotency_key is not None:
+                session = _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+                request.request_id = messages.keyed_request_id(request, session, idempotency_key)
+            _call(Attempts(self._router), "Signal", request)
 
     def send(
         self,

@@ -109,14 +109,21 @@ export class Handle<Result = unknown> {
     { question }: { question?: Question | number } = {},
   ): Promise<void> {
     const number = typeof question === "object" ? question.number : question;
-    await this.#router.unary("Signal", {
-      requestId: randomBytes(16),
-      id: this.id,
-      role,
-      label,
-      payload: toPayload(payload, "the signal"),
-      question: number,
-    });
+    try {
+      if (typeof label !== "string") throw new InvalidRequest("the label must be a string");
+      await this.#router.unary("Signal", {
+        requestId: randomBytes(16),
+        id: this.id,
+        role,
+        label,
+        payload: toPayload(payload, "the signal"),
+        question: number,
+      });
+    } catch (error) {
+      if (!(error instanceof InvalidRequest)) throw error;
+      const hint = "`handle.signal` is for the roles of a protocol; to answer `ctx.signal`, call `handle.send(name, value)`";
+      throw new InvalidRequest(`${error.message}\nhint: ${hint}`);
+    }
   }
 
   /** Sends a signal that a role receives with `ctx.signal`. Without `question`, it is buffered until then. */

@@ -68,6 +68,20 @@ def test_a_key_is_not_used_up_before_the_session_or_by_an_earlier_run(client):
         handle.delete()
 
 
+@pytest.mark.parametrize("arguments", [("approve", True), ("approve", "yes"), ("till", "approve")])
+def test_signal_in_place_of_send_names_the_right_call(client, endpoints, arguments):
+    async def signal(id):
+        async with rekindle.AsyncClient(endpoints) as other:
+            await other.session(id).signal(*arguments)
+
+    handle = client.start("till")
+    with pytest.raises(rekindle.InvalidRequest, match=r"call `handle\.send"):
+        handle.signal(*arguments)
+    with pytest.raises(rekindle.InvalidRequest, match=r"call `handle\.send"):
+        asyncio.run(signal(handle.id))
+    handle.terminate()
+
+
 def test_a_start_may_be_delayed_until_a_time(client):
     now = datetime.now(timezone.utc)
     assert client.start("till", delay=now + timedelta(days=1)).status() == "delayed"
