@@ -41,11 +41,29 @@ fn document() -> String {
     let mut command = Cli::command();
     command.build();
     let mut text = HEAD.to_owned();
-    section(&command, "rekindle", &mut text);
+    section(&command, "rekindle", &mut Vec::new(), &mut text);
     text
 }
 
-fn section(command: &clap::Command, path: &str, text: &mut String) {
+/// A command's path, and the rows that its section prints.
+type Table = (String, Vec<String>);
+
+/// Removes the rows of flags that an earlier table has, if there are several, and returns a sentence that refers to them.
+fn take_shared_flags(rows: &mut Vec<String>, earlier: &[Table]) -> Option<String> {
+    let is_shared = |row: &String, table: &Table| row.starts_with("| `-") && table.1.contains(row);
+    let count = |table: &&Table| rows.iter().filter(|row| is_shared(row, table)).count();
+    let table = earlier.iter().rev().max_by_key(count).filter(|table| count(table) >= 3)?;
+    let flags: Vec<&str> = rows
+        .iter()
+        .filter(|row| is_shared(row, table))
+        .filter_map(|row| row.split([' ', '`', '[']).find(|word| word.starts_with("--")))
+        .collect();
+    let sentence = format!("As for [`{}`](#{}): `{}`.", table.0, table.0.replace(' ', "-"), flags.join("`, `"));
+    rows.retain(|row| !is_shared(row, table));
+    Some(sentence)
+}
+
+fn section(command: &clap::Command, path: &str, earlier: &mut Vec<Table>, text: &mut String) {
     writeln!(text, "\n## `{path}`\n").expect("a string");
     if let Some(about) = command.get_about() {
         writeln!(text, "{about}.\n").expect("a string");
@@ -58,12 +76,17 @@ fn section(command: &clap::Command, path: &str, text: &mut String) {
         let global = argument.is_global_set() && !top;
         !global && !argument.is_hide_set() && !["help", "version"].contains(&argument.get_id().as_str())
     };
-    let rows: Vec<_> = command.get_arguments().filter(shown).map(row).collect();
+    let mut rows: Vec<_> = command.get_arguments().filter(shown).map(row).collect();
+    let shared = take_shared_flags(&mut rows, earlier);
     if !rows.is_empty() {
         writeln!(text, "\n| argument | default | meaning |\n|---|---|---|\n{}", rows.join("\n")).expect("a string");
     }
+    if let Some(sentence) = shared {
+        writeln!(text, "\n{sentence}").expect("a string");
+    }
+    earlier.push((path.to_owned(), rows));
     for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set() && inner.get_name() != "help") {
-        section(inner, &format!("{path} {}", inner.get_name()), text);
+        section(inner, &format!("{path} {}", inner.get_name()), earlier, text);
     }
 }
 
