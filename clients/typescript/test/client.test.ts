@@ -85,3 +85,9 @@ test("errors are typed", async () => {
   assert.throws(() => new Client({ endpoints: "nowhere" }), InvalidRequest);
   assert.throws(() => new Client({ token: "a\nb" }), /does not hold a token/);
 });
+
+test("a refused `signal` names `send`", async () => {
+  const handle = new Client({ endpoints: await node((stream) => reject(stream, "INVALID")) }).session("s");
+  for (const label of ["yes", true, undefined])
+    await assert.rejects(handle.signal("approve", label as string), { code: "INVALID", message: /call `handle\.send/ });
+});
