@@ -1,5 +1,6 @@
 """A short run for each SDK. REKINDLE names the binary, and the Rust examples are built beside it."""
 
+import shutil
 
 import pytest
 
@@ -57,3 +58,18 @@ def test_an_attached_worker_that_acts_after_it_is_cut_off_is_transparent(capsys)
     seeds = (63, 96)
     assert run("python", seeds, "--oracle", "--nodes", "1", "--attached", "--faults", "cut", "--lease", "20") == 0
     assert "late steps" in capsys.readouterr().out
+
+
+# One batch for each kind of worker. Most of these seeds fail in release 0.4.0; the others have harmless or patched edits.
+@pytest.mark.slow
+@pytest.mark.parametrize("language", ["python", "typescript"])
+def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailable):
+    if language == "typescript" and not shutil.which("esbuild"):
+        unavailable("esbuild is not installed")
+    hosted = (4, 21, 23, 53, 82, 114, 151, 202, 206, 210)
+    attached = (12, 33, 36, 44, 58, 78, 112, 221, 235, 294)
+    embedded = (19, 32, 35, 37, 46, 62, 66, 86, 240, 245)
+    flags = ("--edits", "--batch", "10", "--concurrency", "3", "--claim-timeout", "1h")
+    assert run(language, hosted + attached + embedded, *flags) == 0
+    summary = capsys.readouterr().out
+    assert all(f"verdicts `{verdict}`" in summary for verdict in ("same", "changed", "differs"))
