@@ -1,6 +1,7 @@
 //! Deploys, compiles, compares and lists the revisions of apps.
 
 pub(crate) mod compatibility;
+pub(crate) mod inputs;
 pub(super) mod listing;
 pub(super) mod machines;
 pub(crate) mod manifest;

@@ -8,6 +8,7 @@ Without the first memo, an earlier release has run the role. The replay then cou
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Iterable
 from itertools import count, takewhile
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
@@ -27,6 +28,8 @@ INPUT = "the input"
 
 _PREFIX = "read/"
 _COMPLETE = "read"
+_DECLARED = "input/fields"
+"""In the trial of a session that has not run: the fields of the type for which its input was sent."""
 _ENTRY_BYTES = 32
 _MAX_BYTES = 48 << 10
 """Beyond this share of a role's memos, payloads of a kind that needs more are no longer checked."""
@@ -110,7 +113,7 @@ def _must_decode(run: RoleRun, what: str, signal: Signal | None) -> bool:
         # An input that does not decode ends the role before its first call, and then stops the session.
         if run.start.get("stopping"):
             return run.progress.is_restored or _is_complete(run) or not run.recorded.is_repeated(run.progress)
-        return run.cursor.has_past or _was_decoded(run, what)
+        return run.cursor.has_past or run.memos.get(_DECLARED) is not None or _was_decoded(run, what)
     if not (run.memos.is_supported and _was_decoded(run, what)):
         return False
     if _is_complete(run):
@@ -138,8 +141,25 @@ def _compare(run: RoleRun, what: str, shape: Shape) -> None:
                 f"{what} is unchecked, because an earlier release has recorded it: `{shape.name}` ignores "
                 f"`{shape.ignored[0]}` and gives `{shape.defaulted[0]}` its default, which is wrong if that is a rename"
             )
+    elif shape.ignored and shape.defaulted:
+        _check_first_reading(run, what, shape)
     is_small = len(shape.ignored) + len(shape.defaulted) <= _MAX_NAMES
     _remember(run, what, f"{key}/{len(readings)}", own if is_small else None)
+
+
+def _check_first_reading(run: RoleRun, what: str, shape: Shape) -> None:
+    """The payload may have been sent before a rename, and have waited since."""
+    declared = json.loads(run.memos.get(_DECLARED) or "[]") if what == INPUT else []
+    lost = [key for key in shape.ignored if key in declared]
+    added = [name for name in shape.defaulted if name not in declared]
+    if lost and added:
+        stop(run, what, FieldLost(shape.name, lost, added))
+    run.link.warn_once(
+        printable(
+            f"{what} has an unknown field: `{shape.name}` ignores `{shape.ignored[0]}` and gives "
+            f"`{shape.defaulted[0]}` its default, which is wrong if that is a rename"
+        )
+    )
 
 
 def _loss(shape: Shape, reading: str) -> FieldLost | None:

@@ -148,3 +148,28 @@ def test_a_stranded_session_is_loud_until_its_change_is_accepted(tmp_path, monke
             assert handle.result(TIMEOUT, or_paused=True) == 1000
         assert "changed requests" in cli(tmp_path, "session", "show", "s").stdout
     assert (tmp_path / "effects").read_text() == "charge 1000\n"
+
+
+def test_a_delayed_session_does_not_lose_a_renamed_field_of_its_input(tmp_path, monkeypatch):
+    source = """
+import pydantic, rekindle
+app = rekindle.App("shop")
+class Plan(pydantic.BaseModel):
+    discount: int = 0
+@app.workflow
+async def bill(ctx, plan: Plan): ...
+"""
+    edits = {
+        "off: int = 0": "differs",
+        "discount: int = 0; tax: int": "differs",
+        "discount: int = 0; tax: int = 0": "same",
+        "off: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices('off', 'discount'))": "same",
+    }
+    apps = [app_of(tmp_path, f"plan{at}", source.replace("discount: int = 0", it)) for at, it in enumerate(edits)]
+    monkeypatch.chdir(tmp_path)
+    with app_of(tmp_path, "plan", source).serve(version="v1") as client:
+        client.start("shop.bill", {"discount": 600, "extra": 1}, id="trial", delay="30d")
+        cli(tmp_path, "session", "export", "trial", "--to", "sessions")
+    assert [testing.replay(app, "sessions", check=False).sessions[0].verdict for app in apps] == list(edits.values())
+    with apps[0].serve(version="v2") as client:
+        until(lambda: "`discount`" in client.session("trial").status().reason)

@@ -19,7 +19,7 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use rekindle_statemachine::shared::Shared;
 
-use super::{machines, sizes};
+use super::{inputs, machines, sizes};
 use crate::services::apps::scheduler::placement::Placement;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
@@ -189,9 +189,17 @@ pub(crate) async fn replay(
     (revision, target): (RevisionId, &Arc<RevisionSpec>),
     network: Shared<Network>,
 ) -> Result<Finding, RequestError> {
-    let unchecked = |reason: &str| Ok(Finding::Unchecked(reason.to_owned()));
+    let (apps, level) = {
+        let state = cluster.replica.state();
+        (state.apps().clone(), state.level())
+    };
+    let is_new = session.placement.epoch.0 == 0;
+    let has_other_types = apps.revision(session.revision).is_some_and(|it| it.spec.schemas != target.schemas);
+    let fields =
+        (has_other_types && level.has(Feature::Matching)).then(|| inputs::unread_fields(&apps, session)).flatten();
+    let unchecked = |reason: &str| Ok(if is_new { Finding::Compatible } else { Finding::Unchecked(reason.to_owned()) });
     let retry = |what: &'static str| RequestError::Overloaded { what: what.into() };
-    if session.placement.epoch.0 == 0 {
+    if is_new && (fields.is_none() || network.roles.len() != session.roles.len()) {
         return Ok(Finding::Compatible);
     }
     let workflow = target.successor(session)?;
@@ -199,7 +207,7 @@ pub(crate) async fn replay(
         return unchecked("its roles need resources or labels, which a replay does not reserve");
     }
     if let Some(finding) = unreplayable(workflow) {
-        return Ok(finding);
+        return Ok(if is_new { Finding::Compatible } else { finding });
     }
     let services = cluster.replica.apps().services();
     let host = {
@@ -215,9 +223,11 @@ pub(crate) async fn replay(
         }
         Placement::new(&state, hosts).choose(&session.id, workflow)
     };
-    let level = cluster.replica.state().level();
     let mut assignment = Assignment { revision, network: Some(network), ..Assignment::at_level(session, level) };
     assignment.cut(cuts);
+    if let Some(fields) = fields {
+        inputs::note_fields(assignment.rollbacks.get_or_insert_default(), session.roles.len(), &fields);
+    }
     let finding = host.and_then(|host| cluster.replica.apps().try_session(&host, target, assignment));
     let finding = finding
         .ok_or_else(|| retry("no agent is available to replay the session; --force upgrades it without that"))?;

@@ -20,7 +20,7 @@ use super::lookup::{self, Found};
 use super::{rewinds, snapshots};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::compatibility::{self, OTHER_PROTOCOL, OTHER_SERVICES};
-use crate::services::apps::revisions::sizes;
+use crate::services::apps::revisions::{inputs, sizes};
 use crate::services::cluster::ClusterService;
 
 /// [`Circumstances`], then [`Saved`]. The versions below 128 are those of snapshots.
@@ -54,10 +54,15 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<(Circumstances
     cluster.consensus.read_barrier().await?;
     let found = lookup::find(cluster, id, None).await?;
     if let Found::Unfinished(session, revision) = &found {
+        let apps = cluster.replica.state().apps().clone();
         return Ok(run_blocking(|| {
             let Assignment { generation, epoch, children, follows_eviction, notices, .. } = (&**session).into();
             let circumstances = Circumstances { generation, epoch, children, follows_eviction, stop: notices.stop };
-            (circumstances, Saved::copy(session, &revision.spec))
+            let mut saved = Saved::copy(session, &revision.spec);
+            if let Some(fields) = inputs::unread_fields(&apps, session) {
+                inputs::note_fields(saved.rollbacks.get_or_insert_default(), session.roles.len(), &fields);
+            }
+            (circumstances, saved)
         }));
     }
     let summary = found.summary();
@@ -106,11 +111,13 @@ impl Exported {
         }
         let workflow = workflow.map_err(|refusal| Finding::Differs(refusal.to_string()))?;
         let Circumstances { generation, epoch, children, follows_eviction, stop } = self.circumstances;
-        if epoch.0 == 0 {
+        let has_protocol =
+            workflow.external_roles() == self.external && sizes::has_protocol(workflow, self.session.network(workflow));
+        let can_replay = has_protocol && compatibility::unreplayable(workflow).is_none();
+        if epoch.0 == 0 && !(can_replay && inputs::has_fields(&self.session)) {
             return Err(Finding::Compatible);
         }
-        if workflow.external_roles() != self.external || !sizes::has_protocol(workflow, self.session.network(workflow))
-        {
+        if !has_protocol {
             return Err(Finding::Differs(OTHER_PROTOCOL.to_owned()));
         }
         if let Some(finding) = compatibility::unreplayable(workflow) {

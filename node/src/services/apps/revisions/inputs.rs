@@ -1,0 +1,41 @@
+//! A delayed or queued session has not decoded its input, so no record shows a renamed field. Its trial gets the fields of its revision instead.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Memo, ReplayNote};
+use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
+use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::apps::workflows::qualified;
+use serde_json::Value;
+
+const FIELDS_MEMO: &str = "input/fields";
+const MAX_BYTES: usize = 64 << 10;
+
+/// A JSON list of the field names in the type of an input that no role has seen. `None` if the revision declares none.
+pub(crate) fn unread_fields(apps: &Apps, session: &AppSession) -> Option<String> {
+    let spec = &apps.revision(session.revision).filter(|_| session.placement.epoch.0 == 0)?.spec;
+    let schemas: Value = serde_json::from_str(&spec.schemas).ok()?;
+    let name = qualified(&spec.app, &session.workflow);
+    let (mut fields, mut pending) = (BTreeSet::new(), vec![&schemas["workflows"][name]["input"]]);
+    while let Some(schema) = pending.pop() {
+        fields.extend(schema["properties"].as_object().into_iter().flat_map(serde_json::Map::keys));
+        pending.extend(schema.as_object().into_iter().flat_map(serde_json::Map::values));
+        pending.extend(schema.as_array().into_iter().flatten());
+    }
+    serde_json::to_string(&fields).ok().filter(|text| !fields.is_empty() && text.len() <= MAX_BYTES)
+}
+
+/// Adds the fields to the copy of a session with so many roles.
+pub(crate) fn note_fields(rollbacks: &mut Rollbacks, roles: usize, fields: &str) {
+    for role in (0..=u16::MAX).map(RoleId).take(roles) {
+        let note =
+            ReplayNote::Memo { key: FIELDS_MEMO.to_owned(), memo: Memo { value: fields.to_owned(), position: None } };
+        rollbacks.apply(&Change::Ledger(Decision::Replay { role, note }));
+    }
+}
+
+pub(crate) fn has_fields(session: &AppSession) -> bool {
+    session.rollbacks().is_some_and(|it| it.replays_of(RoleId(0)).is_some_and(|it| it.memos.contains_key(FIELDS_MEMO)))
+}
