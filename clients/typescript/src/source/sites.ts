@@ -80,7 +80,11 @@ function describeSite(position: string, frames: readonly Frame[]): Site {
 /** Returns undefined if the file is not the code that runs, as under a loader that compiles it. */
 function describeCall(frame: Frame): { count: number; words: string } | undefined {
   const { text } = sourceFile(frame.getFileName() ?? "");
-  const offset = (line: number, column: number): number => text.split("\n", line - 1).join("").length + line + column - 2;
+  const offset = (line: number, column: number): number => {
+    let start = 0;
+    for (let passed = 1; passed < line; passed += 1) start = text.indexOf("\n", start) + 1;
+    return start + column - 1;
+  };
   const end = frame.getPosition();
   if (end >= text.length || end !== offset(frame.getLineNumber() ?? 0, frame.getColumnNumber() ?? 0)) return undefined;
   const tokens = tokensOf(text.slice(offset(frame.getEnclosingLineNumber(), frame.getEnclosingColumnNumber()), end));
