@@ -11,6 +11,7 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::CallLog;
 use super::index::{ByRole, rank};
+use super::matching::acceptance::{self, DISTINCT};
 
 /// The number of equal leftovers, oldest first, among which a request chooses.
 const CANDIDATES: usize = 16;
@@ -71,15 +72,19 @@ impl Request {
         let digests = own.request.zip(its.request).or(own.arguments.zip(its.arguments));
         let signatures = its.signature.as_deref().zip(own.signature.as_deref());
         if let Some((recorded, requested)) = signatures.filter(|_| leftover.is_loose || digests.is_none())
-            && let Some(mut differences) = recorded.differences(requested)
+            && let Some(differences) = acceptance::differences(recorded, requested)
         {
-            differences.retain(|it| !(has_same_key && recorded.accepted.contains(&it.0)));
-            let is_complete = !recorded.opaque && !requested.opaque && recorded.code == requested.code;
+            let has_same_code = recorded.code == requested.code;
+            if !has_same_code && acceptance::has(recorded, DISTINCT) {
+                return Likeness::Different;
+            }
+            // After an accepted order, a replay's standard applies, by which opaque values do not count.
+            let is_complete = leftover.is_loose || !(recorded.opaque || requested.opaque);
             let has_same_target = !own.is_child || own.request == its.request;
-            if differences.is_empty() && is_complete && has_same_target {
+            if differences == 0 && is_complete && has_same_code && has_same_target {
                 return Likeness::Equal;
             }
-            if !differences.is_empty() && (leftover.is_loose || its.is_unordered) {
+            if differences > 0 && (leftover.is_loose || its.is_unordered) {
                 return Likeness::Different;
             }
         }

@@ -229,12 +229,7 @@ impl StepLog {
     }
 
     /// Gives the first optional step an empty result, which is not recorded. Returns whether there was one.
-    pub(crate) fn skip_optional(&self, track: &mut Track, instance: &mut Instance, calls: &CallLog) -> bool {
-        // An SDK that signs its calls also records the optional ones.
-        let next = track.recorded().and_then(Event::outcome).and_then(|it| calls.call(track.role, it.attempt.step()));
-        if next.is_some_and(|call| call.signature.is_some()) {
-            return false;
-        }
+    pub(crate) fn skip_optional(&self, track: &mut Track, instance: &mut Instance) -> bool {
         let is_optional = |step: &Step| step.call.as_ref().is_some_and(|call| call.optional && call.readonly);
         let at = instance.steps.tagged(StepTag::Waiting).find(|(_, step)| is_optional(step)).map(|(at, _)| at);
         let Some(step) = at.filter(|_| instance.is_idle()).map(|at| instance.steps.remove(at)) else { return false };
@@ -383,7 +378,7 @@ fn store_request(step: &Step, env: &Env, reporter: &mut Reporter) -> Ticket {
     let has_effect = step.call.as_ref().is_some_and(|it| !it.readonly);
     match step.signature().filter(|_| step.attempt.number == 1) {
         Some(signature) if signature.pauses && has_effect && !Mutant::EffectOutrunsRequest.is_injected() => {
-            reporter.mark_choice()
+            reporter.mark_choice();
         }
         Some(_) => reporter.flush_shortly(env.now),
         None => {}

@@ -461,8 +461,7 @@ impl Runner<'_> {
             }
         } else if self.instance.matcher.held() == 0
             && (matches!(self.instance.actions.front(), Some(Action::Done { .. }))
-                || (self.is_stuck_in_replay()
-                    && !self.steps.skip_optional(self.track, self.instance, &self.stores.calls)))
+                || (self.is_stuck_in_replay() && !self.steps.skip_optional(self.track, self.instance)))
         {
             return Err(self.divergence(network));
         }

@@ -8,14 +8,12 @@ use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Kind, Rep
 use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::printable::excerpt;
 
+use super::acceptance::{self, OMITTED, SHIFTED};
 use super::records::{Record, State};
 use super::request::{Request, split_key};
 use crate::interactions::calls::CallLog;
 use crate::journal::{Env, Reporter};
 
-/// Stand for the differences that concern no argument, in [`Signature::accepted`].
-pub(super) const OMITTED: &str = "@omitted";
-const SHIFTED: &str = "@shifted";
 /// A pause names the changes of at most so many names, and so many bytes of their keys.
 const MAX_NAMED: usize = 3;
 const MAX_DISPUTED_BYTES: usize = 256 << 10;
@@ -26,6 +24,8 @@ pub(super) struct Change {
     key: String,
     name: String,
     differences: Vec<String>,
+    /// What accepting it adds to the record.
+    entries: Vec<String>,
     /// Completes a sentence about the role.
     pub(super) text: String,
     /// The recorded and the new arguments, for the list of orphans.
@@ -33,7 +33,7 @@ pub(super) struct Change {
     pub(super) position: u64,
     pub(super) stops: bool,
     pub(super) state: State,
-    /// The new signature and arguments of a call that is made again in its changed form.
+    /// The signature and the arguments that the record has once the change is reported.
     renewal: Option<(Signature, String)>,
 }
 
@@ -56,11 +56,11 @@ impl Record {
 
 impl Change {
     fn new(record: &Record, differences: Vec<String>, (text, summary): (String, String), is_strict: bool) -> Self {
-        let is_accepted =
-            record.signature().is_some_and(|it| differences.iter().all(|name| it.accepted.contains(name)));
+        let is_accepted = record.signature().is_some_and(|it| differences.iter().all(|name| acceptance::has(it, name)));
         Change {
             key: record.key.clone(),
             name: record.name().to_owned(),
+            entries: differences.clone(),
             differences,
             text,
             summary,
@@ -92,16 +92,32 @@ impl Change {
         let pauses = if Mutant::JudgedByNewSetting.is_injected() { requested.pauses } else { recorded.pauses };
         let summary = format!("{before}, now with another `{listed}` {now}").trim_end().to_owned();
         let is_renewed = record.state == State::Retracted || (request.is_wait() && record.is_open());
-        let renewal = is_renewed.then(|| (requested.clone(), now));
-        Some(Change { renewal, ..Change::new(record, names, (text, summary), pauses || is_hashed) })
+        let entries: Vec<_> = names.iter().map(|name| acceptance::entries(name, requested)).collect();
+        let is_accepted = entries.iter().all(|either| either.iter().any(|entry| acceptance::has(recorded, entry)));
+        let entries = entries.concat();
+        // Later edits are compared with the reported value too. A timestamp costs a record only once per release.
+        let is_edit = !is_accepted && recorded.build != requested.build;
+        let remembered = || (Signature { accepted: entries.clone(), ..recorded.clone() }, before.clone());
+        let renewal = is_renewed.then(|| (requested.clone(), now)).or_else(|| is_edit.then(remembered));
+        Some(Change {
+            renewal,
+            entries,
+            ..Change::new(record, names, (text, summary), (pauses || is_hashed) && !is_accepted)
+        })
     }
 
-    pub(super) fn omission(record: &Record) -> Self {
+    /// After an edit it always stops, because a renamed step would repeat the effect under another key.
+    pub(super) fn omission(record: &Record, build: Option<u64>) -> Self {
         let shown = &record.call.shown;
         let text =
             format!("it does not return to {}, which had begun and may have had its effect", record.describe(shown));
         let texts = (text, format!("{shown}, which had begun and was not requested again in its place"));
-        Change::new(record, vec![OMITTED.to_owned()], texts, record.signature().is_some_and(|it| it.pauses))
+        Change::new(
+            record,
+            vec![OMITTED.to_owned()],
+            texts,
+            record.signature().is_some_and(|it| it.pauses || it.build != build),
+        )
     }
 
     pub(super) fn shift(record: &Record) -> Self {
@@ -138,8 +154,8 @@ pub(super) fn dispute(changes: &[Change]) -> Option<(String, Dispute)> {
         let is_named = named.iter().any(|it| (&it.name, &it.differences) == (&change.name, &change.differences));
         if bytes < MAX_DISPUTED_BYTES && (is_named || named.len() < MAX_NAMED) {
             named.extend((!is_named).then_some(change));
-            bytes += change.differences.iter().chain([&change.key]).map(String::len).sum::<usize>();
-            covered.push((change.key.clone(), change.differences.clone()));
+            bytes += change.entries.iter().chain([&change.key]).map(String::len).sum::<usize>();
+            covered.push((change.key.clone(), change.entries.clone()));
         }
     }
     let mut text = named.iter().map(|it| it.text.as_str()).collect::<Vec<_>>().join("; ");
@@ -151,12 +167,18 @@ pub(super) fn dispute(changes: &[Change]) -> Option<(String, Dispute)> {
 
 /// Says whether the code has changed since the record, if that is known, and what to do in that case.
 pub(super) fn advice(has_new_code: Option<bool>, is_about_arguments: bool) -> String {
-    const EDIT: &str = "restore it, or keep the old calls for running sessions with `ctx.patched`, and the old `name` of a renamed step";
+    const EDIT: &str = "restore it, or keep the old calls for running sessions with `ctx.patched`";
     const NONDETERMINISM: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps; iterate over a set with `sorted(...)`";
     let advice = match has_new_code {
         Some(true) => format!("the code has changed since the record: {EDIT}"),
         Some(false) => format!("the code has not changed since the record: {NONDETERMINISM}"),
         None => format!("if the code has changed, {EDIT}; otherwise {NONDETERMINISM}"),
     };
-    if is_about_arguments { advice + "; list an argument that may differ in the step's `varies`" } else { advice }
+    if is_about_arguments {
+        advice + "; list an argument that may differ in the step's `varies`"
+    } else if has_new_code == Some(true) {
+        advice + "; a renamed step needs its old `name`"
+    } else {
+        advice
+    }
 }

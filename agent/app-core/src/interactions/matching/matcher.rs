@@ -12,7 +12,8 @@ use rekindle_statemachine::apps::rollback::signature::{Concurrency, Signature};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
 
-use super::changes::{self, Change, OMITTED};
+use super::acceptance::{self, DISTINCT, OMITTED};
+use super::changes::{self, Change};
 use super::records::{self, Fit, Group, Record, State};
 use super::request::{Request, split_key};
 use crate::interactions::calls::CallLog;
@@ -36,6 +37,8 @@ pub(crate) struct Matcher {
     pub(super) build: Option<u64>,
     /// Why the replay has stopped, and the position from which it differs.
     pub(crate) dispute: Option<Box<(Dispute, u64)>>,
+    /// The key of the record that the wrong request has taken, if that has stopped the replay.
+    misplaced: Option<String>,
     /// When to stop waiting for the instance to report that it is blocked.
     pub(crate) deadline: Option<EntryTime>,
     /// That deadline has passed once. The role may have a task that never blocks.
@@ -72,7 +75,7 @@ impl Matcher {
     }
 
     pub(super) fn open_keys(&self) -> impl Iterator<Item = &str> {
-        let is_dropped = |it: &Record| it.signature().is_some_and(|it| it.accepted.iter().any(|it| it == OMITTED));
+        let is_dropped = |it: &Record| it.signature().is_some_and(|it| acceptance::has(it, OMITTED));
         self.records().filter(move |it| it.is_open() && !is_dropped(it)).map(|it| it.key.as_str())
     }
 
@@ -209,8 +212,10 @@ impl Matcher {
         if has_arguments && (!is_compared || fit.has_other_code) && self.unchecked.is_none() {
             self.unchecked = Some(record.describe(""));
         }
-        if fit.differences > 0 {
-            self.changes.extend(Change::of_arguments(record, &request, reporter));
+        if let Some(change) =
+            Change::of_arguments(record, &request, reporter).filter(|_| !Mutant::MatchesByCount.is_injected())
+        {
+            self.changes.push(change);
         } else if let Some(subject) = record.subject.as_ref().filter(|_| is_compared) {
             // With another text, such as an added field, it would be a new question, and lose its answer and its deadline.
             request.body = subject.clone();
@@ -246,6 +251,7 @@ impl Matcher {
         if record.call.is_readonly && !record.call.is_unordered && !record.signature().is_some_and(|it| it.pauses) {
             return Ok(());
         }
+        self.misplaced = Some(record.key.clone());
         let text = disorder(record);
         Err(self.differ(&text, record.call.position))
     }
@@ -291,7 +297,9 @@ impl Matcher {
     pub(crate) fn note_omissions(&mut self) {
         for key in std::mem::take(&mut self.unrepeated) {
             let (name, count) = split_key(&key);
-            self.changes.extend(self.groups.get(name).and_then(|it| it.records.get(&count)).map(Change::omission));
+            self.changes.extend(
+                self.groups.get(name).and_then(|it| it.records.get(&count)).map(|it| Change::omission(it, self.build)),
+            );
         }
     }
 
@@ -307,7 +315,9 @@ impl Matcher {
 
     pub(crate) fn report_changes(&mut self, role: RoleId, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
         let advice = self.advice(true);
-        std::mem::take(&mut self.changes).into_iter().for_each(|it| it.report(role, &advice, env, reporter, calls));
+        for change in std::mem::take(&mut self.changes) {
+            change.report(role, &advice, env, reporter, calls);
+        }
     }
 
     /// Notes that the order of the calls differs at this position, and completes the message.
@@ -318,6 +328,18 @@ impl Matcher {
             "{text}{change}; {}; `session resume --accept-changes` reuses the outcomes of equal calls, and runs all others",
             self.advice(false)
         )
+    }
+
+    /// Keeps the request that has taken the wrong record from claiming it, once the new order is accepted.
+    pub(crate) fn mark_misplaced(&self, role: RoleId, reporter: &mut Reporter, calls: &mut CallLog) {
+        let Some((key, call)) = self.misplaced.as_ref().and_then(|key| Some((key, calls.call(role, key)?))) else {
+            return;
+        };
+        let mut call = call.clone();
+        if let Some(signature) = &mut call.signature {
+            signature.accepted.push(DISTINCT.to_owned());
+        }
+        calls.record(role, key, call, reporter);
     }
 
     fn first_deviation(&self, position: u64) -> u64 {

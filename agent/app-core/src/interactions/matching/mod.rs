@@ -7,6 +7,7 @@
 //! * both happen before the instance does anything new;
 //! * a new request gets a key that no record has.
 
+pub(crate) mod acceptance;
 mod changes;
 mod matcher;
 pub(crate) mod memos;

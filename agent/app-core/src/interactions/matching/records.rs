@@ -10,6 +10,7 @@ use rekindle_statemachine::apps::rollback::effects::{Call, Effects};
 use rekindle_statemachine::apps::rollback::ledger::{Kind, STARTED_KEY};
 use rekindle_statemachine::apps::rollback::signature::Signature;
 
+use super::acceptance;
 use super::request::split_key;
 use crate::journal::Track;
 
@@ -50,7 +51,7 @@ impl Record {
     /// `None` if the two cannot be compared.
     pub(super) fn fit(&self, request: &Signature) -> Option<Fit> {
         let own = self.signature()?;
-        Some(Fit { differences: own.differences(request)?.len(), has_other_code: own.code != request.code })
+        Some(Fit { differences: acceptance::differences(own, request)?, has_other_code: own.code != request.code })
     }
 
     pub(super) fn equals(&self, request: &Signature) -> bool {

@@ -3,12 +3,17 @@
 import asyncio
 import contextlib
 import dataclasses
+import threading
 import uuid
+from unittest import mock
 
 import pytest
 
 import rekindle
+from rekindle.serving import code
 from tools.cluster import TIMEOUT, until
+
+pytestmark = pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
 
 
 class Shop:
@@ -19,12 +24,14 @@ class Shop:
         self.session = client.session(self.name)
         self.cluster = cluster
         self.ledger = {}
+        self.lock = threading.Lock()
 
-    def charge(self, what, **options):
-        def charge(what):
+    def pay(self, what):
+        with self.lock:
             return self.ledger.setdefault(rekindle.idempotency_key(), what)
 
-        return rekindle.step(idempotent=True, varies=["self", *options.pop("varies", ())], **options)(charge)(what)
+    def charge(self, what, **options):
+        return rekindle.step(name="charge", idempotent=True, **options)(self.pay)(what)
 
     def charges(self):
         return list(self.ledger.values())
@@ -43,7 +50,8 @@ class Shop:
         async def child(ctx, what: str):
             return await self.charge(what)
 
-        with app.serve(endpoints=self.cluster.endpoints) as client:
+        new_code = mock.patch.object(code, "digest", return_value=uuid.uuid4().hex)
+        with new_code, app.serve(endpoints=self.cluster.endpoints) as client:
             client.start(order, id=self.name)
             yield
 
@@ -151,3 +159,38 @@ def test_an_answer_survives_an_added_field_but_not_another_subject(shop):
         assert shop.question(after=1).label == "end"
     with shop.release(lambda ctx: ask(ctx, cents=9000)), pytest.raises(rekindle.SessionPaused, match="`about.cents`"):
         shop.finish()
+
+
+def test_an_acceptance_covers_one_value_which_keeps_its_record_in_a_new_order(shop):
+    async def bill(ctx, *items):
+        receipts = [await shop.charge(item) for item in items]
+        await ctx.signal("next")
+        return receipts
+
+    shop.start(lambda ctx: bill(ctx, 10))
+    with shop.release(lambda ctx: bill(ctx, 15)):
+        shop.session.send("next")
+        until(lambda: shop.session.status().status == "paused")
+        shop.session.resume(accept_changes=True)
+        shop.question(after=1)
+    with shop.release(lambda ctx: bill(ctx, 20)), pytest.raises(rekindle.SessionPaused, match="the code has changed"):
+        shop.finish()
+    with shop.release(lambda ctx: bill(ctx, "fee", 15)):
+        shop.session.resume()
+        with pytest.raises(rekindle.SessionPaused, match="in another order"):
+            shop.session.result(TIMEOUT, or_paused=True)
+        assert shop.accept() == ["fee", 10]
+    assert shop.charges() == [10, "fee"]
+
+
+def test_an_inserted_lambda_does_not_claim_the_record_of_another(shop):
+    async def bill(ctx, has_fee):
+        fee = has_fee and await ctx.step("charge", lambda: shop.pay("fee"), idempotent=True)
+        return [fee, await ctx.step("charge", lambda: shop.pay("goods"), idempotent=True)]
+
+    shop.start(lambda ctx: bill(ctx, False))
+    with shop.release(lambda ctx: bill(ctx, True)):
+        with pytest.raises(rekindle.SessionPaused, match="in another order"):
+            shop.finish()
+        assert shop.accept() == ["fee", "goods"]
+    assert shop.charges() == ["goods", "fee"]
