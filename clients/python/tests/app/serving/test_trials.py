@@ -173,3 +173,5 @@ async def bill(ctx, plan: Plan): ...
     assert [testing.replay(app, "sessions", check=False).sessions[0].verdict for app in apps] == list(edits.values())
     with apps[0].serve(version="v2") as client:
         until(lambda: "`discount`" in client.session("trial").status().reason)
+        client.session("trial").resume(accept_changes=True)
+        assert client.session("trial").status().revision == 2

@@ -34,6 +34,10 @@ pub(crate) async fn prepare<F: Future<Output = Result<AppReply, RequestError>>>(
     }
     let control = |action| AppCommand::Control { id: id.clone(), action, reason: String::new() };
     let upgrade = sizes::reshape(cluster, id.clone(), &HashMap::new(), true).await?;
+    // It has not run, so it has no replay that could stop.
+    if stranded.tried_at.0.0 == 0 {
+        return commit(upgrade).await.map(|_| false);
+    }
     // A session replays when it is resumed, even if it only waits.
     for command in [control(Action::Pause), upgrade, control(Action::Resume)] {
         commit(command).await?;

@@ -15,7 +15,9 @@ use crate::state::replica::Replica;
 
 /// Adds to the `reason` of a session that waits for an attached worker, or will when it wakes. The state does not know of workers.
 pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
-    if !matches!(shown.status(), v1::AppStatus::Queued | v1::AppStatus::Waiting | v1::AppStatus::Paused) {
+    let is_delayed = shown.status() == v1::AppStatus::Delayed;
+    if !is_delayed && !matches!(shown.status(), v1::AppStatus::Queued | v1::AppStatus::Waiting | v1::AppStatus::Paused)
+    {
         return;
     }
     let found = replica.state().apps().share(&SessionId(shown.id.clone()));
@@ -30,6 +32,8 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
     if let Some(stranded) = replica.apps().rollouts.stranded().get(&session.generation) {
         shown.stranded = true;
         reasons.push(format!("it cannot move to the latest revision: {}", stranded.reason));
+    } else if is_delayed {
+        return;
     }
     let waits_for_agent = session.lifecycle.phase == Phase::Ready && !session.lifecycle.is_stopping();
     if !waits_for_agent && !shown.reason.is_empty() {
