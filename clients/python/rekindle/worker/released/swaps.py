@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from types import MethodType
+
+from ...codecs import exact
+from ...errors import PayloadError
 from ..replay.run import RoleRun
 from ..steps.call import Call
 from ..steps.fingerprint import captured
@@ -18,7 +22,17 @@ def fields(call: Call) -> str:
     """Its part of the `call` object in a `step` frame."""
     run = call.run
     is_hashed = run.tasks.has_hash_order and run.start.get("replay") and not _takes_process_state(call)
+    is_hashed = is_hashed and (run.has_unsigned or _is_digested(call))
     return ',"unordered":true' * run.tasks.is_unordered + ',"hashed":true' * bool(is_hashed)
+
+
+def _is_digested(call: Call) -> bool:
+    """Whether release 0.4 compared all that a signature does. It skipped receivers, and what it could not encode."""
+    try:
+        exact.encode((call.arguments, call.keywords, [it for it in captured(call.function) if it is not call.run.context]))
+    except PayloadError:
+        return False
+    return not isinstance(call.function, MethodType)
 
 
 def _takes_process_state(call: Call) -> bool:

@@ -105,7 +105,9 @@ def _was_decoded(run: RoleRun, what: str) -> bool:
     """Whether an earlier instance has got past this point, so that its memos are stored."""
     if what == INPUT and (run.progress.is_restored or _is_complete(run)):
         return True
-    return not run.cursor.has_progressed and (run.cursor.follows_wait or not run.recorded.is_repeated(run.progress))
+    # A crash may have come between the last answer and its decoding, although another request was waiting.
+    follows_wait = run.cursor.follows_wait and "recovery" not in run.start
+    return not run.cursor.has_progressed and (follows_wait or not run.recorded.is_repeated(run.progress))
 
 
 def _must_decode(run: RoleRun, what: str, signal: Signal | None) -> bool:

@@ -101,7 +101,8 @@ class Digests:
 
     def _name_resident(self, value: object, path: tuple[Any, ...] | None) -> bool:
         if path is not None and value is not self._run.loaded:
-            self.code.append(path[1:])
+            # An edit moves the members of a list.
+            self.code.append([part for part in path[1:] if isinstance(part, str)])
             self.is_opaque = True
         return path is not None
 
@@ -153,12 +154,13 @@ class Digests:
         if cls.__module__.startswith("rekindle."):
             return [self._form(getattr(value, attribute, None), name, is_optional) for attribute in _HANDLE_ATTRIBUTES]
         # Only an object without a value of its own can stand for the process's state.
-        if not is_constant(value) and self._name_resident(value, self._residents.path(value)):
-            return None
+        path = None if is_constant(value) else self._residents.path(value)
         if _is_transparent(cls):
-            # Its attributes declare no defaults, so any may have been added.
-            fields = [(attribute, item, bool(name)) for attribute, item in _attributes(value)]
-            return self._fields(cls.__name__, fields, name, is_optional)
+            return self._instance(value, name, is_optional, path)
+        if hasattr(cls, "base_url"):
+            self.code.append(str(value.base_url))
+        if self._name_resident(value, path):
+            return None
         if cls.__module__.startswith("pathlib"):
             return str(value)
         try:
@@ -166,6 +168,22 @@ class Digests:
         except Exception:
             self.is_opaque = True
             return None
+
+    def _instance(self, value: Any, name: str, is_optional: bool, path: tuple[Any, ...] | None) -> object:
+        """An object of a plain class. Its attributes declare no defaults, so any may have been added.
+
+        A replay does not repeat what steps do to an object of the process, or to one that holds a connection. Such an
+        object counts by the constants that it was created with.
+        """
+        cls: type = type(value)
+        attributes = _attributes(value)
+        if self._name_resident(value, path) or any(_is_resource(item) for _, item in attributes):
+            self.is_opaque = True
+            constants = [(key, item) for key, item in attributes if is_constant(item)]
+            attributes = [(key, item) for key, item in constants if key.lstrip("_") in _constructor_parameters(cls)]
+            if not attributes:
+                self.code.append([item for _, item in constants if type(item) is str])
+        return self._fields(cls.__name__, [(key, item, bool(name)) for key, item in attributes], name, is_optional)
 
 
 def held(function: Any) -> Iterator[tuple[str, Any]]:
@@ -229,6 +247,19 @@ def _is_transparent(cls: type) -> bool:
     """Whether its attributes are all of its state, as they are if the app defines it and its bases."""
     modules = [base.__module__ for base in cls.__mro__[:-1] if base.__module__ not in _NEUTRAL_BASES]
     return cls is SimpleNamespace or (bool(modules) and all(is_own(sys.modules.get(module)) for module in modules))
+
+
+@lru_cache(maxsize=1024)
+def _constructor_parameters(cls: type) -> frozenset[str]:
+    codes = (getattr(vars(base).get("__init__"), "__code__", None) for base in cls.__mro__)
+    return frozenset(name for code in codes if code for name in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount])
+
+
+def _is_resource(value: object) -> bool:
+    """Whether it is an object of a library that has no value, such as a client or a lock."""
+    cls: type = type(value)
+    has_identity = cls.__hash__ is not None and not is_constant(value) and not callable(value)
+    return has_identity and not _is_transparent(cls) and not cls.__module__.startswith("rekindle.")
 
 
 def _checksum(data: memoryview) -> object:

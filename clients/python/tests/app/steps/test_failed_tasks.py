@@ -2,7 +2,6 @@
 
 import pytest
 
-import rekindle
 from tools.cluster import TIMEOUT
 
 APP = """
@@ -53,7 +52,6 @@ def test_a_crashing_role_starts_no_step_under_the_key_of_the_failed_task(bill, t
     assert sorted((tmp_path / "charges").read_text().split()) == ["ann", "bob"]
 
 
-def test_a_replay_that_swaps_two_calls_pauses_before_the_second_effect(bill, tmp_path):
-    with pytest.raises(rekindle.SessionPaused, match="in another order"):
-        bill(late=True)
-    assert (tmp_path / "charges").read_text().split() == ["bob"]
+def test_a_replay_that_shifts_a_call_gives_it_its_own_record(bill, tmp_path):
+    assert bill(late=True) == ["ann", "bob"]
+    assert (tmp_path / "charges").read_text().split() == ["bob", "ann"]

@@ -20,6 +20,16 @@ from rekindle.worker.transport.introspection import Answer
 CACHE = {}
 
 
+class Gateway:
+    def __init__(self, account, lock=None):
+        self._account, self.lock, self.calls = account, lock, 0
+
+    def charge(self): ...
+
+
+GATEWAYS = [Gateway("a"), Gateway("b")]
+
+
 def sign(function, *arguments, varies=(), **keywords):
     run = SimpleNamespace(context=object(), loaded=None, pauses_on_change=False)
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
@@ -87,6 +97,15 @@ def test_receivers_and_captured_values_count():
     assert differences(sign(Account("ann").charge), sign(Account("bob").charge)) == ["self.owner?"]
     assert differences(sign(closure(1)), sign(closure(2))) == ["amount?"]
     assert sign(lambda: pay("fee"))["code"] != sign(lambda: pay("goods"))["code"]
+
+
+@pytest.mark.parametrize("gateways", [GATEWAYS, [Gateway(it, threading.Lock()) for it in "ab"]], ids=["global", "locked"])
+def test_a_service_counts_by_what_it_was_created_with(gateways):
+    before = [sign(it.charge) for it in gateways]
+    assert differences(*before) == ["self._account?"]
+    gateways[0].calls += 1
+    gateways.reverse()
+    assert [sign(it.charge) for it in gateways] == before[::-1]
 
 
 def test_state_of_the_process_and_unreadable_values_make_a_call_opaque(monkeypatch):
