@@ -38,13 +38,8 @@ pub(super) fn accept(
 ) -> Result<(), Violation> {
     let instance = &mut role.instance;
     // The copies of a replicated role send their memos at any time, so one must not end its idleness.
-    if matches!(header, FromWorker::Memo { .. }) {
-        let counts = env.has_matching && role.lifecycle == Lifecycle::Running;
-        return if counts {
-            memos::accept((track, &mut instance.matcher), env, reporter, calls, header)
-        } else {
-            Ok(())
-        };
+    if matches!(header, FromWorker::Memo { .. }) && env.has_matching && role.lifecycle == Lifecycle::Running {
+        return memos::accept((track, &mut instance.matcher), env, reporter, calls, header);
     }
     instance.outbox.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
     instance.spent += credit_cost(&header, &data);

@@ -20,6 +20,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A frame from the worker. All but `Instance` concern the connection.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
+#[expect(clippy::large_enum_variant, reason = "nearly all are frames, which a box would slow down")]
 pub(super) enum Incoming {
     Renew {
         number: u64,

@@ -335,6 +335,7 @@ pub struct AffectedStep {
 
 /// An agent's record about rollbacks. A `key` is that of a step or child, and not of one attempt. A leftover's key is its [`Call::id`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "records hold it in a box, and most are calls")]
 pub enum Change {
     /// The role has requested this attempt of a step, or a child.
     Call {

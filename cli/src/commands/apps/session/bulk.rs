@@ -136,13 +136,13 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         let (session, generation) = (target.session.clone(), target.generation);
         match (action, &target.app) {
             (AppAction::Cancel, None) => {
-                client.cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() }).await?
+                client.cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() }).await?;
             }
             (AppAction::Delete, None) => {
-                client.delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() }).await?
+                client.delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() }).await?;
             }
             (AppAction::Resume, None) => {
-                client.resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() }).await?
+                client.resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() }).await?;
             }
             _ => {
                 return Ok(client

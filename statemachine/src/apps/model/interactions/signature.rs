@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::is_default;
 
+const WORD_BYTES: usize = 8;
 const MAX_ARGUMENTS: usize = 256;
 const MAX_NAME_BYTES: usize = 128;
 
@@ -64,7 +65,7 @@ impl Signature {
 
     pub fn bytes(&self) -> usize {
         let names = self.arguments.iter().map(|it| &it.0).chain(&self.varies);
-        size_of::<u64>() * 8 + names.map(|name| size_of::<u64>() * 4 + name.len()).sum::<usize>()
+        8 * WORD_BYTES + names.map(|name| 4 * WORD_BYTES + name.len()).sum::<usize>()
     }
 
     pub fn exempts(&self, argument: &str) -> bool {

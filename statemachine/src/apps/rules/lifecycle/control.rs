@@ -63,7 +63,7 @@ pub(crate) fn control(
                 }
                 session.lifecycle.resume();
                 session.notify(effects);
-            })?
+            })?;
         }
         Action::Upgrade => return upgrade(context, generation),
     }
