@@ -106,7 +106,7 @@ def _was_decoded(run: RoleRun, what: str) -> bool:
     if what == INPUT and (run.progress.is_restored or _is_complete(run)):
         return True
     # A crash may have come between the last answer and its decoding, although another request was waiting.
-    follows_wait = run.cursor.follows_wait and "recovery" not in run.start
+    follows_wait = run.cursor.follows_wait and not ("recovery" in run.start or run.resources.has_injected_crash)
     return not run.cursor.has_progressed and (follows_wait or not run.recorded.is_repeated(run.progress))
 
 
