@@ -1,6 +1,7 @@
 /** What the SDK contributes to the matching of a replay: signatures, assigned keys, patches and decodings. */
 
 import assert from "node:assert/strict";
+import { setTimeout } from "node:timers/promises";
 
 import { encode } from "../src/codecs/plain.js";
 import { App, type AppOptions, type Context, type Parser, type RoleFunction, idempotencyKey, step } from "../src/index.js";
@@ -82,6 +83,13 @@ test("a replay repeats the marker of a race although its own calls do not race",
   const replay = await start(appOf(() => afterEvents(() => charge(1), () => charge(2))), { memos: memosOf(first) });
   assert.equal(only(replay, "sleep").key, only(first, "sleep").key);
   assert.deepEqual(types(replay), ["step", "sleep", "step"]);
+});
+
+test("a replay is not idle between the timers of a race", async () => {
+  const agent = new Agent(appOf(() => Promise.all([0, 300].map((ms) => setTimeout(ms).then(() => charge(ms))))));
+  const frames = await agent.start({ ledger: { matching: { memos: { raced: "" }, recorded: { answers: 2 } } } });
+  while (!types(frames).includes("idle")) frames.push(...(await setTimeout(20).then(() => agent.send())));
+  assert.deepEqual(types(frames).filter((type) => type === "step" || type === "idle"), ["step", "step", "idle"]);
 });
 
 test("children and questions are signed, but nothing is below feature level 8", async () => {

@@ -9,6 +9,7 @@ import type { Adopted, FromWorker, ToWorker, Write } from "./transport/frames.js
 
 const REMEMBERED_FAILURES = 1024;
 const IDLE_SWEEP_MS = 100;
+const RACE_TIMEOUT_MS = 1000;
 
 export class Host {
   readonly #instances = new Map<bigint, Instance>();
@@ -21,6 +22,7 @@ export class Host {
   readonly #active = new Set<Instance>();
   /** Those of them that replay. */
   readonly #replaying = new Set<Instance>();
+  readonly #raceTimers = new Map<Instance, NodeJS.Timeout>();
   #isDelivering = false;
   #isSweeping = false;
 
@@ -75,7 +77,7 @@ export class Host {
   /** Forgets an instance that ended, with `failure` if it failed, before it handled the frames in `unread`. */
   remove(instance: Instance, failure: FromWorker | undefined, unread: readonly [ToWorker, Payload][]): void {
     this.#instances.delete(instance.link.id);
-    this.#active.delete(instance);
+    this.#unwatch(instance);
     if (failure !== undefined) this.#failures.set(instance.link.id, failure);
     for (const oldest of this.#failures.keys()) {
       if (this.#failures.size <= REMEMBERED_FAILURES) break;
@@ -86,6 +88,16 @@ export class Host {
 
   /** Notes activity of an instance, after which it may be idle. No timer runs while there is none. */
   watch(instance: Instance): void {
+    this.#unwatch(instance);
+    if (instance.replaysRace) {
+      // A pending `setTimeout` is invisible, and an early `idle` would stop a replay that is about to continue.
+      const report = (): void => {
+        this.#unwatch(instance);
+        instance.reportIfIdle();
+      };
+      this.#raceTimers.set(instance, setTimeout(report, RACE_TIMEOUT_MS).unref());
+      return;
+    }
     this.#active.add(instance);
     if (instance.backlog.isMatching) this.#watchReplay(instance);
     if (this.#isSweeping) return;
@@ -95,6 +107,12 @@ export class Host {
       for (const active of this.#active) active.reportIfIdle();
       this.#active.clear();
     }, IDLE_SWEEP_MS).unref();
+  }
+
+  #unwatch(instance: Instance): void {
+    this.#active.delete(instance);
+    clearTimeout(this.#raceTimers.get(instance));
+    this.#raceTimers.delete(instance);
   }
 
   /** The agent holds a request without an equal record until the role is blocked, so a replay does not wait for the sweep. */

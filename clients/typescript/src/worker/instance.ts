@@ -115,6 +115,11 @@ export class Instance implements Caller {
     return !this.activity.isHeld && (this.gate.isClosed || this.#answers().length > 0);
   }
 
+  /** Whether it replays code that timers or I/O outside `ctx` have resumed. */
+  get replaysRace(): boolean {
+    return this.backlog.isMatching && this.memos.get(RACED) !== undefined;
+  }
+
   /** Whether the agent may be waiting for `idle`, and the record shows that only frames resume the role. */
   get reportsIdleAtOnce(): boolean {
     if (!this.backlog.isMatching || !this.signatures.isUsed) return false;
