@@ -67,13 +67,22 @@ def resolve(name: str) -> Any:
     try:
         return _import(name)
     except PayloadError:
-        path = name.partition(":")[2]
+        old_home, _, path = name.partition(":")
         outermost = path.partition(".")[0]
         members = ((key, vars(it).get(outermost)) for key, it in sys.modules.copy().items() if it and is_own(it))
         homes = [key for key, member in members if isinstance(member, type) and member.__module__ == key]
+        root = _import_root(old_home)
+        homes = [home for home in homes if root in (None, _import_root(home))]
         if len(homes) != 1:
             raise
     return _import(f"{homes[0]}:{path}")
+
+
+def _import_root(module: str) -> str | None:
+    """The directory that a loaded module was imported from. It tells the projects of one process apart."""
+    top = sys.modules.get(module.partition(".")[0])
+    location = next(iter(getattr(top, "__path__", ())), None) or getattr(top, "__file__", None)
+    return os.path.dirname(os.path.abspath(location)) if location else None
 
 
 def _import(name: str) -> Any:
