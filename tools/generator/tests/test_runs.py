@@ -15,6 +15,12 @@ REGRESSIONS = (907, 3734, 3279, 101459)
 pytestmark = [pytest.mark.independent, pytest.mark.timeout(400)]
 
 
+@pytest.fixture(autouse=True)
+def restored_log_level(caplog):
+    """The generator silences the SDK's warnings, which other tests expect."""
+    caplog.set_level("NOTSET", "rekindle")
+
+
 def run(language, seeds, *flags):
     programs = ["--programs", str(len(seeds)), "--seeds", *map(str, seeds)]
     return main([str(binary()), "--language", language, *programs, *flags])
