@@ -145,10 +145,10 @@ class App:
             environment={"PYTHONHASHSEED": "0", **(environment or {})},
             **{f"{key}_ms": milliseconds(value, key) for key, value in durations.items() if value is not None},
         )
-        self._role_defaults = _role_settings(hosting, processes, None)
+        self._role_defaults: dict[str, Any] = _role_settings(hosting, processes, None)
         self._role_settings: dict[str, dict[str, Any]] = {}
         self._schedules: list[dict[str, Any]] = []
-        self._cell_schedules = CellSchedules()
+        self._cell_schedules: CellSchedules = CellSchedules()
         self._includes: list[dict[str, Any]] = []
 
     @overload
