@@ -9,8 +9,8 @@ use futures::channel::oneshot;
 use crate::error::{Error, ErrorKind, shortened};
 use crate::frames::{ChildStatus, Flow, KEY_BYTES, ToAgent};
 use crate::instance::Instance;
-use crate::matching::decodings::{self, Source};
-use crate::matching::signatures::add_rank;
+use crate::instance::matching::decodings::{self, Source};
+use crate::instance::matching::signatures::add_rank;
 use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
 
 type Answer = oneshot::Receiver<(ChildStatus, Payload)>;

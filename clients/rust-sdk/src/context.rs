@@ -28,10 +28,10 @@ use crate::frames::{Restart, Take, ToAgent};
 use crate::instance::checkpoint::Unsent;
 use crate::instance::choices::{Precaution, SMALL_CHECKPOINT_BYTES};
 use crate::instance::mailbox::{Message, family_of, index_of};
+use crate::instance::matching::decodings::{self, Source};
 use crate::instance::progress::Dispatching;
 use crate::instance::prologue::Site;
 use crate::instance::{Instance, attempt, progress};
-use crate::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
 use crate::step::Step;
 

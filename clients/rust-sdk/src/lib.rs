@@ -14,7 +14,6 @@ mod instance;
 #[expect(dead_code, reason = "the worker library uses the rest")]
 mod json;
 mod limit;
-mod matching;
 mod panics;
 mod payload;
 mod retry;

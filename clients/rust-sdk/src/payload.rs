@@ -1,17 +1,24 @@
 //! Values as they travel: bytes with a content type.
 
+pub(crate) mod canonical;
+pub(crate) mod fields;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::fields::Mismatch;
 use crate::error::{Error, ErrorKind};
 use crate::json;
-use crate::matching::fields::Mismatch;
-use crate::matching::{canonical, digest, fields};
 
 const JSON: &str = "application/json";
 /// Large values go to the blob store, and the cluster rejects them if it has none.
 pub(crate) const VALUE_BYTES: usize = 256 << 20;
+
+/// An integer below 2^48.
+pub(crate) fn digest(bytes: impl AsRef<[u8]>) -> u64 {
+    blake3::hash(bytes.as_ref()).as_bytes()[..6].iter().fold(0, |digest, byte| digest << 8 | u64::from(*byte))
+}
 pub(crate) const STREAM_BYTES: usize = 4 << 20;
 
 /// An encoded value. Use it in place of a serde type to pass bytes unchanged.

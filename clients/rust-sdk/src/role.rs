@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::matching::decodings::{self, Source};
+use crate::instance::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
 
 /// The inner error means that the return value cannot be saved, which matters only for the session's result.

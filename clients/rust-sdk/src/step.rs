@@ -16,11 +16,11 @@ use crate::instance::cancellation::Cancellation;
 use crate::instance::compensations::Undo;
 use crate::instance::functions::{Function, action, identity};
 use crate::instance::ledger::Signature;
+use crate::instance::matching::decodings::{self, Source};
+use crate::instance::matching::signatures;
 use crate::instance::{Instance, State};
 use crate::json;
-use crate::matching::decodings::{self, Source};
-use crate::matching::{canonical, digest, signatures};
-use crate::payload::{Decode, Encode};
+use crate::payload::{Decode, Encode, canonical, digest};
 use crate::retry::Retry;
 
 /// More than the agent keeps, so that it marks the cut.

@@ -13,8 +13,8 @@ use super::web::Web;
 use crate::error::{Error, ErrorKind, shortened};
 use crate::frames::ToAgent;
 use crate::instance::inbox::Received;
+use crate::instance::matching::decodings::{self, Source};
 use crate::instance::{Instance, State, progress};
-use crate::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, milliseconds};
 
 const VALUE_BYTES: usize = 512 << 10;

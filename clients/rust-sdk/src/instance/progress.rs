@@ -12,11 +12,11 @@ use std::panic::Location;
 
 use serde::{Deserialize, Serialize};
 
+use super::matching::landmarks::BUILD;
+use super::matching::patches::Patches;
+use super::matching::setup;
 use super::prologue::{Prologue, Site};
 use crate::frames::Start;
-use crate::matching::landmarks::BUILD;
-use crate::matching::patches::Patches;
-use crate::matching::setup;
 
 const MAX_NAME_BYTES: usize = 800;
 

@@ -8,7 +8,7 @@ use std::panic::Location;
 
 use serde::{Deserialize, Serialize};
 
-use crate::matching::landmarks::Landmarks;
+use super::matching::landmarks::Landmarks;
 
 const DRAW: &str = "draw";
 const TIME: &str = "now";

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
+use super::matching::backlog::Backlog;
 use super::progress::Progress;
 use crate::frames::{Concurrency, Port, Start, ToAgent};
-use crate::matching::backlog::Backlog;
 
 pub(crate) struct Requests {
     pub(crate) port: Port,

@@ -15,7 +15,7 @@ pub(crate) static BUILD: LazyLock<u64> = LazyLock::new(|| {
     let mut hasher = blake3::Hasher::new();
     // Without the file, all builds count as one, and places are compared by position.
     let _ = File::open("/proc/self/exe").and_then(|file| hasher.update_reader(file).map(drop));
-    super::digest(hasher.finalize().as_bytes())
+    crate::payload::digest(hasher.finalize().as_bytes())
 });
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::digest;
-use super::fields::Mismatch;
 use super::memos::Memos;
 use crate::error::{Error, ErrorKind};
 use crate::instance::Instance;
-use crate::payload::{Decode, Payload};
+use crate::payload::fields::Mismatch;
+use crate::payload::{Decode, Payload, digest};
 
 const REJECTED: &str = "rejected";
 /// The summary of a decoding of which only the success is known.

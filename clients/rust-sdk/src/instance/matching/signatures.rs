@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::digest;
 use crate::frames::RequestSignature;
+use crate::payload::digest;
 
 /// Names the digest scheme. Any change to the digests needs another.
 const VERSION: &str = "rs1";
