@@ -72,7 +72,7 @@ def test_an_attached_worker_that_acts_after_it_is_cut_off_is_transparent(capsys)
 def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailable):
     if language == "typescript" and not shutil.which("esbuild"):
         unavailable("esbuild is not installed")
-    hosted = (4, 21, 23, 53, 82, 114, 151, 202, 206, 210)
+    hosted = (4, 21, 23, 53, 82, 114, 151, 164, 202, 227)
     attached = (12, 33, 36, 44, 58, 78, 112, 221, 235, 294)
     embedded = (19, 32, 35, 37, 46, 62, 66, 86, 240, 245)
     flags = ("--edits", "--batch", "10", "--concurrency", "3", "--claim-timeout", "1h")

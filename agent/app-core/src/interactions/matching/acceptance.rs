@@ -14,6 +14,12 @@ pub(crate) fn has(record: &Signature, entry: &str) -> bool {
     record.accepted.iter().any(|it| it == entry)
 }
 
+/// The record belongs to a later request, so the values of the one that took it no longer fit.
+pub(super) fn mark_distinct(record: &mut Signature) {
+    record.accepted.retain(|it| !it.contains('=') && it != DISTINCT);
+    record.accepted.push(DISTINCT.to_owned());
+}
+
 fn of_value(name: &str, request: &Signature) -> String {
     let own = request.arguments.iter().find(|it| it.0 == name);
     // An argument that the request lacks may have been replaced by any other.

@@ -100,8 +100,8 @@ impl Change {
         let remembered = || (Signature { accepted: entries.clone(), ..recorded.clone() }, before.clone());
         let renewal = is_renewed.then(|| (requested.clone(), now)).or_else(|| is_edit.then(remembered));
         Some(Change {
-            renewal,
             entries,
+            renewal,
             ..Change::new(record, names, (text, summary), (pauses || is_hashed) && !is_accepted)
         })
     }

@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::rollback::signature::{Concurrency, Signature};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
 
-use super::acceptance::{self, DISTINCT, OMITTED};
+use super::acceptance::{self, OMITTED};
 use super::changes::{self, Change};
 use super::records::{self, Fit, Group, Record, State};
 use super::request::{Request, split_key};
@@ -203,7 +203,8 @@ impl Matcher {
         self.check_passing(&request, count, fit)?;
         self.check_shift(&request, Some(count));
         let Some(group) = self.groups.get_mut(request.group()) else { return Ok(()) };
-        let record = group.take(count, fit);
+        let original = request.signature().and_then(|it| group.records[&count].original_fit(it));
+        let record = group.take(count, original.filter(|_| !Mutant::MatchesByCount.is_injected()).unwrap_or(fit));
         self.unrepeated.remove(&record.key);
         let signatures = record.signature().zip(request.signature());
         let is_compared = signatures.is_some_and(|(its, own)| its.version == own.version && !its.opaque && !own.opaque);
@@ -337,7 +338,7 @@ impl Matcher {
         };
         let mut call = call.clone();
         if let Some(signature) = &mut call.signature {
-            signature.accepted.push(DISTINCT.to_owned());
+            acceptance::mark_distinct(signature);
         }
         calls.record(role, key, call, reporter);
     }

@@ -54,6 +54,12 @@ impl Record {
         Some(Fit { differences: acceptance::differences(own, request)?, has_other_code: own.code != request.code })
     }
 
+    /// The fit without accepted values. A request with such a value may still stand in another's place.
+    pub(super) fn original_fit(&self, request: &Signature) -> Option<Fit> {
+        let own = self.signature()?;
+        Some(Fit { differences: own.differences(request)?.len(), has_other_code: own.code != request.code })
+    }
+
     pub(super) fn equals(&self, request: &Signature) -> bool {
         self.fit(request) == Some(Fit::default())
     }
@@ -211,7 +217,7 @@ impl Group {
         let candidates: BTreeSet<_> = lists.flat_map(|list| list.iter().rev().take(CANDIDATES)).collect();
         let better = candidates.into_iter().filter_map(|(count, takers)| {
             let record = &self.records[count];
-            record.fit(request).filter(|fit| fit < takers).map(|fit| (record, fit))
+            record.original_fit(request).filter(|fit| fit < takers).map(|fit| (record, fit))
         });
         better.min_by_key(|(_, fit)| *fit)
     }
