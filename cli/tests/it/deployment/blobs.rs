@@ -25,9 +25,12 @@ import glob, json, os, pathlib, sys, time
 
 SIZE = 5_000_000
 
+# With PYTHONUNBUFFERED, `sys.stdout` drops the rest of a write during which the process is frozen.
+output = open(1, "w", closefd=False)
+
 def write(**line):
-    sys.stdout.write(json.dumps(line) + "\n")
-    sys.stdout.flush()
+    output.write(json.dumps(line) + "\n")
+    output.flush()
 
 def read(kind):
     while True:
