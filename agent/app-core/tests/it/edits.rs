@@ -86,9 +86,10 @@ fn every_matching_mutant_is_caught() {
     let changed = || (sequential(&[one]), sequential(&[two]));
     let same = || (sequential(&[one, one]), sequential(&[one, one]));
     let added = || (concurrent(&[one, Mail]), concurrent(&[two, one, Mail]));
+    let twins = (concurrent(&[one, one]), concurrent(&[one, one]));
     let cases = [
         (Mutant::MatchesByCount, changed(), Edit::Plain, silent),
-        (Mutant::EqualRequestsReversed, same(), Edit::Plain, needless),
+        (Mutant::EqualRequestsReversed, twins, Edit::Plain, "equal calls swap their outcomes"),
         (Mutant::NewRequestReusesKey, added(), Edit::Plain, silent),
         (Mutant::ChangedBeforeBlocked, added(), Edit::Plain, needless),
         (Mutant::JudgedByNewSetting, changed(), Edit::OtherSetting, "a change does not pause"),

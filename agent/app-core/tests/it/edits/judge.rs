@@ -28,6 +28,7 @@ pub(super) fn judge(release: &Release, evidence: &Evidence) -> Result<(), &'stat
             effects().enumerate().any(|(at, call)| uses(at) != 1 && !is_listed(call)),
             "an effect is lost or shared in silence",
         ),
+        (old == new && outside.has_moved_an_outcome, "equal calls swap their outcomes"),
         (release.pauses && evidence.acted_wrongly_before_pause, "an effect precedes the pause"),
         (release.pauses && pauses.is_empty() && !listed.is_empty(), "a change does not pause"),
         (

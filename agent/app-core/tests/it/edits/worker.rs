@@ -19,6 +19,9 @@ pub(super) struct Outside {
     pub(super) effects: Vec<(String, Call)>,
     /// For each call of the instance that returned last, the effect that it got.
     pub(super) results: Vec<(Call, usize)>,
+    /// The number of the request that each effect answered first, and whether a replay has given one to another.
+    pub(super) owners: BTreeMap<usize, u64>,
+    pub(super) has_moved_an_outcome: bool,
     /// A step ran after its instance had got the effect of another call, or under that call's key.
     pub(super) has_acted_wrongly: bool,
     /// How far the old code got.
@@ -63,7 +66,9 @@ impl Instance {
             }
             ToWorker::Result { request, .. } => {
                 let (call, _) = self.pending.remove(&request).expect("a pending step");
-                self.results.push((call, serde_json::from_slice(body).expect("the number of an effect")));
+                let effect = serde_json::from_slice(body).expect("the number of an effect");
+                outside.has_moved_an_outcome |= *outside.owners.entry(effect).or_insert(request) != request;
+                self.results.push((call, effect));
                 self.advance(release, outside);
             }
             ToWorker::Fired { .. } => self.request(Call::Ship, release, outside),
