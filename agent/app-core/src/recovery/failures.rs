@@ -92,7 +92,7 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     let position = position.map_or(track.progress.position, |it| it.max(track.base().position));
     let was_replaying = dispute.is_some() || track.recorded().is_some() || role.steps.has_open_attempts();
     if kind == RestartKind::Violation && accepts_divergence && was_replaying && !env.cuts_replay {
-        role.instance.matcher.mark_misplaced(id, &mut stores.reporter, &mut stores.calls);
+        role.instance.matcher.prepare_cut(id, env, &mut stores.reporter, &mut stores.calls);
         (role.restart, role.setback) =
             (Some(Restart::new(kind, &cause)), Some(Setback::Diverged(position, cause.clone())));
         role.restart_at(now);

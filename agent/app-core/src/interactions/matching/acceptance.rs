@@ -14,9 +14,9 @@ pub(crate) fn has(record: &Signature, entry: &str) -> bool {
     record.accepted.iter().any(|it| it == entry)
 }
 
-/// The record belongs to a later request, so the values of the one that took it no longer fit.
-pub(super) fn mark_distinct(record: &mut Signature) {
-    record.accepted.retain(|it| !it.contains('=') && it != DISTINCT);
+/// The record belongs to a later request. Accepted values stay only if they are that request's.
+pub(super) fn mark_distinct(record: &mut Signature, keeps_values: bool) {
+    record.accepted.retain(|it| (keeps_values || !it.contains('=')) && it != DISTINCT);
     record.accepted.push(DISTINCT.to_owned());
 }
 

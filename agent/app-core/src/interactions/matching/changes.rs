@@ -21,11 +21,12 @@ const SHOWN_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Change {
-    key: String,
+    pub(super) key: String,
     name: String,
     differences: Vec<String>,
     /// What accepting it adds to the record.
     entries: Vec<String>,
+    pub(super) has_accepted_values: bool,
     /// Completes a sentence about the role.
     pub(super) text: String,
     /// The recorded and the new arguments, for the list of orphans.
@@ -61,6 +62,7 @@ impl Change {
             key: record.key.clone(),
             name: record.name().to_owned(),
             entries: differences.clone(),
+            has_accepted_values: false,
             differences,
             text,
             summary,
@@ -101,6 +103,7 @@ impl Change {
         let renewal = is_renewed.then(|| (requested.clone(), now)).or_else(|| is_edit.then(remembered));
         Some(Change {
             entries,
+            has_accepted_values: is_accepted,
             renewal,
             ..Change::new(record, names, (text, summary), (pauses || is_hashed) && !is_accepted)
         })

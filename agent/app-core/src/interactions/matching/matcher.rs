@@ -37,8 +37,9 @@ pub(crate) struct Matcher {
     pub(super) build: Option<u64>,
     /// Why the replay has stopped, and the position from which it differs.
     pub(crate) dispute: Option<Box<(Dispute, u64)>>,
-    /// The key of the record that the wrong request has taken, if that has stopped the replay.
-    misplaced: Option<String>,
+    /// The key of the record that the wrong request has taken, if that has stopped the replay, and whether the right request
+    /// has an accepted value.
+    misplaced: Option<(String, bool)>,
     /// When to stop waiting for the instance to report that it is blocked.
     pub(crate) deadline: Option<EntryTime>,
     /// That deadline has passed once. The role may have a task that never blocks.
@@ -204,7 +205,7 @@ impl Matcher {
         self.check_shift(&request, Some(count));
         let Some(group) = self.groups.get_mut(request.group()) else { return Ok(()) };
         let original = request.signature().and_then(|it| group.records[&count].original_fit(it));
-        let record = group.take(count, original.filter(|_| !Mutant::MatchesByCount.is_injected()).unwrap_or(fit));
+        let record = group.take(count, fit, original.filter(|_| !Mutant::MatchesByCount.is_injected()).unwrap_or(fit));
         self.unrepeated.remove(&record.key);
         let signatures = record.signature().zip(request.signature());
         let is_compared = signatures.is_some_and(|(its, own)| its.version == own.version && !its.opaque && !own.opaque);
@@ -252,7 +253,8 @@ impl Matcher {
         if record.call.is_readonly && !record.call.is_unordered && !record.signature().is_some_and(|it| it.pauses) {
             return Ok(());
         }
-        self.misplaced = Some(record.key.clone());
+        let has_accepted_value = request.signature().is_some_and(|it| record.fit(it) != record.original_fit(it));
+        self.misplaced = Some((record.key.clone(), has_accepted_value));
         let text = disorder(record);
         Err(self.differ(&text, record.call.position))
     }
@@ -331,16 +333,18 @@ impl Matcher {
         )
     }
 
-    /// Keeps the request that has taken the wrong record from claiming it, once the new order is accepted.
-    pub(crate) fn mark_misplaced(&self, role: RoleId, reporter: &mut Reporter, calls: &mut CallLog) {
-        let Some((key, call)) = self.misplaced.as_ref().and_then(|key| Some((key, calls.call(role, key)?))) else {
-            return;
-        };
-        let mut call = call.clone();
+    /// Prepares the cut for an accepted order. Lists the accepted changes, whose requests will claim their leftovers as equal ones, and
+    /// keeps the request that has taken the wrong record from claiming it.
+    pub(crate) fn prepare_cut(&mut self, role: RoleId, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
+        let misplaced = self.misplaced.take();
+        self.changes.retain(|it| it.has_accepted_values && misplaced.as_ref().is_none_or(|(key, _)| *key != it.key));
+        self.report_changes(role, env, reporter, calls);
+        let Some((key, keeps_values)) = misplaced else { return };
+        let Some(mut call) = calls.call(role, &key).cloned() else { return };
         if let Some(signature) = &mut call.signature {
-            acceptance::mark_distinct(signature);
+            acceptance::mark_distinct(signature, keeps_values);
         }
-        calls.record(role, key, call, reporter);
+        calls.record(role, &key, call, reporter);
     }
 
     fn first_deviation(&self, position: u64) -> u64 {
@@ -358,7 +362,7 @@ impl Matcher {
         for group in self.groups.values_mut() {
             let skipped = group.free.iter().copied().filter(|count| group.records[count].call.position <= position);
             for count in skipped.collect::<Vec<_>>() {
-                group.take(count, Fit::default());
+                group.take(count, Fit::default(), Fit::default());
             }
             group.last_taken = None;
         }

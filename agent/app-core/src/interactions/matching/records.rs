@@ -139,8 +139,8 @@ pub(super) struct Group {
     /// Those that no request has taken.
     pub(super) free: BTreeSet<u64>,
     free_by_digest: BTreeMap<u64, BTreeSet<u64>>,
-    /// Those that a differing request has taken, with its fit, by each of their digests. All are also under `None`.
-    mistaken: BTreeMap<Option<u64>, Vec<(u64, Fit)>>,
+    /// Those that a differing request has taken, with its fit and its original fit, by each of their digests. All are also under `None`.
+    mistaken: BTreeMap<Option<u64>, Vec<(u64, Fit, Fit)>>,
     /// The later records that equal a changed request, each with the position of the record that it took instead.
     pub(super) passed_over: BTreeMap<u64, u64>,
     /// An earlier replay has continued with a change of this name.
@@ -166,7 +166,7 @@ impl Group {
         self.records.get(self.free.get(&count)?)
     }
 
-    pub(super) fn take(&mut self, count: u64, fit: Fit) -> &Record {
+    pub(super) fn take(&mut self, count: u64, fit: Fit, original: Fit) -> &Record {
         let record = &self.records[&count];
         self.free.remove(&count);
         self.last_taken = Some(count);
@@ -174,8 +174,11 @@ impl Group {
         for digest in own() {
             self.free_by_digest.entry(digest).or_default().remove(&count);
         }
-        if fit != Fit::default() {
-            own().map(Some).chain([None]).for_each(|it| self.mistaken.entry(it).or_default().push((count, fit)));
+        if original != Fit::default() {
+            own()
+                .map(Some)
+                .chain([None])
+                .for_each(|it| self.mistaken.entry(it).or_default().push((count, fit, original)));
         }
         record
     }
@@ -215,9 +218,10 @@ impl Group {
     pub(super) fn misplaced(&self, request: &Signature) -> Option<(&Record, Fit)> {
         let lists = digests(request).map(Some).chain([None]).filter_map(|digest| self.mistaken.get(&digest));
         let candidates: BTreeSet<_> = lists.flat_map(|list| list.iter().rev().take(CANDIDATES)).collect();
-        let better = candidates.into_iter().filter_map(|(count, takers)| {
+        let better = candidates.into_iter().filter_map(|(count, takers, original)| {
             let record = &self.records[count];
-            record.original_fit(request).filter(|fit| fit < takers).map(|fit| (record, fit))
+            let fit = record.fit(request)?;
+            (fit < *takers || record.original_fit(request)? < *original).then_some((record, fit))
         });
         better.min_by_key(|(_, fit)| *fit)
     }
