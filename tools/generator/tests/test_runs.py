@@ -75,7 +75,8 @@ def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailab
     hosted = (4, 21, 23, 53, 82, 114, 151, 164, 202, 227)
     attached = (12, 33, 36, 44, 58, 78, 112, 221, 235, 294)
     embedded = (19, 32, 35, 37, 46, 62, 66, 86, 240, 245)
+    last_batch = (206, 210)
     flags = ("--edits", "--batch", "10", "--concurrency", "3", "--claim-timeout", "1h")
-    assert run(language, hosted + attached + embedded, *flags) == 0
+    assert run(language, hosted + attached + embedded + last_batch, *flags) == 0
     summary = capsys.readouterr().out
     assert all(f"verdicts `{verdict}`" in summary for verdict in ("same", "changed", "differs"))
