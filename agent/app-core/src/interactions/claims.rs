@@ -11,7 +11,7 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::CallLog;
 use super::index::{ByRole, rank};
-use super::matching::acceptance::{self, DISTINCT};
+use super::matching::acceptance;
 
 /// The number of equal leftovers, oldest first, among which a request chooses.
 const CANDIDATES: usize = 16;
@@ -75,7 +75,7 @@ impl Request {
             && let Some(differences) = acceptance::differences(recorded, requested)
         {
             let has_same_code = recorded.code == requested.code;
-            if !has_same_code && acceptance::has(recorded, DISTINCT) {
+            if !has_same_code && recorded.is_distinct {
                 return Likeness::Different;
             }
             // After an accepted order, a replay's standard applies, by which opaque values do not count.

@@ -5,10 +5,10 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Kind, ReplayNote};
-use rekindle_statemachine::apps::rollback::signature::Signature;
+use rekindle_statemachine::apps::rollback::signature::{Deviation, Signature};
 use rekindle_statemachine::printable::excerpt;
 
-use super::acceptance::{self, OMITTED, SHIFTED};
+use super::acceptance;
 use super::records::{Record, State};
 use super::request::{Request, split_key};
 use crate::interactions::calls::CallLog;
@@ -23,9 +23,10 @@ const SHOWN_BYTES: usize = 256;
 pub(super) struct Change {
     pub(super) key: String,
     name: String,
-    differences: Vec<String>,
+    /// The names of the arguments that differ.
+    arguments: Vec<String>,
     /// What accepting it adds to the record.
-    entries: Vec<String>,
+    deviations: Vec<Deviation>,
     pub(super) has_accepted_values: bool,
     /// Completes a sentence about the role.
     pub(super) text: String,
@@ -56,14 +57,14 @@ impl Record {
 }
 
 impl Change {
-    fn new(record: &Record, differences: Vec<String>, (text, summary): (String, String), is_strict: bool) -> Self {
-        let is_accepted = record.signature().is_some_and(|it| differences.iter().all(|name| acceptance::has(it, name)));
+    fn new(record: &Record, deviations: Vec<Deviation>, (text, summary): (String, String), is_strict: bool) -> Self {
+        let is_accepted = record.signature().is_some_and(|it| deviations.iter().all(|deviation| it.allows(deviation)));
         Change {
             key: record.key.clone(),
             name: record.name().to_owned(),
-            entries: differences.clone(),
+            arguments: Vec::new(),
             has_accepted_values: false,
-            differences,
+            deviations,
             text,
             summary,
             position: record.call.position,
@@ -94,18 +95,18 @@ impl Change {
         let pauses = if Mutant::JudgedByNewSetting.is_injected() { requested.pauses } else { recorded.pauses };
         let summary = format!("{before}, now with another `{listed}` {now}").trim_end().to_owned();
         let is_renewed = record.state == State::Retracted || (request.is_wait() && record.is_open());
-        let entries: Vec<_> = names.iter().map(|name| acceptance::entries(name, requested)).collect();
-        let is_accepted = entries.iter().all(|either| either.iter().any(|entry| acceptance::has(recorded, entry)));
-        let entries = entries.concat();
+        let deviations: Vec<_> = names.iter().map(|name| acceptance::deviations(name, requested)).collect();
+        let is_accepted = deviations.iter().all(|either| either.iter().any(|it| recorded.allows(it)));
+        let deviations = deviations.concat();
         // Later edits are compared with the reported value too. A timestamp costs a record only once per release.
         let is_edit = !is_accepted && recorded.build != requested.build;
-        let remembered = || (Signature { accepted: entries.clone(), ..recorded.clone() }, before.clone());
+        let remembered = || (Signature { reported: deviations.clone(), ..recorded.clone() }, before.clone());
         let renewal = is_renewed.then(|| (requested.clone(), now)).or_else(|| is_edit.then(remembered));
         Some(Change {
-            entries,
+            arguments: names,
             has_accepted_values: is_accepted,
             renewal,
-            ..Change::new(record, names, (text, summary), (pauses || is_hashed) && !is_accepted)
+            ..Change::new(record, deviations, (text, summary), (pauses || is_hashed) && !is_accepted)
         })
     }
 
@@ -117,7 +118,7 @@ impl Change {
         let texts = (text, format!("{shown}, which had begun and was not requested again in its place"));
         Change::new(
             record,
-            vec![OMITTED.to_owned()],
+            vec![Deviation::Omission],
             texts,
             record.signature().is_some_and(|it| it.pauses || it.build != build),
         )
@@ -130,7 +131,14 @@ impl Change {
             record.describe("")
         );
         let texts = (text, format!("{}, whose concurrent calls may have shifted", record.call.shown));
-        Change::new(record, vec![SHIFTED.to_owned()], texts, record.signature().is_some_and(|it| it.pauses))
+        Change::new(record, vec![Deviation::Shift], texts, record.signature().is_some_and(|it| it.pauses))
+    }
+
+    /// Whether the two differ from their records in the same way, whatever their values.
+    fn is_like(&self, other: &Change) -> bool {
+        self.name == other.name
+            && self.arguments == other.arguments
+            && (!self.arguments.is_empty() || self.deviations == other.deviations)
     }
 
     /// Lists it, unless a change of its name is listed already.
@@ -154,11 +162,11 @@ impl Change {
 pub(super) fn dispute(changes: &[Change]) -> Option<(String, Dispute)> {
     let (mut named, mut covered, mut bytes) = (Vec::<&Change>::new(), Vec::new(), 0);
     for change in changes.iter().filter(|it| it.stops) {
-        let is_named = named.iter().any(|it| (&it.name, &it.differences) == (&change.name, &change.differences));
+        let is_named = named.iter().any(|it| it.is_like(change));
         if bytes < MAX_DISPUTED_BYTES && (is_named || named.len() < MAX_NAMED) {
             named.extend((!is_named).then_some(change));
-            bytes += change.entries.iter().chain([&change.key]).map(String::len).sum::<usize>();
-            covered.push((change.key.clone(), change.entries.clone()));
+            bytes += change.key.len() + change.deviations.iter().map(Deviation::bytes).sum::<usize>();
+            covered.push((change.key.clone(), change.deviations.clone()));
         }
     }
     let mut text = named.iter().map(|it| it.text.as_str()).collect::<Vec<_>>().join("; ");

@@ -8,11 +8,11 @@ use rekindle_statemachine::apps::directive::OpenWaits;
 use rekindle_statemachine::apps::journal::Reruns;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::ledger::{Dispute, Kind};
-use rekindle_statemachine::apps::rollback::signature::{Concurrency, Signature};
+use rekindle_statemachine::apps::rollback::signature::{Concurrency, Deviation, Signature};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
 
-use super::acceptance::{self, OMITTED};
+use super::acceptance;
 use super::changes::{self, Change};
 use super::records::{self, Fit, Group, Record, State};
 use super::request::{Request, split_key};
@@ -76,7 +76,7 @@ impl Matcher {
     }
 
     pub(super) fn open_keys(&self) -> impl Iterator<Item = &str> {
-        let is_dropped = |it: &Record| it.signature().is_some_and(|it| acceptance::has(it, OMITTED));
+        let is_dropped = |it: &Record| it.signature().is_some_and(|it| it.allows(&Deviation::Omission));
         self.records().filter(move |it| it.is_open() && !is_dropped(it)).map(|it| it.key.as_str())
     }
 

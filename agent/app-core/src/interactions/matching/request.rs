@@ -41,6 +41,8 @@ impl Request {
             signature.check()?;
             signature.build = build;
             signature.accepted.clear();
+            signature.reported.clear();
+            signature.is_distinct = false;
             let app = app.map(|app| digest(&Payload::json(app.clone()), true));
             signature.arguments.extend(app.map(|app| Argument("workflow".to_owned(), app, false)));
         }

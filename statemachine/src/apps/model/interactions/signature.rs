@@ -40,7 +40,35 @@ pub struct Signature {
     pub build: Option<u64>,
     /// The differences that an operator has accepted.
     #[serde(skip_serializing_if = "is_default")]
-    pub accepted: Vec<String>,
+    pub accepted: Vec<Deviation>,
+    /// The differences with which the latest edited code has continued.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reported: Vec<Deviation>,
+    /// A later request has had this `code`, so one with other code is another call, and not the same one with an edited body.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_distinct: bool,
+}
+
+/// A way in which a replay departs from a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Deviation {
+    /// The argument has the value with this digest.
+    Value { argument: String, digest: u64 },
+    /// The argument has any value that this code passes. A timestamp never has the same value again.
+    AnyValue { argument: String, build: Option<u64> },
+    /// The call is not requested.
+    Omission,
+    /// The call may have changed places with a concurrent one.
+    Shift,
+}
+
+impl Deviation {
+    pub fn bytes(&self) -> usize {
+        match self {
+            Deviation::Value { argument, .. } | Deviation::AnyValue { argument, .. } => 5 * WORD_BYTES + argument.len(),
+            Deviation::Omission | Deviation::Shift => 2 * WORD_BYTES,
+        }
+    }
 }
 
 /// How an opaque call relates to a pending call of the same name.
@@ -66,6 +94,11 @@ impl Signature {
     pub fn bytes(&self) -> usize {
         let names = self.arguments.iter().map(|it| &it.0).chain(&self.varies);
         8 * WORD_BYTES + names.map(|name| 4 * WORD_BYTES + name.len()).sum::<usize>()
+    }
+
+    /// Whether the deviation no longer stops a replay.
+    pub fn allows(&self, deviation: &Deviation) -> bool {
+        self.accepted.contains(deviation) || self.reported.contains(deviation)
     }
 
     pub fn exempts(&self, argument: &str) -> bool {

@@ -6,6 +6,7 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::Standing;
+use crate::apps::model::interactions::signature::Deviation;
 use crate::apps::model::{AffectedStep, Call, Consent, Fate, Rollbacks, limits};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +31,7 @@ pub struct Memo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dispute {
     /// The keys of calls, each with its differences.
-    Changes(Vec<(String, Vec<String>)>),
+    Changes(Vec<(String, Vec<Deviation>)>),
     Order,
     /// The SDK has stopped the replay, and continues once it finds this memo.
     Memo {
@@ -62,9 +63,10 @@ impl ReplayNote {
             ReplayNote::Memo { key, memo: Memo { value, .. } }
             | ReplayNote::Dispute(Dispute::Memo { key, value })
             | ReplayNote::Changed { key, description: value, .. } => key.len() + value.len(),
-            ReplayNote::Dispute(Dispute::Changes(calls)) => {
-                calls.iter().flat_map(|(key, names)| names.iter().chain([key])).map(String::len).sum()
-            }
+            ReplayNote::Dispute(Dispute::Changes(calls)) => calls
+                .iter()
+                .flat_map(|(key, deviations)| deviations.iter().map(Deviation::bytes).chain([key.len()]))
+                .sum(),
             ReplayNote::Dispute(Dispute::Order) | ReplayNote::Reordered => 0,
         }
     }
