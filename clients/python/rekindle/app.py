@@ -44,6 +44,8 @@ class App:
         evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
         abort_timeout: A worker that cannot stop an instance in this time is killed.
         stall_timeout: A worker whose event loop is blocked for this long is killed. Default: no limit.
+        takeover: How long a session waits for a silent attached worker that runs a step which must not run twice.
+            Default: 60 s.
         cancel_grace: How long a stopping session waits for a running step that has no compensation.
         durable_messages: Store each message in the Raft log before it is delivered.
         record_arguments: False keeps step arguments, message payloads and inputs of children out of the timeline.
@@ -77,6 +79,7 @@ class App:
         evict_after: Duration | None = None,
         abort_timeout: Duration | None = None,
         stall_timeout: Duration | None = None,
+        takeover: Duration | None = None,
         cancel_grace: Duration = 5,
         durable_messages: bool | None = None,
         record_arguments: bool = True,
@@ -119,6 +122,7 @@ class App:
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
         durations["stall_timeout"] = stall_timeout
         durations["claim_timeout"] = claim_timeout
+        durations["takeover"] = takeover
         if type(edition) is not int or edition not in (1, 2):
             raise AppError(f"`edition` must be 1 or 2, but is {edition!r}")
         for option, value in (("on_orphan", on_orphan), ("on_change", on_change)):

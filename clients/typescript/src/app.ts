@@ -75,6 +75,8 @@ export interface AppOptions extends HostingOptions {
   abortTimeout?: Duration;
   /** A worker whose event loop is blocked for this long is killed. Default: no limit. */
   stallTimeout?: Duration;
+  /** How long a session waits for a silent attached worker that runs a step which must not run twice. Default: 60 seconds. */
+  takeover?: Duration;
   /** How long a stopping session waits for a running step that has no compensation. Default: 5 seconds. */
   cancelGrace?: Duration;
   /** Store each message in the Raft log before it is delivered. */
@@ -212,7 +214,7 @@ export class App {
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
-    const { edition = 1, claimTimeout, keepCheckpoints, ...policies } = ledger;
+    const { edition = 1, claimTimeout, keepCheckpoints, takeover, ...policies } = ledger;
     const defaults = EDITIONS.get(edition);
     if (defaults === undefined) throw new AppError(`\`edition\` must be 1 or 2, but is ${JSON.stringify(edition)}`);
     if (parent && options.edition !== undefined) throw new AppError(`workflow \`${name}\` has no \`edition\`: set it on its app`);
@@ -242,6 +244,7 @@ export class App {
       evict_after_ms: optionalMs(evictAfter),
       abort_timeout_ms: optionalMs(abortTimeout),
       stall_timeout_ms: optionalMs(stallTimeout),
+      takeover_ms: optionalMs(takeover),
       max_concurrent: integer("maxConcurrent", maxConcurrent),
       max_concurrent_per_key: integer("maxConcurrentPerKey", maxConcurrentPerKey),
       max_queued: integer("maxQueued", maxQueued, 0),
