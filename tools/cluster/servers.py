@@ -94,9 +94,9 @@ class Cluster(Commands):
         flags = re.findall(r"rekindle node start (.*)", printed)[0]
         self._serve(name, "node", *flags.split(), *self._timing)
 
-    def start_agent(self, name: str = "agent", *flags: Argument) -> None:
+    def start_agent(self, name: str = "agent", *flags: Argument, listen: str = "127.0.0.1:0") -> None:
         """Starts an agent. If it has run before, its earlier lease ends when it attaches."""
-        identity = ["--name", name, "--listen", "127.0.0.1:0", "--data-dir", name]
+        identity = ["--name", name, "--listen", listen, "--data-dir", name]
         self._serve(name, "agent", *identity, *self._blob_flags(), *flags)
 
     def restart_node(self, number: int) -> None:
