@@ -220,6 +220,7 @@ impl Command {
             Command::PauseSession { .. } => Some(Feature::OperatorPause),
             Command::App(command) => Some(command.needs()),
             Command::SetClock { .. } => Some(Feature::RealTime),
+            Command::CreateToken { access, .. } if access.only_serves => Some(Feature::ServingTokens),
             Command::CreateToken { access, .. } if access.worker.is_some() => Some(Feature::AttachedWorkers),
             Command::CreateToken { access, .. } if !access.apps.is_empty() => Some(Feature::Extensions),
             Command::RegisterAgent { traits, .. } if traits.is_reserved() => Some(Feature::Namespaces),

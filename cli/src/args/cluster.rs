@@ -179,11 +179,14 @@ pub(crate) enum TokenCommand {
         /// those may start
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         apps: String,
-        /// Create a worker token, which attaches workers of exactly this app and controls its sessions, but cannot upload code
-        #[arg(long, value_name = "APP", conflicts_with_all = ["right", "sessions", "apps"])]
+        /// Create a worker token that only attaches workers of exactly this app, and has no access to its sessions
+        #[arg(long, value_name = "APP", group = "served", conflicts_with_all = ["right", "sessions", "apps"])]
+        serve: Option<String>,
+        /// Like --serve, but the token also starts, reads, signals and controls all sessions of the app
+        #[arg(long, value_name = "APP", group = "served", conflicts_with_all = ["right", "sessions", "apps"])]
         worker: Option<String>,
         /// Restrict a worker token to serving this role; may be repeated
-        #[arg(long = "role", value_name = "ROLE", requires = "worker", value_delimiter = ',')]
+        #[arg(long = "role", value_name = "ROLE", requires = "served", value_delimiter = ',')]
         roles: Vec<String>,
     },
     /// List tokens and their permissions

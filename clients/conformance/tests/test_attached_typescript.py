@@ -27,7 +27,7 @@ class Workers:
 
     def access(self, app, *roles):
         token = self.directory / f"{app}-{len(self.processes)}"
-        self.cluster.cli("cluster", "token", "create", token.name, token, "--worker", app, *roles)
+        self.cluster.cli("cluster", "token", "create", token.name, token, "--serve" if roles else "--worker", app, *roles)
         return {
             "REKINDLE_ENDPOINTS": ",".join(self.cluster.endpoints),
             "REKINDLE_TLS_CA": str(self.cluster.directory / "tls/client/ca.pem"),

@@ -123,7 +123,7 @@ impl Close {
 
     /// `problem` is that of an invalid [`CallCredential`](crate::secret::CallCredential).
     pub fn unauthenticated(problem: &str) -> Self {
-        let hint = "hint: give it a token from `rekindle cluster token create --worker APP` in REKINDLE_TOKEN_FILE";
+        let hint = "hint: give it a token from `rekindle cluster token create --serve APP` in REKINDLE_TOKEN_FILE";
         Close::new(
             Code::Unauthenticated,
             format!(

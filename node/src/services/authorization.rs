@@ -57,6 +57,8 @@ pub(crate) enum Resource<'a> {
     App(&'a str),
     /// The app of an attached worker. The handler checks access to it and to the roles.
     Worker(Cow<'a, str>),
+    /// The agents to which the workers of this app attach.
+    Agents(&'a str),
     /// A resource that all sessions share. A token that is limited to some sessions may not change it.
     Shared(&'a str),
     Other(Cow<'a, str>),
@@ -69,6 +71,7 @@ impl Resource<'_> {
             | Resource::Deployment(name)
             | Resource::AppStart(name, _)
             | Resource::App(name)
+            | Resource::Agents(name)
             | Resource::Shared(name) => name,
             Resource::Other(name) | Resource::Worker(name) => name,
         }
@@ -158,7 +161,7 @@ asked! {
     Read AppLogsRequest None, |asked| Resource::Session(&asked.id);
     Operate DeployRequest Some("deploy an app"), |asked| deployed(Some(asked));
     Operate RegisterWorkerRequest Some("register a worker"), |asked| Resource::Worker(deployed(asked.revision.as_ref()).name().to_owned().into());
-    Read LocateAgentsRequest None, |asked| Resource::App(&asked.app);
+    Read LocateAgentsRequest None, |asked| Resource::Agents(&asked.app);
     Operate DeleteAppRequest Some("delete an app"), |asked| Resource::App(&asked.app);
     Operate DeployCheckRequest Some("check an app's new code"), |asked| deployed(asked.revision.as_ref());
     Operate AppScheduleRequest Some("control a schedule"), |asked| Resource::App(&asked.app);
@@ -332,9 +335,13 @@ impl Caller {
     /// The caller's current permissions.
     pub(crate) fn access(&self) -> Result<Access, RequestError> {
         match &self.who {
-            Principal::Anonymous | Principal::SecretHolder => {
-                Ok(Access { permission: Permission::Admin, sessions: String::new(), apps: String::new(), worker: None })
-            }
+            Principal::Anonymous | Principal::SecretHolder => Ok(Access {
+                permission: Permission::Admin,
+                sessions: String::new(),
+                apps: String::new(),
+                worker: None,
+                only_serves: false,
+            }),
             Principal::Bearer(name, digest) => {
                 let access = self.admission.access_of(name, digest).ok_or_else(|| unauthenticated(UNKNOWN_TOKEN))?;
                 if self.is_uncertified && access.worker.is_none() {
@@ -385,6 +392,15 @@ impl Caller {
 
     fn check_permission<T: ClientRequest>(&self, asked: &T) -> Result<(), RequestError> {
         let access = self.access()?;
+        if access.only_serves && !matches!(asked.resource(), Resource::Worker(_) | Resource::Agents(_)) {
+            let (scope, what) = (scope(&access), T::CHANGE.unwrap_or("read from the cluster"));
+            let message = format!(
+                "{self} can only serve {scope}, and may not {what}\n\
+                 hint: give the client its own token; one that is created with `--worker {}` also controls the app's sessions",
+                access.apps
+            );
+            return Err(RequestError::Forbidden { message });
+        }
         if let Some(change) = T::CHANGE
             && !matches!(asked.resource(), Resource::Session(_) | Resource::AppStart(..) | Resource::Worker(_))
         {
@@ -404,7 +420,7 @@ impl Caller {
                 let name = self.admission.replica.state().apps().split_name(app);
                 self.require(&access, access.covers_app_session(name, session), app)
             }
-            Resource::App(app) => self.check_app_access(app),
+            Resource::App(app) | Resource::Agents(app) => self.check_app_access(app),
             Resource::Shared(_) if access.is_limited() => {
                 let (scope, change) = (scope(&access), T::CHANGE.unwrap_or("do this"));
                 let message = format!(
@@ -455,7 +471,7 @@ pub(crate) fn serving_refusal(access: &Access, app: &str, roles: &BTreeSet<Strin
         let own = if access.is_limited() { scope(access) } else { "reading".to_owned() };
         format!(
             "the token is for {own}, and may not serve {wanted}\n\
-             hint: `rekindle cluster token create NAME FILE --worker APP [--role ROLE]` creates a worker token"
+             hint: `rekindle cluster token create NAME FILE --serve APP [--role ROLE]` creates a worker token"
         )
     })
 }

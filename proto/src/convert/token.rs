@@ -15,13 +15,26 @@ pub fn create_token(request: &v1::CreateTokenRequest) -> Result<Command, Request
     let digest = request.digest.as_slice().try_into().map(TokenDigest);
     let digest = digest.map_err(|_| RequestError::invalid("the digest of a token has 32 bytes"))?;
     let worker = request.worker.as_ref().map(|scope| scope.roles.iter().cloned().collect());
-    let access = Access { permission: right, sessions: request.sessions.clone(), apps: request.apps.clone(), worker };
+    let only_serves = request.worker.as_ref().is_some_and(|scope| scope.only_serves);
+    let access = Access {
+        permission: right,
+        sessions: request.sessions.clone(),
+        apps: request.apps.clone(),
+        worker,
+        only_serves,
+    };
     Ok(Command::CreateToken { token: TokenName(request.name.clone()), digest, access })
 }
 
 /// Revokes a token.
 pub fn revoke_token(request: &v1::RevokeTokenRequest) -> Command {
     Command::RevokeToken { token: TokenName(request.name.clone()) }
+}
+
+/// The limits of a worker token; `None` for any other.
+pub fn worker_scope(access: &Access) -> Option<v1::WorkerScope> {
+    let roles = access.worker.as_ref()?.iter().cloned().collect();
+    Some(v1::WorkerScope { roles, only_serves: access.only_serves })
 }
 
 /// A token in a list.
@@ -31,7 +44,7 @@ pub fn token(name: &TokenName, token: &Token) -> v1::Token {
         right: token.access.permission.to_wire(),
         sessions: token.access.sessions.clone(),
         apps: token.access.apps.clone(),
-        worker: token.access.worker.as_ref().map(|roles| v1::WorkerScope { roles: roles.iter().cloned().collect() }),
+        worker: worker_scope(&token.access),
         created_at_ms: token.created.0,
     }
 }

@@ -25,6 +25,8 @@ pub struct Access {
     pub apps: String,
     /// For a worker token, the roles that it may serve; empty for all. `apps` is then the whole name of its app.
     pub worker: Option<BTreeSet<String>>,
+    /// This worker token only attaches workers. It can neither read nor change a session as a client.
+    pub only_serves: bool,
 }
 
 /// A one-way digest of a token.

@@ -83,6 +83,8 @@ pub enum Feature {
     ModelUsage,
     /// Calls store their signatures, by which a replay matches requests with records.
     Matching,
+    /// A worker token can be limited to serving.
+    ServingTokens,
 }
 
 impl Feature {
@@ -113,7 +115,7 @@ impl Feature {
             | Feature::SafeForks
             | Feature::RealTime
             | Feature::AttachedWorkers => Level(7),
-            Feature::Matching => Level(8),
+            Feature::Matching | Feature::ServingTokens => Level(8),
         }
     }
 }

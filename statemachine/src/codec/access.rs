@@ -15,11 +15,15 @@ struct AccessExtension {
     /// From level 7.
     #[serde(skip_serializing_if = "Option::is_none")]
     worker: Option<BTreeSet<String>>,
+    /// From level 8.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    only_serves: bool,
 }
 
 impl Serialize for Access {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let extension = AccessExtension { apps: self.apps.clone(), worker: self.worker.clone() };
+        let extension =
+            AccessExtension { apps: self.apps.clone(), worker: self.worker.clone(), only_serves: self.only_serves };
         (self.permission, Head::of(self.sessions.as_str(), &extension)).serialize(to)
     }
 }
@@ -27,7 +31,7 @@ impl Serialize for Access {
 impl<'de> Deserialize<'de> for Access {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let (permission, Head::<String, AccessExtension>(sessions, extension)) = Deserialize::deserialize(from)?;
-        let AccessExtension { apps, worker } = extension.unwrap_or_default();
-        Ok(Access { permission, sessions, apps, worker })
+        let AccessExtension { apps, worker, only_serves } = extension.unwrap_or_default();
+        Ok(Access { permission, sessions, apps, worker, only_serves })
     }
 }

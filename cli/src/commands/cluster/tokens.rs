@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_net::secret::Token;
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
+use rekindle_proto::convert::token::worker_scope;
 use rekindle_proto::v1;
 use rekindle_rpc::ClientError;
 use rekindle_statemachine::access;
@@ -19,12 +20,14 @@ use crate::commands::{block_on, client};
 
 pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {
-        TokenCommand::Create { name, file, right, sessions, apps, worker, roles } => {
+        TokenCommand::Create { name, file, right, sessions, apps, serve, worker, roles } => {
+            let worker = serve.as_ref().or(worker.as_ref());
             let access = access::Access {
                 permission: if worker.is_some() { access::Permission::Operate } else { (*right).into() },
                 sessions: sessions.clone(),
-                apps: worker.as_ref().unwrap_or(apps).clone(),
-                worker: worker.as_ref().map(|_| roles.iter().cloned().collect()),
+                apps: worker.unwrap_or(apps).clone(),
+                worker: worker.map(|_| roles.iter().cloned().collect()),
+                only_serves: serve.is_some(),
             };
             create(name, file, &access, global, output)
         }
@@ -50,11 +53,12 @@ struct Created<'a> {
     right: &'static str,
     sessions: &'a str,
     apps: &'a str,
+    only_serves: bool,
 }
 
 fn create(name: &str, file: &Path, access: &access::Access, global: &Global, output: &Output) -> Result<ExitCode> {
     let (right, sessions, apps) = (access.permission, access.sessions.as_str(), access.apps.as_str());
-    let worker = access.worker.as_ref().map(|roles| v1::WorkerScope { roles: roles.iter().cloned().collect() });
+    let worker = worker_scope(access);
     let connection = client(global)?;
     let token = Token::generate(TokenName(name.to_owned()));
     // Write the file first: a registered token that was never saved would be useless.
@@ -82,10 +86,11 @@ fn create(name: &str, file: &Path, access: &access::Access, global: &Global, out
         fs::remove_file(file)?;
         let request = v1::RevokeTokenRequest { name: name.to_owned(), ..Default::default() };
         block_on(async { Ok(client(global)?.revoke_token(request).await?) })?;
-        let flag = if worker.is_some() { "--worker" } else { "--apps" };
+        let flag = worker.map_or("--apps", |scope| if scope.only_serves { "--serve" } else { "--worker" });
         bail!("the cluster's release does not support {flag}\nhint: upgrade its nodes first");
     }
-    let made = Created { token: name, token_file: file, right: right.word(), sessions, apps };
+    let made =
+        Created { token: name, token_file: file, right: right.word(), sessions, apps, only_serves: access.only_serves };
     output.value(&made, |made| {
         format!("{} holds token `{}`: pass it with --token-file", made.token_file.display(), made.token)
     })?;
@@ -102,6 +107,7 @@ struct Row {
     /// The roles of a worker token; empty for all.
     #[serde(skip_serializing_if = "Option::is_none")]
     worker_roles: Option<Vec<String>>,
+    only_serves: bool,
 }
 
 impl TryFrom<v1::Token> for Row {
@@ -109,6 +115,7 @@ impl TryFrom<v1::Token> for Row {
 
     fn try_from(token: v1::Token) -> Result<Self, EnumError> {
         let v1::Token { name, right, sessions, apps, created_at_ms, worker } = token;
+        let only_serves = worker.as_ref().is_some_and(|scope| scope.only_serves);
         let worker_roles = worker.map(|scope| scope.roles);
         Ok(Row {
             token: name,
@@ -117,6 +124,7 @@ impl TryFrom<v1::Token> for Row {
             apps,
             created_at_ms,
             worker_roles,
+            only_serves,
         })
     }
 }
@@ -132,10 +140,11 @@ fn list(global: &Global, output: &Output) -> Result<ExitCode> {
     output.value(&tokens, |tokens| {
         let rows = tokens.tokens.iter().map(|token| {
             let scope = |prefix: &str| if prefix.is_empty() { "all".to_owned() } else { format!("{prefix}…") };
+            let kind = if token.only_serves { "serve" } else { "worker" };
             let (right, apps) = match &token.worker_roles {
                 None => (token.right, scope(&token.apps)),
-                Some(roles) if roles.is_empty() => ("worker", token.apps.clone()),
-                Some(roles) => ("worker", format!("{} ({})", token.apps, roles.join(", "))),
+                Some(roles) if roles.is_empty() => (kind, token.apps.clone()),
+                Some(roles) => (kind, format!("{} ({})", token.apps, roles.join(", "))),
             };
             vec![token.token.clone(), right.to_owned(), scope(&token.sessions), apps]
         });

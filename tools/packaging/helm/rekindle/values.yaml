@@ -80,7 +80,7 @@ workerDefaults:
   image: {repository: "", tag: "", pullPolicy: IfNotPresent}
   command: [python, -m, rekindle, worker]
   app: ""
-  # A Secret whose key `token` is from `rekindle cluster token create --worker APP`.
+  # A Secret whose key `token` is from `rekindle cluster token create --serve APP`.
   tokenSecret: ""
   # Default: the image's tag. Quote it, because YAML reads 1.10 as 1.1.
   version: ""

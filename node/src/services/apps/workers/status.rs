@@ -48,13 +48,12 @@ pub(crate) fn stranded_warning(replica: &Replica, access: &Access, app: &str) ->
     let mut own =
         stranded.values().filter(|stranded| stranded.app == app && stranded.id.0.starts_with(&access.sessions));
     let Some(first) = own.next() else { return String::new() };
+    // A reason can quote the values of another service's role.
+    let example = if access.only_serves { String::new() } else { format!(" Session `{}`: {}", first.id, first.reason) };
     format!(
-        "app `{app}` has stranded sessions ({}): their version has no workers, and they cannot move to the latest one. \
-         Session `{}`: {}\n\
+        "app `{app}` has stranded sessions ({}): their version has no workers, and they cannot move to the latest one.{example}\n\
          hint: `rekindle session list --stranded` lists them; start a worker of their version, or release code that repeats their past",
-        1 + own.count(),
-        first.id,
-        first.reason
+        1 + own.count()
     )
 }
 

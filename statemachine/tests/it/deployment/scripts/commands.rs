@@ -115,6 +115,7 @@ impl Script {
                     sessions: arguments.word("sessions").unwrap_or_default(),
                     apps: String::new(),
                     worker: None,
+                    only_serves: false,
                 };
                 let token = TokenName(arguments.word("name").expect("name="));
                 Command::CreateToken { token, digest: TokenDigest([7; 32]), access }
