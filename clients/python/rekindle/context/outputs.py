@@ -42,7 +42,8 @@ class Outputs(Base):
             fields += f',"step":{attempt.request}'
         else:
             return
-        await run.credit.emit(fields, encoded, run.tasks.is_concurrent)
+        send = attempt.grant.stream if attempt and attempt.grant else None
+        await run.credit.emit(fields, encoded, run.tasks.is_concurrent, send)
 
     def stream_sync(self, value: Any) -> None:
         """`stream` for a synchronous step, which runs in a thread."""

@@ -6,9 +6,11 @@ import logging
 import math
 import random
 import threading
+import time
 
 from ..errors import ClientError, Forbidden, InvalidRequest, Unauthenticated, printable
 from ..worker.transport import Header
+from ..worker.transport.grant import Grant
 from ..worker.transport.lease import Lease, now
 from . import dialing
 from .connection import LeasedConnection
@@ -23,6 +25,7 @@ _REFUSALS: dict[str, type[ClientError]] = {
 _RENEWALS_PER_LEASE = 10
 _IDLE_INTERVAL = 0.5
 _SETTLE_INTERVAL = 0.02
+_EXPIRY_INTERVAL = 0.1
 _MIN_BACKOFF = 0.05
 _MAX_BACKOFF = 2.0
 _REFUSED_BACKOFF = 5.0
@@ -35,7 +38,7 @@ _jitter = random.Random()
 
 
 class AgentLink:
-    """Redials for as long as the agent has an `address`. A new connection replays; it never resumes an earlier one."""
+    """Redials for as long as the agent has an `address`. Roles replay on a new connection; only attempts continue."""
 
     def __init__(self, name: str, address: str, registry: Registry, roles: RoleThread, news: threading.Event) -> None:
         self.address: str | None = address
@@ -66,20 +69,23 @@ class AgentLink:
 
     def _run(self) -> None:
         backoff = 0.0
-        while self._stop_at == math.inf and (address := self.address) is not None:
+        while now() < self._stop_at and (address := self.address) is not None:
             began = now()
-            if self._can_work():
+            if self._needs_agent() and self._can_work():
                 self._note(self._attend(address))
                 self._news.set()
             backoff = _MIN_BACKOFF if now() - began > _MAX_BACKOFF else min(2 * backoff + _MIN_BACKOFF, _MAX_BACKOFF)
             self._changed.clear()
-            if self._stop_at == math.inf:
+            if now() < self._stop_at:
                 self._wait(_REFUSED_BACKOFF if self.refusal else backoff * _jitter.uniform(0.5, 1))
                 self._registry.reload_credentials()
 
+    def _needs_agent(self) -> bool:
+        return self._stop_at == math.inf or (now() < self._stop_at and self._roles.attempts.awaits_agent())
+
     def _can_work(self) -> bool:
-        # An embedded cluster takes a closed socket for the end of its steps, and would start them a second time.
-        has_unfenced_steps = any(lease.running_steps and not lease.seconds for lease in self._unconfirmed.values())
+        # An embedded cluster takes a closed socket for the end of the steps without a grant, and would repeat them.
+        has_unfenced_steps = any(lease.is_running and not lease.seconds for lease in self._unconfirmed.values())
         stall = self._roles.stall()
         self.blocked_since = min(self.blocked_since, now()) if stall and stall.entries else math.inf
         return not has_unfenced_steps and stall is None
@@ -89,15 +95,16 @@ class AgentLink:
         settings, failures = self._registry.settings, []
         may_be_proxy = False
         for route in sorted([address, *settings.endpoints], key=lambda route: route != self._last_route):
-            if self._stop_at != math.inf:
+            if not self._needs_agent():
                 break
+            attach = self._registry.attach_frame(self._name) | {"process": self._roles.attempts.process}
             try:
-                greeting = dialing.dial(route, settings.authority, self._registry.attach_frame(self._name))
+                greeting = dialing.dial(route, settings.authority, attach)
             except (OSError, ValueError) as error:
                 failures.append(f"{route}: {error}")
                 may_be_proxy |= route != address and not isinstance(error, ConnectionRefusedError)
                 continue
-            if greeting.header["type"] == "attached" and self._stop_at == math.inf:
+            if greeting.header["type"] == "attached" and self._needs_agent():
                 self._last_route = route
                 return self._serve(greeting)
             greeting.stream.close()
@@ -111,7 +118,8 @@ class AgentLink:
     def _serve(self, greeting: dialing.Greeting) -> Header:
         id = greeting.header["connection"]
         lease = Lease(greeting.header["lease_ms"] / 1000, greeting.requested, self._roles.step_loop)
-        connection = self._roles.host(greeting.stream, lease, self._changed)
+        is_paced = bool(greeting.header.get("parts") and lease.seconds)
+        connection = self._roles.host(greeting.stream, lease, self._changed, is_paced=is_paced)
         _logger.info("attached to agent `%s`", self._name)
         self.lease, self.refusal, self.problem = lease, None, ""
         self._news.set()
@@ -120,9 +128,15 @@ class AgentLink:
             farewell = connection.farewell or {"message": "the lease has expired"}
             lease.end()
             self._unconfirmed[id] = lease
+            if now() >= self._stop_at:
+                self._roles.attempts.give_up()
+            elif farewell.get("code") == "drained":
+                self._roles.attempts.give_up(lease)
+            elif lease.grants and lease.seconds:
+                threading.Thread(target=_expire_grants, args=[lease], name="rekindle-takeover", daemon=True).start()
             limit = now() + CANCEL_TIMEOUT
             # The agent closes the connection when it has the confirmation.
-            while self._stop_at != math.inf and connection.is_open and now() < limit:
+            while now() >= self._stop_at and connection.is_open and now() < limit:
                 self._confirm(connection)
                 self._wait(_SETTLE_INTERVAL)
             return farewell
@@ -167,6 +181,9 @@ class AgentLink:
         code, message = farewell.get("code", ""), farewell.get("message", "")
         self.refusal = _REFUSALS[code](message) if code in _REFUSALS else None
         self.was_stopped = code == "stopped"
+        if code in ("unauthenticated", "forbidden"):
+            for lease in self._unconfirmed.values():
+                self._roles.attempts.give_up(lease)
         if code == "unregistered":
             self._registry.is_outdated.set()
         if self._stop_at == math.inf and message != self.problem:
@@ -177,3 +194,9 @@ class AgentLink:
     def _wait(self, seconds: float) -> None:
         if self._changed.wait(max(seconds, 0)):
             self._changed.clear()
+
+
+def _expire_grants(lease: Lease) -> None:
+    """Cancels each attempt of a lost connection before its takeover, also while the roles' loop is blocked."""
+    while [it for it in lease.grants.copy() if isinstance(it, Grant) and it.lease is lease and it.is_valid()]:
+        time.sleep(_EXPIRY_INTERVAL)

@@ -19,6 +19,7 @@ from ..worker.transport import Header, loops
 from ..worker.transport.connection import Connection, WaitForInput
 from ..worker.transport.lease import Lease, now
 from .dialing import own_frame
+from .pacing import Pacer
 
 _WOULD_BLOCK = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
 _MAX_READS_PER_POLL = 256
@@ -34,6 +35,7 @@ class LeasedConnection(Connection):
         wait_for_input: WaitForInput,
         lease: Lease,
         changed: threading.Event,
+        is_paced: bool,
     ) -> None:
         super().__init__(stream, loop, wait_for_input)
         self.lease = lease
@@ -44,8 +46,11 @@ class LeasedConnection(Connection):
         self._tls = stream if isinstance(stream, ssl.SSLSocket) else None
         self._lock = threading.RLock()
         self._frames: deque[tuple[int, Header, Body]] = deque()
-        self._receive = lambda *frame: self._frames.append(frame)
-        self._renewals: deque[tuple[int, float]] = deque()
+        self._receive = self._collect
+        self._pacer = Pacer() if is_paced else None
+        self._parts = bytearray()
+        self._part_count = 0
+        self._renewals: deque[tuple[int, float, int]] = deque()
         self._renewal_count = 0
         if self._tls is not None:
             self._transmit = self._transmit_records
@@ -55,15 +60,15 @@ class LeasedConnection(Connection):
     def send(self, header: Header, instance: int = 0) -> None:
         """Sends a frame of the worker itself at once."""
         with self._lock:
-            self._unsent.append(memoryview(own_frame(header, instance)))
-            if not self._send():
-                loops.post(self._loop, self._drain)
+            # The agent would give the parts that it has to this frame.
+            self._send_now(own_frame(header, 0 if self._pacer and self._pacer.has_queue else instance))
 
     def renew(self) -> None:
         """Asks the agent to extend the lease."""
-        self._renewal_count += 1
-        self._renewals.append((self._renewal_count, now()))
-        self.send({"type": "renew", "number": self._renewal_count})
+        with self._lock:
+            self._renewal_count += 1
+            self._renewals.append((self._renewal_count, now(), self._pacer.mark() if self._pacer else 0))
+            self.send({"type": "renew", "number": self._renewal_count, "parts": self._part_count})
 
     def poll(self) -> None:
         """Reads what the loop has left in the socket."""
@@ -91,9 +96,17 @@ class LeasedConnection(Connection):
 
     def write(self, instance: int, header: str, parts: Sequence[Part] = ()) -> None:
         """Queues a frame of an instance."""
-        if not self.lease.has_ended:
-            with self._lock:
+        if self.lease.has_ended:
+            return
+        with self._lock:
+            pacer = self._pacer
+            if pacer is None or pacer.admit(len(header) + sum(map(len, parts))):
                 super().write(instance, header, parts)
+                if pacer is not None and pacer.needs_renewal:
+                    self.renew()
+            else:
+                pacer.add(instance, header.encode(), b"".join(parts))
+                self._pace(pacer)
 
     def _flush(self) -> None:
         with self._lock:
@@ -120,6 +133,31 @@ class LeasedConnection(Connection):
 
     # For both
 
+    def _send_now(self, frame: bytes) -> None:
+        if self._batch:
+            self._close_batch()
+        self._unsent.append(memoryview(frame))
+        if not self._send():
+            loops.post(self._loop, self._drain)
+
+    def _pace(self, pacer: Pacer) -> None:
+        while frame := pacer.take():
+            self._send_now(frame)
+            if pacer.needs_renewal:
+                self.renew()
+
+    def _collect(self, instance: int, header: Header, body: Body) -> None:
+        if not instance and header["type"] == "part":
+            self._parts += body
+            self._part_count += 1
+            if self.lease.seconds:
+                self.renew()
+            return
+        if instance and self._parts:
+            self._parts += body
+            body, self._parts = self._parts, bytearray()
+        self._frames.append((instance, header, body))
+
     def _fill(self) -> bool:
         """Queues the frames that have arrived. Returns whether there may be more."""
         with self._lock:
@@ -145,7 +183,11 @@ class LeasedConnection(Connection):
     def _receive_own(self, header: Header) -> None:
         if header["type"] == "renewed":
             while self._renewals and self._renewals[0][0] <= header["number"]:
-                self.lease.extend(self._renewals.popleft()[1])
+                _, requested, position = self._renewals.popleft()
+                self.lease.extend(requested)
+                if self._pacer is not None:
+                    self._pacer.confirm(position)
+                    self._pace(self._pacer)
         elif header["type"] == "close":
             self.farewell = header
             self._close()

@@ -77,6 +77,10 @@ class Registry:
             **{key: value for key, value in metadata if key == "authorization"},
         }
 
+    def reopen(self) -> None:
+        """Undoes `close`."""
+        self._router = Router(self.settings, grpc)
+
     def close(self) -> None:
         """Makes running and later calls fail."""
         for channel in self._router.close():

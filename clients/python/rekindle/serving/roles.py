@@ -24,8 +24,10 @@ from ..worker.loading import Loader
 from ..worker.replay.resources import MAX_THREADS
 from ..worker.transport import loops
 from ..worker.transport.lease import Lease
-from . import code
 from ..worker.transport.threads import DaemonThreads
+from . import code
+from .attempts import AttemptTable
+from .claims import Claims
 from .connection import LeasedConnection
 
 _STALL_SECONDS = 1.0
@@ -38,6 +40,7 @@ class RoleThread:
 
     def __init__(self, app: App, state: Any, step_loop: asyncio.AbstractEventLoop | None) -> None:
         self.step_loop = step_loop
+        self.attempts = AttemptTable()
         self._app = app
         self._context = contextvars.copy_context()
         self._selector = watchdog.WatchedSelector()
@@ -50,10 +53,10 @@ class RoleThread:
         self._thread.start()
 
     def host(
-        self, stream: socket.socket, lease: Lease, changed: threading.Event, logs_failures: bool = True
+        self, stream: socket.socket, lease: Lease, changed: threading.Event, logs_failures: bool = True, is_paced: bool = False
     ) -> LeasedConnection:
         """Runs the instances that arrive on a socket, until it closes."""
-        connection = LeasedConnection(stream, self._loop, self._selector.wait_for_input, lease, changed)
+        connection = LeasedConnection(stream, self._loop, self._selector.wait_for_input, lease, changed, is_paced)
         self._loop.call_soon_threadsafe(self._listen, connection, logs_failures, context=self._context.copy())
         return connection
 
@@ -100,7 +103,8 @@ class RoleThread:
         host.resources.lease, host.resources.threads = connection.lease, self._threads
         host.resources.code = code.digest(self._app.source)
         connection.closed.add_done_callback(lambda _: host.abandon())
-        connection.listen(host.receive)
+        host.resources.grants = claims = Claims(self.attempts, host, connection.lease)
+        connection.listen(claims.receive)
 
     async def _call_load_hook(self, function: hooks.Hook) -> Any:
         """A pool that it opens must belong to the loop of the steps."""

@@ -8,6 +8,7 @@ import logging
 import math
 import os
 import threading
+import time
 from concurrent.futures import Future
 from typing import Any
 
@@ -25,6 +26,7 @@ from .roles import RoleThread
 
 _MIN_INTERVAL = 0.02
 _LOCATE_INTERVAL = 2.0
+_DRAIN_INTERVAL = 0.1
 _SLOW_STOP_SECONDS = 1.0
 _BLOCKED_SECONDS = 5.0
 _MAX_GRACE_SECONDS = 365 * 86400.0
@@ -61,6 +63,7 @@ class Worker:
     def stop(self, grace_seconds: float) -> None:
         """Begins the shutdown, or shortens it."""
         self._stop_at = min(self._stop_at, now() + min(grace_seconds, _MAX_GRACE_SECONDS))
+        self._roles.attempts.is_draining = True
         for link in self._links.copy().values():
             link.stop(self._stop_at)
         self._news.set()
@@ -155,19 +158,37 @@ class Worker:
             link.address = agents.pop(name, None)
         for name, address in agents.items():
             links[name] = AgentLink(name, address, registry, self._roles, self._news)
+            links[name].stop(self._stop_at)
 
     def _drain(self, grace_seconds: float) -> None:
         self.stop(grace_seconds)
         warn_at = now() + _SLOW_STOP_SECONDS
-        for link in self._links.values():
-            while (lease := link.lease) is not None and now() < self._stop_at + 2 * CANCEL_TIMEOUT:
-                link.thread.join(_SLOW_STOP_SECONDS)
-                if warn_at < now() < self._stop_at and lease.running_steps:
-                    warn_at = math.inf
-                    _logger.warning("waiting up to %.0f s for running steps to finish", self._stop_at - now())
+        attempts, search = self._roles.attempts, None
+        while now() < self._stop_at + 2 * CANCEL_TIMEOUT:
+            leases = [lease for link in self._links.copy().values() if (lease := link.lease) is not None]
+            awaits_agent = now() < self._stop_at and attempts.awaits_agent()
+            if not (leases or awaits_agent or self._is_attached()):
+                break
+            if awaits_agent and search is None and self._registry is not None:
+                search = threading.Thread(target=self._search, args=[self._registry], name="rekindle-search", daemon=True)
+                self._registry.reopen()
+                search.start()
+            if warn_at < now() < self._stop_at and (awaits_agent or any(it.grants or it.is_running for it in leases)):
+                warn_at = math.inf
+                _logger.warning("waiting up to %.0f s for running steps to finish", self._stop_at - now())
+            self._wait(_DRAIN_INTERVAL)
+        self.stop(0)
+        attempts.give_up()
+
+    def _search(self, registry: Registry) -> None:
+        """Follows the list of agents during a shutdown, because attempts have lost theirs."""
+        while now() < self._stop_at:
+            with contextlib.suppress(Exception):
+                self._refresh(registry)
+            time.sleep(_LOCATE_INTERVAL / 4)
 
     def _is_attached(self) -> bool:
-        return any(link.lease is not None for link in self._links.values())
+        return any(link.lease is not None for link in self._links.copy().values())
 
     def _wait(self, interval: float) -> float:
         """Waits for news of a link, and returns the next interval."""

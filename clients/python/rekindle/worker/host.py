@@ -76,13 +76,13 @@ class Host:
             self.write(id, self._failures.pop(id, '{"type":"done","compensations":false}'), ())
 
     def abandon(self) -> None:
-        """Stops all instances, because their connection is lost."""
+        """Stops each instance once its attempts have ended, because their connection is lost."""
         for instance in list(self.instances.values()):
-            instance.receive("abort", {"abandoned": True, "stopping": True}, b"")
+            instance.park()
 
     def remove(self, instance: Instance, failure: str | None = None) -> None:
         """Forgets an instance. `failure` is the `failed` header with which it ended."""
-        del self.instances[instance.link.id]
+        self.instances.pop(instance.link.id, None)
         if failure is not None:
             self._failures[instance.link.id] = failure
             if len(self._failures) > _REMEMBERED_FAILURES:

@@ -99,6 +99,9 @@ class Instance:
             self.run.checkpoint.is_due = True
             self.run.checkpoint.is_last |= bool(header.get("stop"))
         elif kind == "abort":
+            if self.link.id in self._host.instances:
+                for step in self.steps.pending.values():
+                    step.note_answer()
             if header.get("abandoned") and not header.get("stopping"):
                 self.steps.outlive_round()
             if header.get("stopping") or not header.get("abandoned"):
@@ -161,6 +164,23 @@ class Instance:
         return not self._answers and self.run.tasks.are_blocked(self._main)
 
     # Life cycle
+
+    def park(self) -> None:
+        """Leaves the agent for good. The role stays suspended while attempts with a grant run, which may use its resources."""
+        if self.link.id not in self._host.instances:
+            return
+        self._host.remove(self)
+        self._answers.clear()
+        self.link.detach()
+        self.run.credit.waive()
+        self._abort_after_grants()
+
+    def _abort_after_grants(self) -> None:
+        grants = (it.grant for it in self.steps.attempts.open if it.grant is not None and it.grant.is_open)
+        if (grant := next(grants, None)) is not None:
+            grant.on_outcome = partial(self.run.loop.call_soon, self._abort_after_grants, context=self._host.context)
+        else:
+            self.receive("abort", {"abandoned": True, "stopping": True}, b"")
 
     async def _finish_cleanup(self, cancellation: Cancellation) -> None:
         """Waits while other tasks react to `cancel` with steps, timers and child sessions."""

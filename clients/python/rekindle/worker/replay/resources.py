@@ -9,6 +9,8 @@ from functools import cached_property
 from typing import Any, Protocol
 
 from ...hooks import Around
+from ..transport import Header
+from ..transport.grant import Grant
 from ..transport.lease import Lease
 
 MAX_THREADS = 1024
@@ -19,6 +21,14 @@ class Mocks(Protocol):
 
     def replace(self, call: Any, function: Callable[..., Any]) -> Callable[..., Any]: ...
     def check_nested(self, call: Any, function: Callable[..., Any], name: str) -> None: ...
+
+
+class Grants(Protocol):
+    """What steps ask of an attached worker."""
+
+    @property
+    def is_draining(self) -> bool: ...
+    def begin(self, id: int, run: Header) -> Grant | None: ...
 
 
 class Resources:
@@ -32,6 +42,7 @@ class Resources:
         self.source = source
         self.lease: Lease | None = None
         """Only an attached worker has one."""
+        self.grants: Grants | None = None
         self.code = ""
         """A digest of the app's source, which only an attached worker has to tell the agent."""
         self.mocks: Mocks | None = None

@@ -16,7 +16,8 @@ from ...errors import NotExecuted, OutcomeUnknown, PayloadError, summary, termin
 from ..replay.observation import Observation, describe, log_failure
 from ..replay.scope import current_run
 from ..transport import django
-from . import current_attempt, mutations, previews
+from ..transport.grant import Grant
+from . import current_attempt, mutations, previews, shutdown
 from .breakpoints import stops
 from .call import Call
 from .stragglers import Straggler
@@ -77,6 +78,7 @@ class Attempt:
         self._observation: Observation | None = None
         self._stopped_seconds = 0.0
         self.request = request
+        self.grant: Grant | None = None
         self._attempts = attempts
         self._timers: list[asyncio.TimerHandle] = []
         self.task: asyncio.Task[Any] | None = None
@@ -110,6 +112,7 @@ class Attempt:
                 process_state = mutations.process_state(run.role.function, function, run.loaded)
                 self._watch, self._is_shared = mutations.watch(roots, process_state), bool(run.tasks.running)
             self._invoke(function)
+        self._release_grant()
 
     def is_cancelled(self) -> bool:
         """Whether the code should end. Compensations and the steps of a role's cleanup outlast a stop."""
@@ -118,6 +121,9 @@ class Attempt:
             self._knows_timeout = True
         if phase != "running":
             return phase != "new"
+        if self.grant is not None and not self.grant.is_valid():
+            self.grant.was_noticed = True
+            return True
         is_cleanup = call.run.link.is_cancelled or call.compensates is not None or bool(call.settles)
         return call.run.link.is_aborted or call.grace is not None or (self._attempts.is_stopping and not is_cleanup)
 
@@ -206,8 +212,8 @@ class Attempt:
     def _call_in_thread(self, body: Callable[[], Any]) -> None:
         resume = self.call.run.loop.call_soon_threadsafe
         try:
-            lease = self.call.run.resources.lease
-            value = body() if lease is None else lease.call(body)
+            fence = self.grant or self.call.run.resources.lease
+            value = body() if fence is None else fence.call(body)
         except BaseException as error:
             resume(self._finish, None, error)
             return
@@ -229,8 +235,8 @@ class Attempt:
         if (task := self.task or asyncio.current_task(self.call.run.loop)) is not None:
             task.remove_done_callback(self._on_task_done)
         try:
-            lease = self.call.run.resources.lease
-            value = await (body() if lease is None or self.call.is_marker else lease.wait(body))
+            fence = self.grant or self.call.run.resources.lease
+            value = await (body() if fence is None or self.call.is_marker else fence.wait(body))
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -293,7 +299,39 @@ class Attempt:
 
     def _finish(self, value: Any, error: BaseException | None) -> None:
         """Takes what the code returned or raised."""
+        if self.grant is not None and shutdown.died_of_signal(error) and not self._is_interruption(error):
+            self.call.run.loop.call_later(shutdown.SIGNAL_DELAY, self._end, value, error)
+        else:
+            self._end(value, error)
+
+    def _end(self, value: Any, error: BaseException | None) -> None:
         self._attempts.note_end(self)
+        if self._is_interruption(error):
+            if self.call.run.span is not None and self._span is not None:
+                self.call.run.span.end_attempt(self._span, "unknown", error)
+            self._close("closed")
+            self._report(None)
+        else:
+            self._judge(value, error)
+        self._release_grant()
+
+    def _is_interruption(self, error: BaseException | None) -> bool:
+        """Whether the worker has ended the code, which is then no failure of the step."""
+        grant, run = self.grant, self.call.run
+        if grant is None or run.resources.grants is None or self._phase != "running":
+            return False
+        if error is None or grant.was_noticed:
+            return grant.was_noticed
+        if run.link.is_aborted or grant.has_caused(error):
+            return True
+        is_repeatable = self.call.idempotent and terminal_error(error) is None
+        return run.resources.grants.is_draining and (is_repeatable or shutdown.died_of_signal(error))
+
+    def _release_grant(self) -> None:
+        if self.grant is not None and self not in self._attempts.running:
+            self.grant.release()
+
+    def _judge(self, value: Any, error: BaseException | None) -> None:
         if self._knows_timeout and error is None and self._phase == "overdue":
             # The code has stopped early, so what it returns is not the step's result.
             error = self.call.timeout_error()
@@ -311,6 +349,8 @@ class Attempt:
             while self._timers:
                 self._timers.pop().cancel()
             self.task, self._looks_up = None, False
+            if self.grant is not None:
+                self.grant.note_repeat()
             self._invoke(self.call.function)
         elif self._phase == "overdue":
             self._fail(self.call.timeout_error(), is_cut_short=True)
@@ -403,4 +443,5 @@ class Attempt:
             # The parts may be views of objects that a hook can reach.
             encoded = encoded[0], tuple(map(bytes, encoded[1]))
             self._report(error)
-        run.link.write(f'{{"type":"complete",{fields}}}', encoded[1])
+        send = run.link.write if self.grant is None else self.grant.conclude
+        send(f'{{"type":"complete",{fields}}}', encoded[1])

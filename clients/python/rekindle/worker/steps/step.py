@@ -99,15 +99,20 @@ class Step:
         if "assigned" in header:
             call.assign(header["assigned"])
         if kind == "run":
+            grant, grants = None, call.run.resources.grants
+            if grants is not None and "grant" in header and (grant := grants.begin(call.run.link.id, header)) is None:
+                return
             self._state = "running"
             call.execution = header.get("execution", "")
             call.origin = header.get("key")
             call.was_interrupted = bool(header.get("unknown"))
             in_doubt = (self._in_doubt or call.was_interrupted) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
+            self.attempt.grant = grant
             self.attempt.true_number += header.get("reruns", 0)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
         elif kind == "result":
+            self.note_answer()
             is_replayed = self._state == "requested"
             try:
                 if is_replayed:
@@ -121,6 +126,11 @@ class Step:
             self._enter("ended")
         else:
             self._request_attempt()
+
+    def note_answer(self) -> None:
+        """The agent no longer waits for the current attempt."""
+        if self.attempt is not None and self.attempt.grant is not None:
+            self.attempt.grant.is_answered = True
 
     def abandon(self) -> None:
         """Lets the current attempt finish, and makes no further one."""

@@ -243,7 +243,7 @@ class Connection:
                 body[: self._large_filled] = memoryview(data)[body_start:]
                 start = available
                 break
-            if instance or header["type"] in ("stopping", "fetched"):
+            if instance or header["type"] in ("stopping", "fetched", "part"):
                 self._receive(instance, header, data[body_start:end])
             else:
                 self._receive_own(header)

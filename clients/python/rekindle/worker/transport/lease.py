@@ -14,8 +14,8 @@ from . import loops
 
 T = TypeVar("T")
 
-_USED_FRACTION = 0.8
-"""The rest of the lease is the time that cancelled steps have to end."""
+_MARGIN_FRACTION = 0.2
+"""This part of the lease is the time that cancelled steps have to end."""
 
 # Linux's monotonic clock stops while the machine is suspended.
 now: Callable[[], float] = (
@@ -23,39 +23,35 @@ now: Callable[[], float] = (
 )
 
 
-class Lease:
-    """Every step's code runs through it. Any thread may call any method.
+class Fence:
+    """Every step's code runs through one. Any thread may call any method.
 
-    A step is listed before it checks the lease, so none starts after `is_settled` was true.
+    A step is listed before it checks the fence, so none starts after the fence has ended with nothing running.
     """
 
-    def __init__(self, seconds: float, requested: float, loop: asyncio.AbstractEventLoop | None) -> None:
-        """With 0 seconds it never expires. `loop` runs the async steps, by default that of the roles."""
-        self.seconds = seconds
-        self.deadline = requested + seconds * _USED_FRACTION if seconds else math.inf
+    def __init__(self, loop: asyncio.AbstractEventLoop | None) -> None:
+        """`loop` runs the async steps, by default that of the roles."""
         self.has_ended = False
+        self.has_started = False
         self.loop = loop
         self._threads: set[object] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
 
     @property
-    def running_steps(self) -> int:
-        """How many steps' code has not ended."""
-        return len(self._threads) + len(self._tasks)
+    def deadline(self) -> float:
+        """When it ends by itself."""
+        raise NotImplementedError
 
-    def is_settled(self) -> bool:
-        """Whether no step runs, now or later."""
-        return self.has_ended and not self.running_steps
+    @property
+    def is_running(self) -> bool:
+        """Whether code that it has admitted has not ended."""
+        return bool(self._threads or self._tasks)
 
     def is_valid(self) -> bool:
-        """Ends the lease if its deadline has passed, as it has when a frozen process continues."""
+        """Ends the fence if its deadline has passed, as it has when a frozen process continues."""
         if now() >= self.deadline:
             self.end()
         return not self.has_ended
-
-    def extend(self, requested: float) -> None:
-        """Applies the answer to a renewal that was sent at this time."""
-        self.deadline = max(self.deadline, requested + self.seconds * _USED_FRACTION)
 
     def end(self) -> None:
         """Cancels the async steps, and lets no further step start."""
@@ -70,6 +66,7 @@ class Lease:
         try:
             if not self.is_valid():
                 raise Aborted
+            self.has_started = True
             return body()
         finally:
             self._threads.discard(token)
@@ -92,6 +89,34 @@ class Lease:
         try:
             if not self.is_valid():
                 raise Aborted
+            self.has_started = True
             return await body()
         finally:
             self._tasks.discard(task)
+
+
+class Lease(Fence):
+    """Lets attempts begin. It also fences those without a grant, which end with their connection."""
+
+    def __init__(self, seconds: float, requested: float, loop: asyncio.AbstractEventLoop | None) -> None:
+        """With 0 seconds it never expires."""
+        super().__init__(loop)
+        self.seconds = seconds
+        self.margin = seconds * _MARGIN_FRACTION
+        self.contact = requested
+        """When the last request was sent that the agent has answered."""
+        self.grants: set[Fence] = set()
+        """The attempts that this connection has begun or reclaimed, until their code has ended."""
+
+    @property
+    def deadline(self) -> float:
+        """When it ends unless it is extended."""
+        return self.contact + self.seconds - self.margin if self.seconds else math.inf
+
+    def is_settled(self) -> bool:
+        """Whether no step runs, now or later."""
+        return self.has_ended and not self.is_running and all(it.has_ended and not it.is_running for it in self.grants.copy())
+
+    def extend(self, requested: float) -> None:
+        """Applies the answer to a renewal that was sent at this time."""
+        self.contact = max(self.contact, requested)

@@ -14,6 +14,7 @@ from ... import codecs
 from ...codecs.envelope import Encoded, Part
 from ...errors import Aborted
 from . import Header
+from .grant import Send
 from .holdback import Holdback
 from .introspection import Answer
 
@@ -54,6 +55,10 @@ class Link:
                 self.holdback.add(None, header, parts)
             else:
                 self._write(self.id, header, parts)
+
+    def detach(self) -> None:
+        """Drops all further frames, because the instance no longer has an agent."""
+        self._write = lambda *_frame: None
 
     def write_effect(self, header: str, parts: Sequence[Part] = ()) -> None:
         """Sends the latest request, which is for a step or a child."""
@@ -110,22 +115,23 @@ class Credit:
         self.waiters: list[Answer] = []
         self._link = link
         self._bytes = _INITIAL_CREDIT_BYTES
+        self._is_waived = False
         self.resumed_at = time.monotonic()
         """When the role last had a frame, or let others run."""
 
-    async def emit(self, fields: str, encoded: Encoded, is_concurrent: bool) -> None:
-        """Sends a frame that costs credit."""
+    async def emit(self, fields: str, encoded: Encoded, is_concurrent: bool, send: Send | None = None) -> None:
+        """Sends a frame that costs credit. An attempt with a grant passes its own `send`."""
         if self._bytes <= 0 or self.waiters:
-            await self._emit_later(fields, encoded)
+            await self._emit_later(fields, encoded, send)
             return
-        self._spend(fields, encoded)
+        self._spend(fields, encoded, send)
         # A role that emits without ever waiting must let other instances run. One with several tasks is exempt,
         # because yielding by the clock would interleave them differently on replay.
         if not is_concurrent and time.monotonic() > self.resumed_at + _TIME_SLICE:
             await asyncio.sleep(0)
             self.resumed_at = time.monotonic()
 
-    async def _emit_later(self, fields: str, encoded: Encoded) -> None:
+    async def _emit_later(self, fields: str, encoded: Encoded, send: Send | None) -> None:
         """Waits for credit, first come first served."""
         content_type, body = codecs.join(encoded)
         turn = Answer()
@@ -134,18 +140,25 @@ class Credit:
         self._link.note_activity()
         try:
             await turn
-            self._spend(fields, (content_type, (body,)))
+            self._spend(fields, (content_type, (body,)), send)
         finally:
             self.waiters.remove(turn)
             self.grant()
+        if self._is_waived:
+            await (asyncio.sleep(0) if send else Answer())
 
-    def _spend(self, fields: str, encoded: Encoded) -> None:
+    def waive(self) -> None:
+        """No more credit comes. Attempts with a grant need none from now on, and the role stays suspended."""
+        self._is_waived, self._bytes = True, 0
+        self.grant()
+
+    def _spend(self, fields: str, encoded: Encoded, send: Send | None) -> None:
         content_type, parts = encoded
         self._bytes -= (len(parts[0]) if len(parts) == 1 else codecs.size(encoded)) + _FRAME_COST_BYTES
-        self._link.write(f'{{{fields},"content_type":"{content_type}"}}', parts)
+        (send or self._link.write)(f'{{{fields},"content_type":"{content_type}"}}', parts)
 
     def grant(self, added_bytes: int = 0) -> None:
         """Wakes the first waiter if there is credit."""
         self._bytes += added_bytes
-        if self._bytes > 0 and self.waiters and not self.waiters[0].done():
+        if (self._bytes > 0 or self._is_waived) and self.waiters and not self.waiters[0].done():
             self.waiters[0].set_result(None)

@@ -1,0 +1,131 @@
+"""An attached worker's permission to run one attempt, which outlasts the connection that gave it."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+
+from ...codecs.envelope import Part
+from ...errors import Aborted
+from . import Header
+from .lease import Fence, Lease
+from .loops import Interrupted
+
+Send = Callable[[str, Sequence[Part]], None]
+_Frame = tuple[str, bytes]
+
+_MAX_STREAM_BYTES = 8 << 20
+
+
+def unfinished(request: int, has_started: bool) -> str:
+    """The frame for an attempt that has no outcome, and whose code does not run."""
+    return f'{{"type":"unfinished","request":{request},"started":{"true" if has_started else "false"}}}'
+
+
+class Grant(Fence):
+    """Keeps what its attempt has sent, for the agent that reclaims it. Only the methods of `Fence` are for other threads."""
+
+    def __init__(self, run: Header, lease: Lease, send: Send) -> None:
+        super().__init__(lease.loop)
+        self.request: int = run["request"]
+        self.lease = lease
+        """Of the connection that owns the attempt."""
+        self._send = send
+        self.is_answered = False
+        """An agent has taken the outcome, or has no use for one."""
+        self.was_noticed = False
+        """The code has learned that the grant has ended, so what it returns may be incomplete."""
+        self.is_released = False
+        """The code has ended."""
+        self.on_outcome: Callable[[], object] | None = None
+        self._takeover: float = run.get("takeover_ms", math.inf) / 1000
+        self._leases = [lease]
+        self._has_cancelled_task = False
+        self._is_repeating = False
+        self._items: deque[_Frame] = deque()
+        self._item_bytes = 0
+        self._skipped = 0
+        self._outcome: _Frame | None = None
+        lease.grants.add(self)
+
+    @property
+    def deadline(self) -> float:
+        """Shortly before another worker may take over."""
+        return max(it.contact - it.margin for it in self._leases) + self._takeover
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the attempt has not ended. One that has timed out ends before its code does."""
+        return self._outcome is None
+
+    @property
+    def kept_bytes(self) -> int:
+        """The size of the stream items and the outcome."""
+        return self._item_bytes + (len(self._outcome[1]) if self._outcome else 0)
+
+    def end(self) -> None:
+        """Cancels the attempt. A thread runs on."""
+        self._has_cancelled_task |= bool(self._tasks)
+        super().end()
+
+    def has_caused(self, error: BaseException) -> bool:
+        """Whether a failure is the reaction to the end of the grant."""
+        return self._has_cancelled_task or isinstance(error, (Aborted, Interrupted))
+
+    def stream(self, header: str, parts: Sequence[Part]) -> None:
+        """Sends a `stream` frame."""
+        body = b"".join(parts)
+        self._items.append((header, body))
+        self._item_bytes += len(header) + len(body)
+        self._trim(_MAX_STREAM_BYTES)
+        self._send(header, (body,))
+
+    def note_repeat(self) -> None:
+        """Reports that the step's function runs although an earlier attempt is in doubt."""
+        self._is_repeating = True
+        self._send(f'{{"type":"repeating","request":{self.request}}}', ())
+
+    def conclude(self, header: str, parts: Sequence[Part] = ()) -> None:
+        """Sends the attempt's last frame."""
+        self._outcome = (header, b"".join(parts))
+        self._send(header, self._outcome[1:])
+        notify, self.on_outcome = self.on_outcome, None
+        if notify is not None:
+            notify()
+
+    def release(self) -> None:
+        """Notes that the code has ended. Without an outcome by now, the attempt was interrupted."""
+        self.is_released = True
+        if self.is_open:
+            self.conclude(unfinished(self.request, self.has_started))
+        for lease in self._leases:
+            lease.grants.discard(self)
+
+    def reclaim(self, lease: Lease, send: Send, streamed: int) -> None:
+        """Moves to another connection, and repeats all but the first `streamed` items there."""
+        self.lease, self._send, self.is_answered = lease, send, False
+        self._leases = [*self._leases, lease]
+        if not self.is_released:
+            lease.grants.add(self)
+        if self._threads and not self.was_noticed:
+            self.has_ended = False
+        if self._is_repeating:
+            self.note_repeat()
+        if streamed < self._skipped:
+            send(f'{{"type":"skipped","request":{self.request},"next":{self._skipped}}}', ())
+        for header, body in list(self._items)[max(0, streamed - self._skipped) :]:
+            send(header, (body,))
+        if self._outcome is not None:
+            send(self._outcome[0], self._outcome[1:])
+
+    def drop_outcome(self) -> None:
+        """Frees the memory of an attempt that has ended. It then counts as interrupted."""
+        self._trim(0)
+        self._outcome = (unfinished(self.request, self.has_started), b"")
+
+    def _trim(self, limit_bytes: int) -> None:
+        while self._item_bytes > limit_bytes:
+            header, body = self._items.popleft()
+            self._item_bytes -= len(header) + len(body)
+            self._skipped += 1
