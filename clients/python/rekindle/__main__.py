@@ -49,6 +49,13 @@ def _dispatch(arguments: list[str]) -> None:
     worker.add_argument("--version", help="the version of this code, such as the tag of its image")
     worker.add_argument("--role", "--roles", action="append", default=[], help="serve only this role; can be repeated")
     worker.add_argument("--grace", default="25s", help="how long running steps may take to finish at the end")
+    worker.add_argument(
+        "--max-steps",
+        type=int,
+        metavar="N",
+        default=os.environ.get("REKINDLE_MAX_STEPS") or None,
+        help="how many steps run at once; default: REKINDLE_MAX_STEPS, or no limit",
+    )
     worker.add_argument("--health", metavar="ADDRESS", help="serve /livez and /readyz here; default: REKINDLE_HEALTH")
     worker.add_argument("--trial", dest="is_trial", action="store_true", help=argparse.SUPPRESS)
     for name in _CLIENT_OPTIONS:
@@ -107,7 +114,7 @@ def _dispatch(arguments: list[str]) -> None:
     else:
         from .serving import command as attached
 
-        settings = {name: getattr(options, name) for name in (*_CLIENT_OPTIONS, "version", "grace", "health", "is_trial")}
+        settings = {name: getattr(options, name) for name in (*_CLIENT_OPTIONS, "version", "grace", "max_steps", "health", "is_trial")}
         roles = [role for listed in options.role for role in listed.split(",")]
         attached.serve(options.file, options.module, options.variable, roles=roles or None, **settings)
 

@@ -225,7 +225,7 @@ class AsyncHandle(Generic[Result]):
 
     async def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any:
         """Returns the value that the session has published last, decoded by `type`, or None."""
-        reply = await _call(Attempts(self._router, waits=True), "Query", messages.query(self.id, role, wait))
+        reply = await _call(Attempts(self._router, waits=True, is_brief=True), "Query", messages.query(self.id, role, wait))
         return messages.value(reply.value, type)
 
     def outputs(self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0) -> Items[Any]:

@@ -14,6 +14,7 @@ import grpc
 
 from ..codecs.limits import LOGGED_BYTES, VALUE_BYTES
 from ..errors import Timeout, Unavailable, UsageError
+from ..worker.steps import current_attempt
 from . import apps_pb2, greenlets, rejections
 from .batching import Batcher
 from .settings import Settings
@@ -143,11 +144,14 @@ class Attempts:
     """The attempts of one call.
 
     A call fails when the cluster has been unreachable for the client's timeout. A call that `waits` for a session has
-    no other limit; if it has a `timeout` of its own, only that applies.
+    no other limit; if it has a `timeout` of its own, only that applies. Meanwhile the calling step frees its place under
+    `max_steps`, unless the wait `is_brief`.
     """
 
-    def __init__(self, router: Router, waits: bool = False, timeout: float | None = None) -> None:
+    def __init__(self, router: Router, waits: bool = False, timeout: float | None = None, is_brief: bool = False) -> None:
         self.router = router
+        step = current_attempt.get() if waits and not is_brief else None
+        self._place = None if step is None else step.place
         self._waits = waits
         self._timeout = timeout
         self._started = time.monotonic()
@@ -165,7 +169,8 @@ class Attempts:
             limit = None
         elif not self._waits and not _may_be_large(name, request):
             limit = min(remaining, _ATTEMPT_TIMEOUT)
-        with self.router.method(self._endpoint, name) as method:
+        vacancy = contextlib.nullcontext() if self._place is None else self._place.vacated()
+        with vacancy, self.router.method(self._endpoint, name) as method:
             yield method, {"timeout": limit, "metadata": self.router.settings.metadata}
 
     def progressed(self) -> None:

@@ -276,7 +276,7 @@ class Handle(Generic[Result]):
 
         If the session is busy and has published nothing yet, waits up to `wait` for its first value.
         """
-        reply = _call(Attempts(self._router, waits=True), "Query", messages.query(self.id, role, wait))
+        reply = _call(Attempts(self._router, waits=True, is_brief=True), "Query", messages.query(self.id, role, wait))
         return messages.value(reply.value, type)
 
     def outputs(

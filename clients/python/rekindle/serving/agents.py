@@ -98,6 +98,8 @@ class AgentLink:
             if not self._needs_agent():
                 break
             attach = self._registry.attach_frame(self._name) | {"process": self._roles.attempts.process}
+            if self._roles.places is not None:
+                attach["max_steps"] = self._roles.places.count
             try:
                 greeting = dialing.dial(route, settings.authority, attach)
             except (OSError, ValueError) as error:
@@ -119,7 +121,10 @@ class AgentLink:
         id = greeting.header["connection"]
         lease = Lease(greeting.header["lease_ms"] / 1000, greeting.requested, self._roles.step_loop)
         is_paced = bool(greeting.header.get("parts") and lease.seconds)
-        connection = self._roles.host(greeting.stream, lease, self._changed, is_paced=is_paced)
+        reserves = bool(greeting.header.get("reserves"))
+        if self._roles.places is not None and not reserves:
+            _logger.warning("`max_steps` has no effect on the steps of agent `%s`: upgrade the cluster", self._name)
+        connection = self._roles.host(greeting.stream, lease, self._changed, is_paced=is_paced, reserves=reserves)
         _logger.info("attached to agent `%s`", self._name)
         self.lease, self.refusal, self.problem = lease, None, ""
         self._news.set()

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from .service import Serving
 
 T = TypeVar("T")
-_SERVE_OPTIONS = ("state", "version", "roles", "grace", "endpoints", "token", "token_file", "secret_file", "tls_dir", "tls_ca")
+_CLIENT_OPTIONS = ("endpoints", "token", "token_file", "secret_file", "tls_dir", "tls_ca")
+_SERVE_OPTIONS = ("state", "version", "roles", "grace", "max_steps", *_CLIENT_OPTIONS)
 
 
 class App(Declaration):
@@ -28,6 +29,7 @@ class App(Declaration):
         version: str | None = None,
         roles: Iterable[str] | None = None,
         grace: Duration = 25,
+        max_steps: int | None = None,
         endpoints: str | Sequence[str] | None = None,
         timeout: Duration | None = None,
         token: str | None = None,
@@ -46,6 +48,7 @@ class App(Declaration):
             version: Of this code, such as the tag of its image. Default: "default".
             roles: The roles to serve, if other services have the rest.
             grace: How long running steps may take to finish when the block ends.
+            max_steps: How many steps run at once. Others wait, or move to another worker. Default: no limit.
             endpoints: Default: `REKINDLE_ENDPOINTS`, else a cluster that is embedded in the directory `.rekindle`.
 
         Raises:
@@ -59,12 +62,14 @@ class App(Declaration):
             raise UsageError(f"`{self.name}` is a workflow: call `serve` or `run` on its app, `{self.parent.name}`")
         if version is not None and not isinstance(version, str):
             raise UsageError(f'`version` must be a string, such as "2026.12.1", but is {version!r}')
+        if max_steps is not None and (type(max_steps) is not int or not 0 < max_steps < 2**32):
+            raise UsageError(f"`max_steps` must be a positive integer, or None for no limit, but is {max_steps!r}")
         names = [roles] if isinstance(roles, str) else list(roles or ())
         if roles is not None and not names:
             raise UsageError("`roles` is empty: name the roles to serve, or omit it to serve all")
         credentials = {"token": token, "token_file": token_file, "secret_file": secret_file}
         client = {"endpoints": endpoints, "timeout": timeout, "tls_dir": tls_dir, "tls_ca": tls_ca, **credentials}
-        return Serving(self, Options(state, version or "", names, seconds(grace), client))
+        return Serving(self, Options(state, version or "", names, seconds(grace), max_steps, client))
 
     @overload
     def run(self, workflow: Callable[..., Awaitable[T]], input: Any = None, *, id: object = None, **options: Any) -> T: ...

@@ -12,5 +12,6 @@ class Options(NamedTuple):
     version: str
     roles: list[str]
     grace_seconds: float
+    max_steps: int | None
     client: dict[str, Any]
     """The arguments of `Client`."""

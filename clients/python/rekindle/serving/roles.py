@@ -24,6 +24,7 @@ from ..worker.loading import Loader
 from ..worker.replay.resources import MAX_THREADS
 from ..worker.transport import loops
 from ..worker.transport.lease import Lease
+from ..worker.transport.places import Loan, Places
 from ..worker.transport.threads import DaemonThreads
 from . import code
 from .attempts import AttemptTable
@@ -38,7 +39,7 @@ _logger = logging.getLogger("rekindle")
 class RoleThread:
     """One event loop, with a `Host` for each connection. Other threads call the public methods."""
 
-    def __init__(self, app: App, state: Any, step_loop: asyncio.AbstractEventLoop | None) -> None:
+    def __init__(self, app: App, state: Any, step_loop: asyncio.AbstractEventLoop | None, max_steps: int | None = None) -> None:
         self.step_loop = step_loop
         self.attempts = AttemptTable()
         self._app = app
@@ -46,18 +47,25 @@ class RoleThread:
         self._selector = watchdog.WatchedSelector()
         self._loop = mistakes.WorkerLoop(self._selector)
         self._loader = Loader(app.load_hooks, self._loop, self._context, state, self._call_load_hook)
-        self._threads = DaemonThreads(MAX_THREADS)
+        self.places = Places(max_steps, self._loop) if max_steps else None
+        self._threads = DaemonThreads(max(MAX_THREADS, max_steps or 0))
         self._progress = (-1, 0.0)
         self._is_closing = False
         self._thread = threading.Thread(target=self._run, name="rekindle-roles", daemon=True)
         self._thread.start()
 
     def host(
-        self, stream: socket.socket, lease: Lease, changed: threading.Event, logs_failures: bool = True, is_paced: bool = False
+        self,
+        stream: socket.socket,
+        lease: Lease,
+        changed: threading.Event,
+        logs_failures: bool = True,
+        is_paced: bool = False,
+        reserves: bool = False,
     ) -> LeasedConnection:
         """Runs the instances that arrive on a socket, until it closes."""
         connection = LeasedConnection(stream, self._loop, self._selector.wait_for_input, lease, changed, is_paced)
-        self._loop.call_soon_threadsafe(self._listen, connection, logs_failures, context=self._context.copy())
+        self._loop.call_soon_threadsafe(self._listen, connection, logs_failures, reserves, context=self._context.copy())
         return connection
 
     def stall(self) -> watchdog.Stall | None:
@@ -97,11 +105,13 @@ class RoleThread:
             if tasks := [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.cancel()]:
                 await asyncio.wait(tasks, timeout=_UNWIND_TIMEOUT / 2)
 
-    def _listen(self, connection: LeasedConnection, logs_failures: bool) -> None:
+    def _listen(self, connection: LeasedConnection, logs_failures: bool, reserves: bool) -> None:
         host = Host(self._app, self._loop, connection.write)
         host.loader, host.on_exception = self._loader, _log_exception if logs_failures else None
         host.resources.lease, host.resources.threads = connection.lease, self._threads
         host.resources.code = code.digest(self._app.source)
+        if self.places is not None and reserves:
+            host.resources.loan = Loan(self.places, partial(connection.write, 0))
         connection.closed.add_done_callback(lambda _: host.abandon())
         host.resources.grants = claims = Claims(self.attempts, host, connection.lease)
         connection.listen(claims.receive)

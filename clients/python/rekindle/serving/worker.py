@@ -57,7 +57,7 @@ class Worker:
         self._stop_at = math.inf
         self._problem = "the cluster has not answered yet"
         references.note_script(app.source)
-        self._roles = RoleThread(app, options.state, step_loop)
+        self._roles = RoleThread(app, options.state, step_loop, options.max_steps)
         threading.Thread(target=self._run, args=(options, revision), name="rekindle-worker", daemon=True).start()
 
     def stop(self, grace_seconds: float) -> None:

@@ -52,6 +52,8 @@ class Host:
         """Handles a frame from the agent."""
         instance = self.instances.get(id)
         kind = header["type"]
+        if self.resources.loan is not None:
+            self.resources.loan.observe(id, header, has_reader=instance is not None)
         if instance is not None:
             instance.receive(kind, header, body)
         elif kind == "start":
@@ -79,10 +81,14 @@ class Host:
         """Stops each instance once its attempts have ended, because their connection is lost."""
         for instance in list(self.instances.values()):
             instance.park()
+        if self.resources.loan is not None:
+            self.resources.loan.close()
 
     def remove(self, instance: Instance, failure: str | None = None) -> None:
         """Forgets an instance. `failure` is the `failed` header with which it ended."""
         self.instances.pop(instance.link.id, None)
+        if self.resources.loan is not None:
+            self.resources.loan.forget(instance.link.id)
         if failure is not None:
             self._failures[instance.link.id] = failure
             if len(self._failures) > _REMEMBERED_FAILURES:

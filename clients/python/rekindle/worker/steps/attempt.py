@@ -17,6 +17,7 @@ from ..replay.observation import Observation, describe, log_failure
 from ..replay.scope import current_run
 from ..transport import django
 from ..transport.grant import Grant
+from ..transport.places import Place
 from . import current_attempt, mutations, previews, shutdown
 from .breakpoints import stops
 from .call import Call
@@ -79,6 +80,7 @@ class Attempt:
         self._stopped_seconds = 0.0
         self.request = request
         self.grant: Grant | None = None
+        self.place: Place | None = None
         self._attempts = attempts
         self._timers: list[asyncio.TimerHandle] = []
         self.task: asyncio.Task[Any] | None = None
@@ -330,6 +332,8 @@ class Attempt:
     def _release_grant(self) -> None:
         if self.grant is not None and self not in self._attempts.running:
             self.grant.release()
+        if self.place is not None and self not in self._attempts.running:
+            self.place.release()
 
     def _judge(self, value: Any, error: BaseException | None) -> None:
         if self._knows_timeout and error is None and self._phase == "overdue":

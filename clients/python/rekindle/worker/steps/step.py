@@ -109,6 +109,8 @@ class Step:
             in_doubt = (self._in_doubt or call.was_interrupted) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.grant = grant
+            if (loan := call.run.resources.loan) is not None:
+                self.attempt.place = loan.take(call.run.link.id)
             self.attempt.true_number += header.get("reruns", 0)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
         elif kind == "result":
