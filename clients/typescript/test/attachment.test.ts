@@ -11,6 +11,7 @@ import { NO_VALUE } from "../src/codecs/envelope.js";
 import { NotExecuted } from "../src/index.js";
 import { readProtocols } from "../src/manifest.js";
 import { Attachment } from "../src/serving/attachment.js";
+import { AttemptTable } from "../src/serving/attempts.js";
 import { SocketThread } from "../src/serving/thread.js";
 import { Host } from "../src/worker/host.js";
 import { Answer } from "../src/worker/transport/answer.js";
@@ -26,7 +27,7 @@ test("a connection ends by itself when its lease is not renewed", async () => {
   await once(server.listen(0, "127.0.0.1"), "listening");
   const dial = { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, ca: undefined, attach: {}, mayExit: false };
   const thread = new SocketThread();
-  const { code } = await new Attachment(appOf(async () => 0), {}, thread, dial).closed.promise;
+  const { code } = await new Attachment(appOf(async () => 0), {}, thread, dial, new AttemptTable()).closed.promise;
   await thread.stop();
   server.close();
   assert.equal(code, "expired");

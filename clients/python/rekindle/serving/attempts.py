@@ -52,6 +52,12 @@ class AttemptTable:
                 grant.is_answered = True
                 grant.end()
 
+    def abort_roles(self) -> None:
+        """Ends the roles that still wait for their attempts, because the worker stops."""
+        for grant, reference in self.entries.values():
+            if grant.is_open and (instance := reference()) is not None:
+                instance.receive("abort", {"abandoned": True, "stopping": True}, b"")
+
     def _sweep(self) -> None:
         """No agent ever asks for some entries, such as those of a terminated session."""
         stale = [(id, grant) for id, (grant, _) in self.entries.items() if grant.is_released and not _is_wanted(grant)]

@@ -100,6 +100,7 @@ class RoleThread:
         self._threads.shutdown()
 
     async def _unwind(self) -> None:
+        self.attempts.abort_roles()
         for _ in range(2):
             await asyncio.sleep(0)
             if tasks := [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.cancel()]:

@@ -83,10 +83,10 @@ class Worker:
         return self._problem or "; ".join(problems) or "the cluster has no agent that takes sessions"
 
     def is_blocked(self) -> bool:
-        """Whether the roles' loop stays blocked, although an agent has stopped the worker or none is left."""
+        """Whether the roles' loop stays blocked, although an agent has stopped the worker or none waits for it."""
         links = self._links.copy().values()
-        is_attached = any(link.lease is not None for link in links)
-        return any(now() > it.blocked_since + _BLOCKED_SECONDS and (it.was_stopped or not is_attached) for it in links)
+        is_awaited = self._is_attached() or self._roles.attempts.awaits_agent()
+        return any(now() > it.blocked_since + _BLOCKED_SECONDS and (it.was_stopped or not is_awaited) for it in links)
 
     def _run(self, options: Options, revision: Revision) -> None:
         failure: BaseException = Unavailable("the worker was stopped before it had attached")

@@ -8,6 +8,9 @@ import type { Environment } from "../worker/steps/environment.js";
 import { Answer } from "../worker/transport/answer.js";
 import { frameWriter } from "../worker/transport/connection.js";
 import type { Write } from "../worker/transport/frames.js";
+import type { Owner } from "../worker/transport/grant.js";
+import type { AttemptTable } from "./attempts.js";
+import { Claims } from "./claims.js";
 import { Lease } from "./lease.js";
 import type { Closed, Dial, Received } from "./sockets.js";
 import type { SocketThread } from "./thread.js";
@@ -15,8 +18,8 @@ import type { SocketThread } from "./thread.js";
 /** How long steps get to react to their signal once the grace period is over. */
 const ABORT_TIMEOUT_MS = 500;
 
-/** One connection to one agent, and the instances that it hosts. None of them outlives it. */
-export class Attachment {
+/** One connection to one agent, and the instances that it hosts. Only their attempts outlive it. */
+export class Attachment implements Owner {
   /** The connection's id, or `undefined` if it closes before the agent accepts it. */
   readonly accepted = new Answer<string | undefined>();
   readonly closed = new Answer<Closed>();
@@ -26,14 +29,29 @@ export class Attachment {
   readonly #unposted: Buffer[] = [];
   readonly #effects = new Set<Promise<unknown>>();
   readonly #host: Host;
+  readonly #claims: Claims;
   #isStopped = false;
 
-  constructor(app: App, environment: Environment, thread: SocketThread, dial: Omit<Dial, "port" | "lease">) {
+  constructor(
+    app: App,
+    environment: Environment,
+    thread: SocketThread,
+    dial: Omit<Dial, "port" | "lease">,
+    private readonly attempts: AttemptTable,
+  ) {
     const write: Write = (id, header, payload) => {
-      if (!this.#isFenced) this.#write(id, header, payload);
+      if (!this.isOver) this.#write(id, header, payload);
     };
     const code = String(app.codeDigest());
-    this.#host = new Host(app, write, { ...environment, code, isFenced: () => this.#isFenced, track: (ending) => this.#track(ending) });
+    this.#host = new Host(app, write, {
+      ...environment,
+      code,
+      isFenced: () => this.isOver,
+      isDraining: () => attempts.isDraining,
+      begin: (id, run) => this.#claims.begin(id, run),
+      track: (ending) => this.#track(ending),
+    });
+    this.#claims = new Claims(attempts, this.#host, this);
     this.#channel.port1
       .on("message", (frames: Received[]) => frames.forEach((frame) => this.#receive(frame)))
       .on("close", () => this.#close({ type: "close", message: "the thread of its socket has ended" }));
@@ -58,19 +76,24 @@ export class Attachment {
       if (await within(graceMs, this.closed.promise)) return;
     }
     this.#stop();
+    this.attempts.giveUp((owner) => owner === this);
     if (connection !== undefined && (await within(ABORT_TIMEOUT_MS, this.quiet()))) this.confirmEnd(connection);
     setImmediate(() => this.#channel.port1.postMessage(null));
     await this.closed.promise;
   }
 
-  get #isFenced(): boolean {
+  get isOver(): boolean {
     return this.#isStopped || this.#lease.isOver;
+  }
+
+  get silenceMs(): number {
+    return this.#lease.silenceMs;
   }
 
   #receive([id, header, contentType = "", { buffer, byteOffset, length } = NO_VALUE.body]: Received): void {
     if (header.type === "attached") this.accepted.resolve(header.connection);
     else if (header.type === "close") this.#close(header);
-    else if (!this.#isFenced) this.#host.receive(id, header, { contentType, body: Buffer.from(buffer, byteOffset, length) });
+    else if (!this.isOver) this.#claims.receive(id, header, { contentType, body: Buffer.from(buffer, byteOffset, length) });
   }
 
   /** The parts of a frame travel together, so that no renewal comes between them. */
@@ -87,11 +110,13 @@ export class Attachment {
 
   #stop(): void {
     this.#isStopped = true;
-    this.#host.drop();
+    this.#host.abandon();
   }
 
   #close(reason: Closed): void {
     this.#stop();
+    if (reason.code === "drained") this.attempts.giveUp((owner) => owner === this);
+    else this.attempts.expire(this);
     this.#channel.port1.close();
     this.accepted.resolve(undefined);
     this.closed.resolve(reason);

@@ -3,13 +3,18 @@
 import { writeSync } from "node:fs";
 import { Session } from "node:inspector";
 
+import { after } from "../durations.js";
+
 const BLOCKED_MS = 5000;
 const EXIT_TIMEOUT_MS = 1000;
 
-/** @param heartbeat When the main thread last ran its timers. */
-export function exitIfBlocked(heartbeat: BigInt64Array): void {
+/**
+ * @param heartbeat When the main thread last ran its timers.
+ * @param takeoverMs For how long its running steps may still be reclaimed.
+ */
+export function exitIfBlocked(heartbeat: BigInt64Array, takeoverMs: number): void {
   const last = Atomics.load(heartbeat, 0);
-  setTimeout(() => Atomics.load(heartbeat, 0) === last && exit(), BLOCKED_MS);
+  after(Math.max(BLOCKED_MS, takeoverMs), () => Atomics.load(heartbeat, 0) === last && exit());
 }
 
 function exit(): void {

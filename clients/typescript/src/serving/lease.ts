@@ -9,11 +9,12 @@ export function monotonicMs(): number {
 }
 
 export class Lease {
+  /** The deadline, and the time from which `silenceMs` counts. */
   readonly #deadline: BigInt64Array;
 
   /** Without `memory`, creates a lease that has no deadline yet. */
   constructor(memory?: SharedArrayBuffer) {
-    this.#deadline = new BigInt64Array(memory ?? new SharedArrayBuffer(8));
+    this.#deadline = new BigInt64Array(memory ?? new SharedArrayBuffer(16));
     if (memory === undefined) this.#deadline[0] = BigInt(Number.MAX_SAFE_INTEGER);
   }
 
@@ -28,8 +29,14 @@ export class Lease {
     return true;
   }
 
+  /** The time since the last answered request was sent, plus the share of the lease that is for steps to end. */
+  get silenceMs(): number {
+    return monotonicMs() - Number(Atomics.load(this.#deadline, 1));
+  }
+
   /** @param sentMs When the worker asked. */
   extend(sentMs: number, leaseMs: number): void {
+    Atomics.store(this.#deadline, 1, BigInt(Math.floor(sentMs - leaseMs * (1 - USABLE_SHARE))));
     const known = Atomics.load(this.#deadline, 0);
     if (!this.isOver) Atomics.compareExchange(this.#deadline, 0, known, BigInt(Math.floor(sentMs + leaseMs * USABLE_SHARE)));
   }

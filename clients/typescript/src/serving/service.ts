@@ -14,12 +14,14 @@ import { containRejections } from "../worker/rejections.js";
 import type { Environment } from "../worker/steps/environment.js";
 import { Answer } from "../worker/transport/answer.js";
 import { Attachment } from "./attachment.js";
+import { AttemptTable } from "./attempts.js";
 import type { Closed } from "./sockets.js";
 import { SocketThread } from "./thread.js";
 
 const MIN_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 2000;
 const REFUSED_BACKOFF_MS = 5000;
+const DRAIN_INTERVAL_MS = 50;
 const PROXY_HINT = "a worker's connection is not gRPC, so a proxy in between must forward plain TCP";
 const REFUSALS = new Map<string | undefined, new (message: string) => Error>([
   ["unauthenticated", Unauthenticated],
@@ -41,13 +43,16 @@ export class Service {
   readonly #router: Router;
   readonly #thread = new SocketThread();
   readonly #releaseRejections = containRejections();
-  readonly #stopping = new AbortController();
+  readonly #stopped = new AbortController();
+  readonly #attempts = new AttemptTable();
   readonly #ready = new Answer<void>();
   readonly #agents = new Map<string, Agent>();
   readonly #attachments = new Set<Attachment>();
   /** Of the agents that the cluster lists. */
   #addresses = new Map<string, string>();
   #registration = "";
+  #stopAtMs = Infinity;
+  readonly #drains = new Set<Promise<unknown>>();
   /** Those since the last attachment, each of which is reported once. */
   readonly #problems = new Set<string>();
 
@@ -72,37 +77,53 @@ export class Service {
   }
 
   async stop(graceMs: number): Promise<void> {
-    this.#stopping.abort();
+    this.#attempts.isDraining = true;
+    this.#stopAtMs = performance.now() + graceMs;
+    for (const { attachment } of this.#agents.values()) if (attachment !== undefined) this.#drain(attachment);
+    while (this.#drains.size > 0 || this.#needsAgent) await Promise.race([...this.#drains, this.#pause(DRAIN_INTERVAL_MS)]);
+    this.#stopped.abort();
     this.#router.close();
-    await Promise.all(Array.from(this.#attachments, (attachment) => attachment.drain(graceMs)));
+    this.#attempts.giveUp(() => true);
+    await Promise.all(Array.from(this.#attachments, (attachment) => attachment.drain(0)));
     await this.#thread.stop();
     this.#releaseRejections();
   }
 
   /** Why no agent can give this worker sessions now. */
   get problem(): string | undefined {
-    if (this.#isStopping) return "the worker has stopped, or is shutting down";
+    if (this.#attempts.isDraining) return "the worker has stopped, or is shutting down";
     if ([...this.#agents.values()].some((agent) => agent.attachment !== undefined)) return undefined;
     if (this.#problems.size > 0) return [...this.#problems].join("; ");
     if (this.#registration === "") return "the cluster has not answered yet";
     return this.#agents.size > 0 ? "no agent has answered yet" : "the cluster has no agent that takes sessions";
   }
 
-  get #isStopping(): boolean {
-    return this.#stopping.signal.aborted;
+  get #isStopped(): boolean {
+    return this.#stopped.signal.aborted;
+  }
+
+  /** During a shutdown, the worker connects only to hand over the attempts of a lost connection. */
+  get #needsAgent(): boolean {
+    return !this.#attempts.isDraining || (performance.now() < this.#stopAtMs && this.#attempts.awaitsAgent);
+  }
+
+  #drain(attachment: Attachment): void {
+    const graceMs = Math.max(0, Math.round(this.#stopAtMs - performance.now()));
+    const drain: Promise<unknown> = attachment.drain(graceMs).then(() => this.#drains.delete(drain));
+    this.#drains.add(drain);
   }
 
   async #register(): Promise<void> {
-    const { registration, warnings } = await this.#router.unary("RegisterWorker", this.request, { signal: this.#stopping.signal });
+    const { registration, warnings } = await this.#router.unary("RegisterWorker", this.request, { signal: this.#stopped.signal });
     this.#registration = registration;
     for (const warning of warnings) process.emitWarning(warning, "RekindleWarning");
   }
 
   async #locate(): Promise<void> {
     let lastWarning = "";
-    for (let round = 0; !this.#isStopping; round += 1) {
+    for (let round = 0; !this.#isStopped; round += 1) {
       try {
-        const { agents, warning } = await this.#router.unary("LocateAgents", { app: this.app.name }, { signal: this.#stopping.signal });
+        const { agents, warning } = await this.#router.unary("LocateAgents", { app: this.app.name }, { signal: this.#stopped.signal });
         if (warning !== "" && warning !== lastWarning) process.emitWarning(warning, "StrandedSessionsWarning");
         lastWarning = warning;
         this.#addresses = new Map(agents.map(({ name, address }) => [name, address]));
@@ -117,13 +138,14 @@ export class Service {
   /** Reconnects for as long as the agent is listed. */
   async #serve(agent: Agent): Promise<void> {
     this.#agents.set(agent.name, agent);
-    for (let failures = 0; !this.#isStopping && this.#addresses.has(agent.name); failures += 1) {
+    for (let failures = 0; !this.#isStopped && this.#addresses.has(agent.name); failures += 1) {
       const startedMs = performance.now();
       const { code, message } = await this.#connect(agent);
       if (performance.now() - startedMs > MAX_BACKOFF_MS) failures = 0;
       this.#report(`has no connection to agent \`${agent.name}\`: ${message}`);
       const Refusal = REFUSALS.get(code);
       if (Refusal !== undefined) this.#ready.reject(new Refusal(message));
+      if (code === "unauthenticated" || code === "forbidden") this.#attempts.giveUp((owner) => owner.isOver);
       if (code === "unregistered") await this.#register().catch((error: Error) => this.#report(`cannot register: ${error.message}`));
       await this.#pause(Refusal ? REFUSED_BACKOFF_MS : backoffMs(failures));
     }
@@ -134,10 +156,10 @@ export class Service {
   async #connect(agent: Agent): Promise<Closed> {
     const failures: string[] = [];
     for (const address of new Set([agent.route, this.#addresses.get(agent.name), ...this.settings.endpoints])) {
-      if (!address || this.#isStopping) continue;
+      if (!address || !this.#needsAgent) continue;
       const mayExit = this.ownsProcess && debuggerUrl() === undefined;
       const dial = { address, ca: this.settings.tls?.ca.toString(), attach: this.#attachFrame(agent), mayExit };
-      const attachment = new Attachment(this.app, this.environment, this.#thread, dial);
+      const attachment = new Attachment(this.app, this.environment, this.#thread, dial, this.#attempts);
       this.#attachments.add(attachment);
       const connection = await attachment.accepted.promise;
       agent.route = connection && address;
@@ -155,6 +177,7 @@ export class Service {
     this.#ready.resolve();
     this.#problems.clear();
     agent.attachment = attachment;
+    if (this.#attempts.isDraining) this.#drain(attachment);
     confirmEnds(agent);
     await attachment.closed.promise;
     agent.attachment = undefined;
@@ -174,19 +197,20 @@ export class Service {
       roles: this.request.roles,
       registration: this.#registration,
       name: `${hostname()}:${process.pid}`,
+      process: this.#attempts.process,
       authorization,
       secrets: secret === undefined ? [] : [secret],
     };
   }
 
   #report(problem: string): void {
-    if (this.#isStopping || this.#problems.has(problem)) return;
+    if (this.#attempts.isDraining || this.#problems.has(problem)) return;
     this.#problems.add(problem);
     if (this.#ready.done) process.emitWarning(`the worker of app \`${this.app.name}\` ${problem}; retrying`, "RekindleWarning");
   }
 
   #pause(ms: number): Promise<void> {
-    return setTimeout(ms, undefined, { signal: this.#stopping.signal }).catch(() => undefined);
+    return setTimeout(ms, undefined, { signal: this.#stopped.signal }).catch(() => undefined);
   }
 }
 

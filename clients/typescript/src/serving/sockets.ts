@@ -4,10 +4,12 @@ import { type Socket, connect, isIP } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 
-import { frameWriter, readFrames } from "../worker/transport/connection.js";
-import type { ToWorker, Write } from "../worker/transport/frames.js";
+import { frameHead, readFrames } from "../worker/transport/connection.js";
+import type { ToWorker } from "../worker/transport/frames.js";
 import { exitIfBlocked } from "./blockage.js";
+import type { ClaimFrame } from "./claims.js";
 import { Lease, monotonicMs } from "./lease.js";
+import { Pacer } from "./pacing.js";
 
 const CONNECT_TIMEOUT_MS = 2000;
 const ATTACH_TIMEOUT_MS = 15_000;
@@ -35,21 +37,24 @@ export interface Closed {
   message: string;
 }
 
-type Attached = { type: "attached"; connection: string; lease_ms: number };
+type Attached = { type: "attached"; connection: string; lease_ms: number; parts?: boolean };
 type Renewed = { type: "renewed"; number: number };
-export type Received = [id: bigint, header: ToWorker | Attached | Closed, contentType?: string, body?: Uint8Array];
+export type Received = [id: bigint, header: ToWorker | ClaimFrame | Attached | Closed, contentType?: string, body?: Uint8Array];
 
 /** When the main thread last ran its timers. */
 const heartbeat = workerData as BigInt64Array;
 const leased = new Set<Line>();
+let longestTakeoverMs = 0;
 
 class Line {
   readonly #socket: Socket;
-  readonly #write: Write<object>;
   readonly #lease: Lease;
-  /** When each unanswered renewal was sent. Number 0 is `attach`. */
-  readonly #sent = new Map<number, number>();
+  /** When each unanswered renewal was sent, and after how many bytes. Number 0 is `attach`. */
+  readonly #sent = new Map<number, { atMs: number; position: number }>();
   readonly #received: Received[] = [];
+  readonly #parts: Buffer[] = [];
+  #partCount = 0;
+  #pacer: Pacer | undefined;
   #renewals = 0;
   #leaseMs = 0;
   #stallReportMs = 0;
@@ -59,7 +64,6 @@ class Line {
   constructor(private readonly dial: Dial) {
     this.#lease = new Lease(dial.lease);
     this.#socket = open(dial);
-    this.#write = frameWriter(this.#socket);
     this.#failAfter(CONNECT_TIMEOUT_MS);
     this.#socket.once(dial.ca === undefined ? "connect" : "secureConnect", () => this.#attach());
     this.#socket.on("error", ({ message }) => this.#close(message)).on("close", () => this.#close("the connection was closed"));
@@ -67,34 +71,49 @@ class Line {
     this.#socket.once("data", (first: Buffer) => {
       if (first.subarray(0, INSTANCE_BYTES).some(Boolean)) this.#close(`${dial.address} does not accept attached workers`);
     });
-    readFrames<Received[1] | Renewed>(this.#socket, (id, header, { contentType, body }) => {
+    readFrames<Received[1] | Renewed | { type: "part" }>(this.#socket, (id, header, { contentType, body }) => {
       if (this.#isClosed) return;
       if (header.type === "renewed") return this.#extend(header.number);
       if (header.type === "close") return this.#close(header.message, header.code);
-      if (header.type === "attached") this.#hold(header.lease_ms);
-      this.#pass([id, header, contentType, body]);
+      if (header.type === "part") return this.#collect(body);
+      if (header.type === "attached") this.#hold(header);
+      if (header.type === "run") longestTakeoverMs = Math.max(longestTakeoverMs, header.takeover_ms ?? 0);
+      const hasParts = id !== 0n && this.#parts.length > 0;
+      this.#pass([id, header, contentType, hasParts ? Buffer.concat([...this.#parts.splice(0), body]) : body]);
     });
     dial.port.on("message", (bytes: Uint8Array | null) => {
       if (this.#isClosed) return;
+      if (bytes !== null && this.#pacer) return this.#pacer.send(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
       if (bytes !== null) return void this.#socket.write(bytes);
       this.#socket.end();
       this.#failAfter(CLOSE_TIMEOUT_MS);
     });
   }
 
+  #write(header: object): void {
+    if (!this.#socket.writableEnded) this.#socket.write(frameHead(0n, header));
+  }
+
+  #collect(part: Buffer): void {
+    this.#parts.push(part);
+    this.#partCount += 1;
+    if (this.#leaseMs > 0) this.#renew();
+  }
+
   #attach(): void {
     this.#socket.setNoDelay();
     this.#failAfter(ATTACH_TIMEOUT_MS);
-    this.#sent.set(0, monotonicMs());
-    this.#write(0n, this.dial.attach);
+    this.#sent.set(0, { atMs: monotonicMs(), position: 0 });
+    this.#write(this.dial.attach);
   }
 
   /** An embedded cluster grants no lease, so that a breakpoint ends nothing. */
-  #hold(leaseMs: number): void {
+  #hold({ lease_ms: leaseMs, parts }: Attached): void {
     if (this.#socket.writableEnded) return;
     clearTimeout(this.#timer);
     if (leaseMs === 0) return;
     this.#leaseMs = leaseMs;
+    if (parts) this.#pacer = new Pacer((bytes) => this.#socket.write(bytes), () => this.#renew());
     leased.add(this);
     this.#extend(0);
     this.#timer = setInterval(() => this.#renew(), leaseMs / RENEWALS_PER_LEASE);
@@ -103,17 +122,19 @@ class Line {
   #renew(): void {
     if (this.#lease.isOver) return this.#close("its lease was not renewed in time", "expired");
     const now = monotonicMs();
-    this.#sent.set((this.#renewals += 1), now);
-    this.#write(0n, { type: "renew", number: this.#renewals });
+    this.#sent.set((this.#renewals += 1), { atMs: now, position: this.#pacer?.mark() ?? 0 });
+    this.#write({ type: "renew", number: this.#renewals, parts: this.#partCount });
     if (now - Math.max(Number(Atomics.load(heartbeat, 0)), this.#stallReportMs) < STALL_MS) return;
     // The agent would take the silence for a worker that does not read.
-    this.#write(0n, { type: "log", level: "rekindle-stall", text: STALL_REPORT });
+    this.#write({ type: "log", level: "rekindle-stall", text: STALL_REPORT });
     this.#stallReportMs = now;
   }
 
   #extend(answered: number): void {
-    const sentMs = this.#sent.get(answered);
-    if (sentMs !== undefined) this.#lease.extend(sentMs, this.#leaseMs);
+    const sent = this.#sent.get(answered);
+    if (sent === undefined) return;
+    this.#lease.extend(sent.atMs, this.#leaseMs);
+    this.#pacer?.confirm(sent.position);
     for (const number of this.#sent.keys()) if (number <= answered) this.#sent.delete(number);
   }
 
@@ -133,7 +154,9 @@ class Line {
     clearTimeout(this.#timer);
     this.#socket.destroy();
     this.#pass([0n, { type: "close", code, message }]);
-    if (leased.delete(this) && this.dial.mayExit && (code === "stopped" || leased.size === 0)) exitIfBlocked(heartbeat);
+    if (!leased.delete(this) || !this.dial.mayExit) return;
+    if (code === "stopped") exitIfBlocked(heartbeat, 0);
+    else if (leased.size === 0) exitIfBlocked(heartbeat, longestTakeoverMs);
   }
 }
 

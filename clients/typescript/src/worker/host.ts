@@ -41,6 +41,11 @@ export class Host {
     for (const id of ids) this.receive(id, { type: "abort", abandoned: true, stopping: true }, NO_VALUE);
   }
 
+  /** Ends each instance once its attempts have ended, because their connection is lost. */
+  abandon(): void {
+    for (const instance of [...this.#instances.values()]) instance.park();
+  }
+
   /** Handles a frame from the agent. */
   receive(id: bigint, header: ToWorker, payload: Payload): void {
     const instance = this.#instances.get(id);

@@ -69,6 +69,7 @@ export class Instance implements Caller {
   readonly #steps = new Map<number, Step>();
   /** After `abort`, the instance is `aborting` until its running steps have ended. */
   #phase: "live" | "aborting" | "gone" = "live";
+  #isParked = false;
   #seen = 0;
   readonly #unread: [ToWorker, Payload][] = [];
   /** Ends the role, as if its function had thrown. */
@@ -174,6 +175,17 @@ export class Instance implements Caller {
     this.#seen += 1;
     if (header.type === "abort") this.#abort(header.abandoned === true, header.stopping === true);
     else if (this.#phase === "live") this.#unread.push([header, payload]);
+  }
+
+  /** Leaves the agent for good. The role stays suspended while attempts with a grant run, which may use its resources. */
+  park(): void {
+    if (this.#isParked) return;
+    this.#isParked = true;
+    this.host.remove(this, undefined, []);
+    this.#unread.length = 0;
+    this.link.detach();
+    this.outbox.waive();
+    void Promise.all(this.activity.grants.map((grant) => grant.concluded.promise)).then(() => this.#abort(true, true));
   }
 
   /** Hands over one queued frame. Returns whether more are queued. */
@@ -369,6 +381,7 @@ export class Instance implements Caller {
    * their round is abandoned.
    */
   #abort(isAbandoned: boolean, isStopping: boolean): void {
+    if (!this.#isParked) for (const step of this.#steps.values()) step.noteAnswer();
     this.#close("aborting");
     this.#unread.length = 0;
     if (isAbandoned && !isStopping) for (const step of this.#steps.values()) step.outliveRound();

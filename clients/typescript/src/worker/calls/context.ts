@@ -276,7 +276,7 @@ export class RoleContext extends RoleSignals implements Context {
         return instance.outbox.emit({ type: "stream", step: undefined }, encoded);
       });
     } else if (this.#instance.activity.has(attempt)) {
-      await this.#instance.outbox.emit({ type: "stream", step: attempt.request }, encoded);
+      await this.#instance.outbox.emit({ type: "stream", step: attempt.request }, encoded, attempt.grant);
     }
   }
 

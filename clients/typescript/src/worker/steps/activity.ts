@@ -1,8 +1,10 @@
 import { after } from "../../durations.js";
 import { CancelledError } from "../../errors.js";
+import type { Grant } from "../transport/grant.js";
 
 export interface Running {
   readonly request: number;
+  readonly grant?: Grant;
   readonly step: string;
   /** The number of the attempt, as the user sees it. */
   readonly shownNumber: number;
@@ -63,6 +65,11 @@ export class Activity {
 
   get isBusy(): boolean {
     return this.#running.size > 0 || this.isHeld;
+  }
+
+  /** Of the attempts that have not ended. */
+  get grants(): Grant[] {
+    return [...this.#running].flatMap(({ grant }) => grant ?? []);
   }
 
   add(attempt: Running): void {

@@ -16,6 +16,7 @@ import type { Recorder } from "../replay/recorder.js";
 import { lineOf } from "../../source/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
 import type { Outcome, RunFrame } from "../transport/frames.js";
+import type { Grant } from "../transport/grant.js";
 import type { Activity, Running } from "./activity.js";
 import { watchCaptures } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
@@ -25,6 +26,7 @@ import { Observation } from "./observation.js";
 import type { StepPlan } from "./plan.js";
 import { preview } from "./previews.js";
 import { type Ambient, scope } from "./scope.js";
+import { SIGNAL_DELAY_MS, diedOfSignal } from "./shutdown.js";
 import { onBehalfOf } from "./watchdog.js";
 
 /** The least time that a function gets to end after its timeout, if a second run or an undo depends on its result. */
@@ -62,7 +64,10 @@ export class RunningAttempt implements Running {
     readonly request: number,
     private readonly number: number,
     private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown" | "reruns">,
-  ) {}
+    readonly grant?: Grant,
+  ) {
+    if (grant !== undefined) grant.onCancel = () => this.controller.abort(new CancelledError("another worker may take the step over"));
+  }
 
   get step(): string {
     return this.plan.name;
@@ -91,7 +96,8 @@ export class RunningAttempt implements Running {
     instance.activity.add(this);
     this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.shownNumber));
     if (this.#isLookingUp && plan.unknown === undefined) {
-      return this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
+      this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
+      return this.grant?.release();
     }
     const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
     if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
@@ -102,12 +108,13 @@ export class RunningAttempt implements Running {
       .finally(() => performance.now() > deadline && this.#timeOut())
       .then(
         (value) => this.#succeeded(value),
-        (error: unknown) => this.#finish(() => this.#threw(this.#timeout ?? error)),
+        (error: unknown) => this.#rejected(error),
       )
       .catch((error: unknown) => instance.interrupt(error))
       .finally(() => {
         this.#observation?.ending.resolve();
         noteEnd();
+        this.grant?.release();
         this.#release?.();
       });
     instance.environment.track?.(ending);
@@ -118,6 +125,7 @@ export class RunningAttempt implements Running {
     const error = (this.#timeout = this.#timeoutError());
     this.instance.activity.add(this);
     this.#finish(() => this.#threw(error));
+    this.grant?.release();
   }
 
   /** Gives up on the function after `ms`, because the session is stopping. */
@@ -158,6 +166,7 @@ export class RunningAttempt implements Running {
         if (!(error instanceof NotExecuted) || this.controller.signal.aborted || plan.settles !== undefined) throw error;
       }
       this.#isLookingUp = false;
+      this.grant?.noteRepeat();
     }
     const { turns } = instance.gate;
     const changed = plan.compensates === undefined ? watchCaptures(plan.run) : undefined;
@@ -168,7 +177,8 @@ export class RunningAttempt implements Running {
 
   #call(run: StepFunction<unknown>, effect: Effect, argument = this.#argument()): unknown {
     const { environment, link } = this.instance;
-    if (environment.isFenced?.()) throw new CancelledError("the worker has lost its lease");
+    const isFenced = this.grant?.concluded.done === false ? !this.grant.admit() : environment.isFenced?.();
+    if (isFenced) throw new CancelledError("the worker has lost its lease");
     const mock = environment.mock?.(effect);
     const call = (): unknown => onBehalfOf(link.id, () => (mock ? attempts.run(argument, mock) : run(argument)));
     return this.#span ? this.#span.run(call) : call();
@@ -223,6 +233,22 @@ export class RunningAttempt implements Running {
       this.#finish(() => this.#threw(error));
     }
     this.controller.abort(error);
+  }
+
+  async #rejected(error: unknown): Promise<void> {
+    if (this.grant !== undefined && diedOfSignal(error) && !this.#isInterruption(error)) {
+      await new Promise<void>((resolve) => after(SIGNAL_DELAY_MS, resolve));
+    }
+    if (this.#isInterruption(error)) this.#finish(() => this.#span?.end("unknown", summary(error)));
+    else this.#finish(() => this.#threw(this.#timeout ?? error));
+  }
+
+  /** Whether the worker has ended the code, which is then no failure of the step. */
+  #isInterruption(error: unknown): boolean {
+    if (this.grant === undefined || this.#timeout !== undefined) return false;
+    if (this.controller.signal.aborted) return true;
+    const isRepeatable = this.plan.idempotent === true && !(error instanceof TerminalError);
+    return this.instance.environment.isDraining?.() === true && (isRepeatable || diedOfSignal(error));
   }
 
   async #succeeded(value: unknown): Promise<void> {
@@ -313,7 +339,7 @@ export class RunningAttempt implements Running {
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 64) : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
     const shown = value === undefined || payload.contentType === JSON_TYPE ? undefined : preview([value]);
-    this.instance.link.write({ type: "complete", request: this.request, outcome, error, preview: shown }, payload);
+    (this.grant ?? this.instance.link).write({ type: "complete", request: this.request, outcome, error, preview: shown }, payload);
   }
 
   #describeUndo(): string {

@@ -1,5 +1,8 @@
 /** What differs between an agent's own worker, an attached worker and a test. */
 
+import type { RunFrame } from "../transport/frames.js";
+import type { Grant } from "../transport/grant.js";
+
 /** A function of the app that is about to have an effect. */
 export interface Effect {
   /** "nested" is a function of `step` that another step calls. */
@@ -20,8 +23,12 @@ export interface Environment {
   readonly code?: string;
   /** Another service may decide which role returns the result of the session. */
   readonly returnsEveryResult?: boolean;
-  /** Once this is true, another worker may have taken over, and no effect starts. */
+  /** Once this is true, another worker may have taken over, and no effect without a grant starts. */
   isFenced?(): boolean;
+  /** Takes a `run` frame that has a grant. Returns nothing if the attempt must not start. */
+  begin?(instance: bigint, run: RunFrame): Grant | undefined;
+  /** Whether the worker is shutting down. */
+  isDraining?(): boolean;
   /** Receives the end of each step function and late compensation that starts. */
   track?(ending: Promise<unknown>): void;
   /** Returns a function to run instead. */

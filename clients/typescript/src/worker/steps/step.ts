@@ -61,6 +61,11 @@ export class Step {
     this.pending.set(this.#request, this);
   }
 
+  /** The agent no longer waits for the current attempt. */
+  noteAnswer(): void {
+    if (this.#running?.grant !== undefined) this.#running.grant.isAnswered = true;
+  }
+
   /** Lets the current attempt finish, and makes no further one. */
   abandon(): void {
     this.answer.abandon();
@@ -86,6 +91,7 @@ export class Step {
       this.instance.backlog.noteKey(header.assigned);
     }
     if (header.type === "run") return this.#run(header);
+    this.noteAnswer();
     this.pending.delete(this.#request);
     if (header.type === "fired") return this.beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.
@@ -144,8 +150,10 @@ export class Step {
   }
 
   #run(frame: RunFrame): void {
+    const grant = this.instance.environment.begin?.(this.instance.link.id, frame);
+    if (frame.grant !== undefined && grant === undefined) return;
     this.#hasRun = true;
-    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, frame);
+    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, frame, grant);
     if (frame.timed_out) return this.#running.reportTimeout();
     this.#running.start(this.#caller, frame.unknown === true || this.#isInDoubt);
     if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);

@@ -6,7 +6,7 @@ import { NO_VALUE } from "../../codecs/envelope.js";
 import { whenBlocked } from "./answer.js";
 import type { FromWorker, Receive, ToWorker, Write } from "./frames.js";
 
-const PREFIX_BYTES = 16;
+export const PREFIX_BYTES = 16;
 const LARGE_BYTES = 64 << 10;
 /** A role that computes between its sends may not block for a long time. */
 const MAX_BATCH_MS = 5;
@@ -51,13 +51,7 @@ export function frameWriter<Header extends object = FromWorker>(socket: { write(
       deadline = performance.now() + MAX_BATCH_MS;
       whenBlocked(flush);
     }
-    const json = stringify(contentType === "" ? header : { ...header, content_type: contentType });
-    const head = Buffer.allocUnsafe(PREFIX_BYTES + Buffer.byteLength(json));
-    head.writeBigUInt64BE(instance, 0);
-    head.writeUInt32BE(head.length - PREFIX_BYTES, 8);
-    head.writeUInt32BE(body.length, 12);
-    head.write(json, PREFIX_BYTES);
-    batch.push(head);
+    batch.push(frameHead(instance, contentType === "" ? header : { ...header, content_type: contentType }, body.length));
     if (body.length >= LARGE_BYTES) {
       flush();
       socket.write(body);
@@ -66,6 +60,17 @@ export function frameWriter<Header extends object = FromWorker>(socket: { write(
     batch.push(body);
     if (performance.now() > deadline) flush();
   };
+}
+
+/** Encodes a frame up to its body. */
+export function frameHead(instance: bigint, header: object, bodyBytes = 0): Buffer {
+  const json = stringify(header);
+  const head = Buffer.allocUnsafe(PREFIX_BYTES + Buffer.byteLength(json));
+  head.writeBigUInt64BE(instance, 0);
+  head.writeUInt32BE(head.length - PREFIX_BYTES, 8);
+  head.writeUInt32BE(bodyBytes, 12);
+  head.write(json, PREFIX_BYTES);
+  return head;
 }
 
 /** The agent rejects lone surrogates, so they are replaced. */

@@ -161,6 +161,9 @@ export interface RunFrame {
   request: number;
   unknown?: boolean;
   timed_out?: boolean;
+  /** Lets the attempt outlast its connection, by `takeover_ms` at most. */
+  grant?: string;
+  takeover_ms?: number;
   /** The earlier runs that the number of the attempt does not count. */
   reruns?: number;
   /** Tells the step from one with the same key that a rollback has displaced. */
@@ -228,6 +231,9 @@ export type FromWorker =
   | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string }
   | { type: "stream"; step: number | undefined }
   | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
+  | { type: "skipped"; request: number; next: number }
+  | { type: "unfinished"; request: number; started: boolean }
+  | { type: "repeating"; request: number }
   | { type: "withdraw"; key: string }
   | { type: "unread"; signal: number }
   | { type: "straggling"; requests: number[] }

@@ -16,7 +16,7 @@ export class Link {
   constructor(
     readonly id: bigint,
     private readonly session: string,
-    private readonly send: Write,
+    private send: Write,
   ) {}
 
   /** Sends a frame, unless the agent has given up on the instance. */
@@ -53,6 +53,11 @@ export class Link {
   warnOnce(text: string): void {
     if (!this.#warnings.has(text)) this.log("warning", text);
     this.#warnings.add(text);
+  }
+
+  /** Drops all further frames, because the instance no longer has an agent. */
+  detach(): void {
+    this.send = () => undefined;
   }
 
   close(): void {

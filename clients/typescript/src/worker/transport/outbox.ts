@@ -1,6 +1,7 @@
 import type { Payload } from "../../codecs/envelope.js";
 import { Answer, type Pending } from "./answer.js";
 import type { FromWorker } from "./frames.js";
+import type { Grant } from "./grant.js";
 import type { Link } from "./link.js";
 
 const INITIAL_CREDIT_BYTES = 8 << 20;
@@ -9,7 +10,8 @@ const FRAME_COST_BYTES = 64;
 /** Sends the frames that cost credit, first come first served. */
 export class Outbox {
   #creditBytes = INITIAL_CREDIT_BYTES;
-  #waiting: { header: FromWorker; payload: Payload; answer: Answer<void> }[] = [];
+  #waiting: { header: FromWorker; payload: Payload; grant?: Grant; answer: Answer<void> }[] = [];
+  #isWaived = false;
 
   constructor(
     private readonly link: Link,
@@ -20,15 +22,15 @@ export class Outbox {
     return this.#waiting.length === 0;
   }
 
-  /** Resolves when the frame is sent. */
-  emit(header: FromWorker, payload: Payload): Promise<void> {
+  /** Resolves when the frame is sent. The stream of an attempt passes through its grant. */
+  emit(header: FromWorker, payload: Payload, grant?: Grant): Promise<void> {
     this.onActivity();
-    if (this.#creditBytes > 0 && this.isEmpty) {
-      this.#spend(header, payload);
+    if (this.#isWaived ? grant !== undefined : this.#creditBytes > 0 && this.isEmpty) {
+      this.#spend(header, payload, grant);
       return Promise.resolve();
     }
     const answer = new Answer<void>();
-    this.#waiting.push({ header, payload, answer });
+    this.#waiting.push({ header, payload, grant, answer });
     return answer.promise;
   }
 
@@ -36,13 +38,23 @@ export class Outbox {
   grant(bytes: number): void {
     this.#creditBytes += bytes;
     let sent = 0;
-    for (const { header, payload, answer } of this.#waiting) {
+    for (const { header, payload, grant, answer } of this.#waiting) {
       if (this.#creditBytes <= 0) break;
-      this.#spend(header, payload);
+      this.#spend(header, payload, grant);
       answer.resolve();
       sent += 1;
     }
     this.#waiting.splice(0, sent);
+  }
+
+  /** No more credit comes. Attempts with a grant need none from now on, and the role stays suspended. */
+  waive(): void {
+    this.#isWaived = true;
+    for (const { payload, grant, answer } of this.#waiting.splice(0)) {
+      if (grant === undefined) continue;
+      grant.stream(payload);
+      answer.resolve();
+    }
   }
 
   answers(): Pending[] {
@@ -53,8 +65,9 @@ export class Outbox {
     this.#waiting = [];
   }
 
-  #spend(header: FromWorker, payload: Payload): void {
+  #spend(header: FromWorker, payload: Payload, grant: Grant | undefined): void {
     this.#creditBytes -= payload.body.length + FRAME_COST_BYTES;
-    this.link.write(header, payload);
+    if (grant === undefined) this.link.write(header, payload);
+    else grant.stream(payload);
   }
 }

@@ -1,0 +1,90 @@
+/** The attempts that a worker has begun, over all its connections, until the cluster has recorded them. */
+
+import { randomBytes } from "node:crypto";
+
+import { after } from "../durations.js";
+import type { Instance } from "../worker/instance.js";
+import type { Grant, Owner } from "../worker/transport/grant.js";
+
+const MAX_STALE_BYTES = 64 << 20;
+const MAX_STALE_ENTRIES = 100_000;
+const SWEEP_INTERVAL_MS = 5000;
+
+export interface Entry {
+  readonly grant: Grant;
+  /** The instance that began the attempt, until the code has ended. */
+  instance?: Instance;
+}
+
+export class AttemptTable {
+  /** Identifies the worker to all agents. */
+  readonly process = randomBytes(16).toString("hex");
+  readonly entries = new Map<string, Entry>();
+  /** A grant without an entry has either been recorded or never run. */
+  isComplete = true;
+  isDraining = false;
+  readonly #running = new Set<Grant>();
+  readonly #expiries = new Map<Grant, () => void>();
+  #sweepAtMs = 0;
+
+  /** Whether leaving now would lose an attempt whose connection has ended. */
+  get awaitsAgent(): boolean {
+    return [...this.entries.values()].some(({ grant }) => grant.owner.isOver && isWanted(grant));
+  }
+
+  /** Must precede the attempt's code. */
+  add(id: string, entry: Entry): void {
+    const { grant } = entry;
+    this.entries.set(id, entry);
+    this.#running.add(grant);
+    void grant.released.promise.then(() => {
+      entry.instance = undefined;
+      this.#running.delete(grant);
+      this.#clearExpiry(grant);
+    });
+    if (performance.now() > this.#sweepAtMs) this.#sweep();
+  }
+
+  /** Cancels each attempt of a lost connection before its takeover, unless an agent reclaims it. */
+  expire(owner: Owner): void {
+    for (const grant of this.#running) {
+      if (grant.owner !== owner || grant.isCancelled || grant.remainingMs === Infinity) continue;
+      this.#clearExpiry(grant);
+      this.#expiries.set(grant, after(Math.max(0, grant.remainingMs), () => grant.owner === owner && grant.cancel()));
+    }
+  }
+
+  /** Cancels the attempts of the selected connections. */
+  giveUp(isSelected: (owner: Owner) => boolean): void {
+    for (const grant of [...this.#running, ...Array.from(this.entries.values(), (entry) => entry.grant)]) {
+      if (!isSelected(grant.owner)) continue;
+      grant.isAnswered = true;
+      grant.cancel();
+      this.#clearExpiry(grant);
+    }
+  }
+
+  #clearExpiry(grant: Grant): void {
+    this.#expiries.get(grant)?.();
+    this.#expiries.delete(grant);
+  }
+
+  /** No agent ever asks for some entries, such as those of a terminated session. */
+  #sweep(): void {
+    this.#sweepAtMs = performance.now() + SWEEP_INTERVAL_MS;
+    const stale = [...this.entries].filter(([, { grant }]) => grant.released.done && !isWanted(grant));
+    for (const [id] of stale.slice(0, -MAX_STALE_ENTRIES)) {
+      this.entries.delete(id);
+      this.isComplete = false;
+    }
+    let keptBytes = 0;
+    for (const [, { grant }] of stale.reverse()) {
+      keptBytes += grant.keptBytes;
+      if (keptBytes > MAX_STALE_BYTES) grant.dropOutcome();
+    }
+  }
+}
+
+function isWanted(grant: Grant): boolean {
+  return !grant.isAnswered && grant.remainingMs > 0;
+}
