@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { after } from "../durations.js";
 import { Unavailable, UsageError } from "../errors.js";
+import { scope } from "../worker/steps/scope.js";
 import { Channel } from "./channel.js";
 import { Rejection } from "./rejection.js";
 import { type Method, type ReplyOf, type RequestOf, decodeReply, encodeRequest } from "./schema.js";
@@ -51,6 +52,8 @@ export class Router {
     { waits, signal }: CallOptions,
   ): AsyncGenerator<ReplyOf<M>> {
     const { timeoutMs, endpoints } = this.settings;
+    // The session for which a step waits may need that step's place. A query waits only briefly.
+    const place = waits && method !== "Query" ? scope.getStore()?.attempt?.place : undefined;
     let reachedAt = performance.now();
     for (let failures = 1; ; failures += 1) {
       if (signal?.aborted) throw signal.reason;
@@ -64,6 +67,7 @@ export class Router {
       const clearTimer = waits ? undefined : after(limitMs, abort);
       signal?.addEventListener("abort", abort);
       let rejection: Rejection;
+      place?.release();
       try {
         for await (const reply of channel.call(method, body, attempt.signal)) {
           yield decodeReply(method, reply);
@@ -75,6 +79,7 @@ export class Router {
         if (!(error instanceof Rejection)) throw error;
         rejection = error;
       } finally {
+        place?.retake();
         clearTimer?.();
         signal?.removeEventListener("abort", abort);
       }

@@ -9,10 +9,11 @@ import { Answer } from "../worker/transport/answer.js";
 import { frameWriter } from "../worker/transport/connection.js";
 import type { Write } from "../worker/transport/frames.js";
 import type { Owner } from "../worker/transport/grant.js";
+import { Loan } from "../worker/transport/places.js";
 import type { AttemptTable } from "./attempts.js";
 import { Claims } from "./claims.js";
 import { Lease } from "./lease.js";
-import type { Closed, Dial, Received } from "./sockets.js";
+import type { Attached, Closed, Dial, Received } from "./sockets.js";
 import type { SocketThread } from "./thread.js";
 
 /** How long steps get to react to their signal once the grace period is over. */
@@ -30,6 +31,7 @@ export class Attachment implements Owner {
   readonly #effects = new Set<Promise<unknown>>();
   readonly #host: Host;
   readonly #claims: Claims;
+  #loan: Loan | undefined;
   #isStopped = false;
 
   constructor(
@@ -49,6 +51,7 @@ export class Attachment implements Owner {
       isFenced: () => this.isOver,
       isDraining: () => attempts.isDraining,
       begin: (id, run) => this.#claims.begin(id, run),
+      loan: () => this.#loan,
       track: (ending) => this.#track(ending),
     });
     this.#claims = new Claims(attempts, this.#host, this);
@@ -91,9 +94,20 @@ export class Attachment implements Owner {
   }
 
   #receive([id, header, contentType = "", { buffer, byteOffset, length } = NO_VALUE.body]: Received): void {
-    if (header.type === "attached") this.accepted.resolve(header.connection);
-    else if (header.type === "close") this.#close(header);
-    else if (!this.isOver) this.#claims.receive(id, header, { contentType, body: Buffer.from(buffer, byteOffset, length) });
+    if (header.type === "attached") return this.#accept(header);
+    if (header.type === "close") return this.#close(header);
+    if (this.isOver) return;
+    if (header.type === "reserve") return this.#loan?.reserve(header.count);
+    if (header.type === "unreserve") return this.#loan?.unreserve(header.count);
+    if (header.type === "run") this.#loan?.noteRun(id, this.#host.instance(id) !== undefined);
+    this.#claims.receive(id, header, { contentType, body: Buffer.from(buffer, byteOffset, length) });
+  }
+
+  #accept({ connection, reserves }: Attached): void {
+    const { places } = this.#host.environment;
+    if (places && reserves) this.#loan = new Loan(places, (header) => this.#write(0n, header));
+    else if (places) process.emitWarning("`maxSteps` has no effect on the steps of an older agent: upgrade the cluster", "RekindleWarning");
+    this.accepted.resolve(connection);
   }
 
   /** The parts of a frame travel together, so that no renewal comes between them. */
@@ -111,6 +125,7 @@ export class Attachment implements Owner {
   #stop(): void {
     this.#isStopped = true;
     this.#host.abandon();
+    this.#loan?.close();
   }
 
   #close(reason: Closed): void {

@@ -12,7 +12,8 @@ import { serveTrials } from "./trial.js";
 /** Serves the app until SIGTERM or SIGINT. */
 export async function runWorker(app: App, args: string[]): Promise<void> {
   const text = { type: "string" } as const;
-  const options = { version: text, grace: text, health: text, role: { ...text, multiple: true }, trial: { type: "boolean" } } as const;
+  const texts = { version: text, grace: text, health: text, "max-steps": text };
+  const options = { ...texts, role: { ...text, multiple: true }, trial: { type: "boolean" } } as const;
   const { values } = parseArgs({ args, options });
   const { version, grace, health, role: roles } = values as { version?: string; grace?: string; health?: string; role?: string[] };
   if (values["trial"]) {
@@ -22,9 +23,11 @@ export async function runWorker(app: App, args: string[]): Promise<void> {
     process.exit(0);
   }
   const address = health || process.env["REKINDLE_HEALTH"];
+  const bound = values["max-steps"] || process.env["REKINDLE_MAX_STEPS"];
+  const maxSteps = bound ? Number(bound) : undefined;
   let service: Service | undefined;
   if (address) await listenForProbes(address, () => (service ? service.problem : "the worker is not running"));
-  const serving = await serve(app, { version, grace, roles }, (created) => (service = created));
+  const serving = await serve(app, { version, grace, roles, maxSteps }, (created) => (service = created));
   const signalled = new Promise((resolve) => process.once("SIGTERM", resolve).once("SIGINT", resolve));
   console.error(`serving app ${app.name}`);
   await signalled;

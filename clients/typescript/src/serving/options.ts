@@ -11,6 +11,8 @@ export interface ServeOptions extends ClientOptions {
   roles?: readonly string[];
   /** How long `close` lets running steps finish. Default: 25 seconds. */
   grace?: Duration;
+  /** How many steps run at once. Others wait, or move to another worker. Default: no limit. */
+  maxSteps?: number;
 }
 
 export interface RunOptions extends Omit<ServeOptions, "timeout">, StartOptions {}

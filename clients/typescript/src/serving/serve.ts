@@ -5,6 +5,7 @@ import { Client, type ClientOptions } from "../client/client.js";
 import { resolveSettings } from "../client/settings.js";
 import { milliseconds } from "../durations.js";
 import { UsageError } from "../errors.js";
+import { Places } from "../worker/transport/places.js";
 import { joinEmbedded } from "./embedded.js";
 import type { RunOptions, ServeOptions } from "./options.js";
 import { describe } from "./registration.js";
@@ -70,9 +71,13 @@ export class Serving extends Client {
 
 /** @internal A command that owns the process passes `supervise`, which gets the worker before it attaches. */
 export async function serve(app: App, options: ServeOptions = {}, supervise?: (service: Service) => void): Promise<Serving> {
-  const { state, version, roles = [], grace = "25s", endpoints, timeout, token, tokenFile, secretFile, tlsDir, ...rest } = options;
+  const { state, version, roles = [], grace = "25s", maxSteps, endpoints, timeout, token, tokenFile, secretFile, tlsDir, ...rest } = options;
   const [misspelt] = Object.keys(rest);
   if (misspelt !== undefined) throw new UsageError(`\`serve\` and \`run\` have no option \`${misspelt}\``);
+  if (maxSteps !== undefined && !(Number.isInteger(maxSteps) && maxSteps > 0 && maxSteps < 2 ** 32)) {
+    throw new UsageError(`\`maxSteps\` must be a positive integer, but is ${String(maxSteps)}`);
+  }
+  const places = maxSteps === undefined ? undefined : new Places(maxSteps);
   const graceMs = milliseconds(grace);
   const request = describe(app, version || "default", roles);
   const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded(options) : undefined;
@@ -84,7 +89,7 @@ export async function serve(app: App, options: ServeOptions = {}, supervise?: (s
   };
   try {
     const ownsProcess = supervise !== undefined;
-    service = new Service(app, request, resolveSettings(access), { state, returnsEveryResult: roles.length > 0 }, ownsProcess);
+    service = new Service(app, request, resolveSettings(access), { state, places, returnsEveryResult: roles.length > 0 }, ownsProcess);
     supervise?.(service);
     await service.start();
     return new Serving(access, service, stop);

@@ -198,6 +198,7 @@ export class Service {
       registration: this.#registration,
       name: `${hostname()}:${process.pid}`,
       process: this.#attempts.process,
+      max_steps: this.environment.places?.count,
       authorization,
       secrets: secret === undefined ? [] : [secret],
     };

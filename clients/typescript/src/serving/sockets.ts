@@ -6,6 +6,7 @@ import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 
 import { frameHead, readFrames } from "../worker/transport/connection.js";
 import type { ToWorker } from "../worker/transport/frames.js";
+import type { PlaceFrame } from "../worker/transport/places.js";
 import { exitIfBlocked } from "./blockage.js";
 import type { ClaimFrame } from "./claims.js";
 import { Lease, monotonicMs } from "./lease.js";
@@ -37,9 +38,9 @@ export interface Closed {
   message: string;
 }
 
-type Attached = { type: "attached"; connection: string; lease_ms: number; parts?: boolean };
+export type Attached = { type: "attached"; connection: string; lease_ms: number; parts?: boolean; reserves?: boolean };
 type Renewed = { type: "renewed"; number: number };
-export type Received = [id: bigint, header: ToWorker | ClaimFrame | Attached | Closed, contentType?: string, body?: Uint8Array];
+export type Received = [id: bigint, header: ToWorker | ClaimFrame | PlaceFrame | Attached | Closed, contentType?: string, body?: Uint8Array];
 
 /** When the main thread last ran its timers. */
 const heartbeat = workerData as BigInt64Array;

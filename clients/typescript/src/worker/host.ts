@@ -82,6 +82,7 @@ export class Host {
   /** Forgets an instance that ended, with `failure` if it failed, before it handled the frames in `unread`. */
   remove(instance: Instance, failure: FromWorker | undefined, unread: readonly [ToWorker, Payload][]): void {
     this.#instances.delete(instance.link.id);
+    this.environment.loan?.()?.forget(instance.link.id);
     this.#unwatch(instance);
     if (failure !== undefined) this.#failures.set(instance.link.id, failure);
     for (const oldest of this.#failures.keys()) {

@@ -1,10 +1,12 @@
 import { after } from "../../durations.js";
 import { CancelledError } from "../../errors.js";
 import type { Grant } from "../transport/grant.js";
+import type { Place } from "../transport/places.js";
 
 export interface Running {
   readonly request: number;
   readonly grant?: Grant;
+  readonly place?: Place;
   readonly step: string;
   /** The number of the attempt, as the user sees it. */
   readonly shownNumber: number;

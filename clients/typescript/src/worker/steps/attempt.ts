@@ -17,6 +17,7 @@ import { lineOf } from "../../source/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
 import type { Outcome, RunFrame } from "../transport/frames.js";
 import type { Grant } from "../transport/grant.js";
+import type { Place } from "../transport/places.js";
 import type { Activity, Running } from "./activity.js";
 import { watchCaptures } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
@@ -65,6 +66,7 @@ export class RunningAttempt implements Running {
     private readonly number: number,
     private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown" | "reruns">,
     readonly grant?: Grant,
+    readonly place?: Place,
   ) {
     if (grant !== undefined) grant.onCancel = () => this.controller.abort(new CancelledError("another worker may take the step over"));
   }
@@ -97,7 +99,7 @@ export class RunningAttempt implements Running {
     this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.shownNumber));
     if (this.#isLookingUp && plan.unknown === undefined) {
       this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
-      return this.grant?.release();
+      return this.#free();
     }
     const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
     if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
@@ -114,7 +116,7 @@ export class RunningAttempt implements Running {
       .finally(() => {
         this.#observation?.ending.resolve();
         noteEnd();
-        this.grant?.release();
+        this.#free();
         this.#release?.();
       });
     instance.environment.track?.(ending);
@@ -125,7 +127,7 @@ export class RunningAttempt implements Running {
     const error = (this.#timeout = this.#timeoutError());
     this.instance.activity.add(this);
     this.#finish(() => this.#threw(error));
-    this.grant?.release();
+    this.#free();
   }
 
   /** Gives up on the function after `ms`, because the session is stopping. */
@@ -146,6 +148,12 @@ export class RunningAttempt implements Running {
     if (this.#success === undefined || this.plan.compensate === undefined) return;
     const ending = this.#undo(this.#success[0]);
     this.instance.environment.track?.(ending);
+  }
+
+  /** No code of the attempt runs any more. */
+  #free(): void {
+    this.grant?.release();
+    this.place?.release();
   }
 
   #observe(): Promise<unknown> {

@@ -2,6 +2,7 @@
 
 import type { RunFrame } from "../transport/frames.js";
 import type { Grant } from "../transport/grant.js";
+import type { Loan, Places } from "../transport/places.js";
 
 /** A function of the app that is about to have an effect. */
 export interface Effect {
@@ -29,6 +30,10 @@ export interface Environment {
   begin?(instance: bigint, run: RunFrame): Grant | undefined;
   /** Whether the worker is shutting down. */
   isDraining?(): boolean;
+  /** Only an attached worker with `maxSteps` has them. */
+  readonly places?: Places;
+  /** This connection's part of them. */
+  loan?(): Loan | undefined;
   /** Receives the end of each step function and late compensation that starts. */
   track?(ending: Promise<unknown>): void;
   /** Returns a function to run instead. */

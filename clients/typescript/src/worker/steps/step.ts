@@ -153,7 +153,8 @@ export class Step {
     const grant = this.instance.environment.begin?.(this.instance.link.id, frame);
     if (frame.grant !== undefined && grant === undefined) return;
     this.#hasRun = true;
-    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, frame, grant);
+    const place = this.instance.environment.loan?.()?.take(this.instance.link.id);
+    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, frame, grant, place);
     if (frame.timed_out) return this.#running.reportTimeout();
     this.#running.start(this.#caller, frame.unknown === true || this.#isInDoubt);
     if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);
