@@ -27,7 +27,7 @@ services:
     profiles: [worker]
     init: true
     entrypoint: [python3, -m, rekindle, worker, "${WORKER_APP:-app:app}", --version, "${WORKER_TAG:-latest}"]
-    environment: {REKINDLE_ENDPOINTS: *endpoints, REKINDLE_TLS_CA: /trust/ca.pem, REKINDLE_TOKEN_FILE: /trust/token, PYTHONHASHSEED: "0"}
+    environment: {REKINDLE_ENDPOINTS: *endpoints, REKINDLE_TLS_CA: /trust/ca.pem, REKINDLE_TOKEN_FILE: /trust/token, REKINDLE_MAX_STEPS: "64", PYTHONHASHSEED: "0"}
     volumes: ["${TRUST}/client/ca.pem:/trust/ca.pem:ro", "${TRUST}/worker.token:/trust/token:ro", "work:/data"]
     stop_grace_period: 40s
     restart: unless-stopped

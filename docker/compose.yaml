@@ -66,7 +66,7 @@ services:
     image: ${WORKER_IMAGE:-shop}:${WORKER_TAG:-latest}
     profiles: [worker]
     entrypoint: [python3, -m, rekindle, worker, "${WORKER_APP:-app:app}", --version, "${WORKER_TAG:-latest}"]
-    environment: {REKINDLE_ENDPOINTS: "node1:7101,node2:7102,node3:7103", PYTHONHASHSEED: "0"}
+    environment: {REKINDLE_ENDPOINTS: "node1:7101,node2:7102,node3:7103", REKINDLE_MAX_STEPS: "64", PYTHONHASHSEED: "0"}
     stop_grace_period: 40s
     restart: unless-stopped
     depends_on: [east, west]

@@ -17,7 +17,7 @@ from rekindle import sql
 @asynccontextmanager
 async def lifespan(api: FastAPI) -> AsyncIterator[None]:
     await sql.create_tables(engine)
-    async with app.serve(version=os.environ["RELEASE"]) as client, sql.relay(engine, client):
+    async with app.serve(version=os.environ["RELEASE"], max_steps=10) as client, sql.relay(engine, client):
         api.state.client = client
         yield
     await engine.dispose()

@@ -50,7 +50,8 @@ async def fulfil(ctx: rekindle.Context, order: int) -> int:
 @asynccontextmanager
 async def lifespan(api: FastAPI) -> AsyncIterator[None]:
     await sql.create_tables(engine)
-    async with app.serve() as client, sql.relay(engine, client):
+    # Steps leave a third of the pool's 15 connections to requests.
+    async with app.serve(max_steps=10) as client, sql.relay(engine, client):
         yield
     await engine.dispose()
 

@@ -114,5 +114,5 @@ def play_one_turn(client: rekindle.Client, text: str) -> None:
 
 
 if __name__ == "__main__":
-    with app.serve() as client:
+    with app.serve(max_steps=16) as client:
         play_one_turn(client, "Order A-1 arrived broken")

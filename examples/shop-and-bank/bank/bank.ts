@@ -1,4 +1,4 @@
-/** The bank's service: `rekindle worker bank.ts --role bank`. */
+/** The bank's service: `rekindle worker bank.ts --role bank --max-steps 16`. */
 
 import { App, idempotencyKey, step } from "rekindle";
 

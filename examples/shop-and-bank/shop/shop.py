@@ -1,4 +1,4 @@
-"""The shop's service, which owns two roles: `rekindle worker shop.py --role shop --role warehouse`."""
+"""The shop's service, which owns two roles: `rekindle worker shop.py --role shop --role warehouse --max-steps 16`."""
 
 from dataclasses import dataclass
 

@@ -88,6 +88,8 @@ workerDefaults:
   roles: []
   # `null` starts one, and leaves the number to an autoscaler or to `kubectl scale`.
   replicas: null
+  # How many steps run at once in a pod. 0 sets no limit, and an SDK older than 0.5.0 ignores it.
+  maxSteps: 64
   # How long a terminating worker waits for its running steps.
   graceSeconds: 30
   # The port of the readiness probe. 0 turns the probe off, for an image whose SDK is older than 0.5.0.

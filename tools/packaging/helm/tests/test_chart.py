@@ -58,7 +58,7 @@ def test_the_reused_values_of_a_release_give_the_same_worker_without_a_probe(def
     # This is what `--reuse-values` does to a chart.
     chart = shutil.copytree(CHART, tmp_path / "rekindle")
     shutil.copy(defaults, chart / "values.yaml")
-    assert worker(render(chart=chart)) == worker(render("workers: {shop: {healthPort: 0}}"))
+    assert worker(render(chart=chart)) == worker(render("workers: {shop: {healthPort: 0, maxSteps: 0}}"))
 
 
 def test_a_worker_is_probed_where_it_listens():
@@ -66,6 +66,11 @@ def test_a_worker_is_probed_where_it_listens():
     assert container["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": "health"}
     assert container["ports"] == [{"name": "health", "containerPort": 9101}]
     assert {"name": "REKINDLE_HEALTH", "value": "0.0.0.0:9101"} in container["env"]
+
+
+@pytest.mark.parametrize(("values", "bound"), [("", "64"), ("workers: {shop: {maxSteps: 1000000}}", "1000000")])
+def test_a_worker_has_a_bound_on_its_steps(values, bound):
+    assert {"name": "REKINDLE_MAX_STEPS", "value": bound} in pod_and_container(render(values))[1]["env"]
 
 
 def test_volumes_and_security_contexts_apply_to_their_worker_only():

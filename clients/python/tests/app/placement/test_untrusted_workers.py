@@ -25,12 +25,12 @@ NUMBERS = itertools.count()
 class Service:
     """A new app, with a token and the CA but no certificate."""
 
-    def __init__(self, cluster, stack, app=None, roles=(), manifest=None):
+    def __init__(self, cluster, stack, app=None, roles=(), manifest=None, kind="--worker"):
         self.cluster, self.stack, self.roles = cluster, stack, list(roles)
         self.name = f"service{next(NUMBERS)}"
         self.app = app or self.name
         self.ca = cluster.directory / "tls" / "client" / "ca.pem"
-        self.authorization = token(cluster, self.name, "--worker", self.app, *(f"--role={role}" for role in roles))
+        self.authorization = token(cluster, self.name, kind, self.app, *(f"--role={role}" for role in roles))
         manifest = {"name": self.app, **(manifest or {"workflows": {"job": {}}})}
         revision = apps_pb2.DeployRequest(manifest=json.dumps(manifest), sources={"pay.scr": PROTOCOL})
         reply = self.call("RegisterWorker", apps_pb2.RegisterWorkerRequest(revision=revision, roles=roles))
@@ -211,6 +211,24 @@ def test_only_worker_tokens_call_nodes_without_a_certificate(cluster, service):
     for credential in [("rekindle-secret", secret), ("authorization", token(cluster, "admin", "--permission", "admin"))]:
         with pytest.raises(grpc.RpcError, match="no client certificate"):
             service.call("ListApps", apps_pb2.ListAppsRequest(), [credential])
+
+
+def test_a_serving_token_runs_sessions_and_can_make_no_other_call(cluster, service):
+    serving = Service(cluster, service.stack, kind="--serve")
+    worker, handle = serving.attach(), serving.start()
+    instance, _ = worker.begin()
+    for method in apps_pb2.DESCRIPTOR.services_by_name["Applications"].methods:
+        if method.name in ("RegisterWorker", "LocateAgents") or method.client_streaming:
+            continue
+        own = {key: value for key, value in [("id", handle.id), ("app", serving.app)] if key in method.input_type.fields_by_name}
+        with pytest.raises(grpc.RpcError, match="can only serve"):
+            serving.call(method.name, getattr(apps_pb2, method.input_type.name)(**own))
+    with pytest.raises(grpc.RpcError, match="and not for"):
+        serving.call("LocateAgents", apps_pb2.LocateAgentsRequest(app=service.app))
+    worker.finish(instance)
+    assert handle.result(TIMEOUT) == 7
+    kinds = {row["token"]: row["only_serves"] for row in cluster.json("cluster", "token", "list")["tokens"]}
+    assert (kinds[serving.name], kinds[service.name]) == (True, False)
 
 
 def test_a_revoked_token_ends_its_connection(cluster, service):

@@ -90,6 +90,9 @@ def test_mistakes_are_refused_by_name(cluster):
         app.run(echo, endpoints=cluster.endpoints)
     with pytest.raises(rekindle.AppError, match="no code for the role `bank`"):
         app.serve(roles=["bank"])
+    for bound in (0, 1.5, "4", True):
+        with pytest.raises(rekindle.UsageError, match="`max_steps` must be a positive integer"):
+            app.run(echo, max_steps=bound, endpoints=cluster.endpoints)
     with pytest.raises(rekindle.UsageError, match="42 is not a workflow"):
         app.run(42)
     with pytest.raises(rekindle.UsageError, match="REKINDLE_ENDPOINTS"):

@@ -61,6 +61,9 @@ spec:
             {{- with $worker.healthPort }}
             - {name: REKINDLE_HEALTH, value: "0.0.0.0:{{ . }}"}
             {{- end }}
+            {{- with int64 $worker.maxSteps }}
+            - {name: REKINDLE_MAX_STEPS, value: "{{ . }}"}
+            {{- end }}
             - {name: REKINDLE_ENDPOINTS, value: {{ include "rekindle.endpoints" $ | quote }}}
             - {name: REKINDLE_TLS_CA, value: /etc/rekindle/ca.crt}
             - {name: REKINDLE_TOKEN_FILE, value: /etc/rekindle/token}
