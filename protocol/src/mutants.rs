@@ -80,6 +80,28 @@ pub enum Mutant {
     ClosedSocketIsDeath,
     /// The sessions of a lost agent restart while its attached workers still have leases.
     WorkersDieWithAgent,
+    /// Each assignment numbers its grants alike.
+    GrantIdReused,
+    /// A new agent ignores the grants of earlier ones.
+    GrantsDieWithAgent,
+    /// A worker is told to delete an outcome that is not durable yet.
+    RecordedEarly,
+    /// An attempt that its process never got stays in doubt.
+    UnstartedStaysInDoubt,
+    /// A reclaimed attempt sends all its stream items again.
+    StreamResentWhole,
+    /// A step whose repeat is harmful is taken over after the lease.
+    TakeoverAfterLease,
+    /// Time without a leader counts towards a takeover.
+    LeaderlessTimeCounts,
+    /// The permit of an attached worker's attempt ends with the agent.
+    PermitDiesWithAgent,
+    /// A grant does not tell the worker when to cancel its attempt.
+    GrantWithoutDeadline,
+    /// An outcome is dropped at the takeover time, although nothing else has run the step.
+    LapsedOutcomeDropped,
+    /// A session does not list an attempt that was taken over.
+    TakeoverNotListed,
     /// Under pipelined commit, an idempotent step starts before an earlier outcome is durable.
     EffectOutrunsOutcome,
     /// A stream item leaves before the outcome that led to it is durable.

@@ -17,7 +17,7 @@ pub(crate) mod rules;
 pub(crate) mod state;
 pub(crate) mod views;
 
-pub use self::model::interactions::{expectations, inbox};
+pub use self::model::interactions::{expectations, grants, inbox};
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload};

@@ -245,7 +245,9 @@ impl Adapter {
             | ToWorker::Child { .. }
             | ToWorker::Adopt { .. }
             | ToWorker::Signal { .. }
-            | ToWorker::Stopping { .. } => {}
+            | ToWorker::Stopping { .. }
+            | ToWorker::Reclaim { .. }
+            | ToWorker::Recorded { .. } => {}
         }
         Ok(())
     }

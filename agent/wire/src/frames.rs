@@ -15,6 +15,7 @@ use rekindle_statemachine::apps::trace::TraceContext;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::grants::{Reclaimed, Tenure};
 use crate::machine::Machine;
 use crate::matching::MatchingInfo;
 
@@ -149,6 +150,18 @@ pub enum ToWorker {
         /// The step's key in the journal, if it is not the requested one.
         #[serde(default, skip_serializing_if = "is_default")]
         assigned: Option<String>,
+        /// Set if the attempt outlives the connection of its attached worker.
+        #[serde(flatten)]
+        tenure: Option<Box<Tenure>>,
+    },
+    /// Sent to instance 0. These attempts of an earlier connection continue under this instance.
+    Reclaim {
+        instance: u64,
+        attempts: Vec<Reclaimed>,
+    },
+    /// Sent to instance 0. No agent will ask for these attempts again.
+    Recorded {
+        grants: Vec<String>,
     },
     Result {
         request: u64,
@@ -261,6 +274,20 @@ pub enum FromWorker {
         /// Describes a result that is not JSON, for the timeline.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         preview: Option<String>,
+    },
+    /// Replaces `complete` for an attempt with a grant that has ended without an outcome.
+    Unfinished {
+        request: u64,
+        started: bool,
+    },
+    /// An attempt with a grant calls the step's function, although an earlier run may have taken effect.
+    Repeating {
+        request: u64,
+    },
+    /// The worker no longer has the stream items of a reclaimed attempt that precede this index.
+    Skipped {
+        request: u64,
+        next: u64,
     },
     Sleep {
         request: u64,

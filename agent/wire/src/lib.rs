@@ -1,6 +1,7 @@
 //! The formats in which an agent talks to its workers, and the limits that both engines share. It has no I/O.
 
 pub mod frames;
+pub mod grants;
 pub mod json_lines;
 pub mod limits;
 pub mod machine;

@@ -33,6 +33,8 @@ pub struct Attach {
     pub roles: BTreeSet<String>,
     pub registration: String,
     pub name: String,
+    /// Identifies the process across its connections. Empty if its attempts end with each connection.
+    pub process: String,
     authorization: Option<String>,
     secrets: Vec<String>,
     /// The worker has connected over TLS without a certificate, to this process or to a node that relays for it.

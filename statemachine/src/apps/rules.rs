@@ -3,6 +3,7 @@
 mod children;
 pub(crate) mod context;
 mod flow;
+pub(crate) mod grants;
 mod invariants;
 pub(crate) mod lifecycle;
 mod observations;

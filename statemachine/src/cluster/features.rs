@@ -83,6 +83,8 @@ pub enum Feature {
     ModelUsage,
     /// Calls store their signatures, by which a replay matches requests with records.
     Matching,
+    /// The attempts of attached workers outlive connections and agents.
+    Grants,
     /// A worker token can be limited to serving.
     ServingTokens,
 }
@@ -115,7 +117,7 @@ impl Feature {
             | Feature::SafeForks
             | Feature::RealTime
             | Feature::AttachedWorkers => Level(7),
-            Feature::Matching | Feature::ServingTokens => Level(8),
+            Feature::Grants | Feature::Matching | Feature::ServingTokens => Level(8),
         }
     }
 }

@@ -22,7 +22,7 @@ layout! {
         pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps,
         pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set, recovery_table if is_set,
         attached if is_set, confines_children if is_set,
-        is_pipelined if is_set;
+        is_pipelined if is_set, takeover_ms if is_set;
 }
 
 layout! {
@@ -45,7 +45,7 @@ layout! {
     Assignment: id, generation, epoch, revision, network, seed, started, input, journals, children, steps, sequence,
         recoveries, loss, notices;
     extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set,
-        waits if is_set;
+        waits if is_set, grants if is_set, holds_key if is_set;
 }
 
 layout! {
@@ -69,13 +69,13 @@ layout! {
         deadline, phase, layout, admitted, epoch, sequence, version, stop, pause, roles, timers, signals, signalled,
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
-        traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set;
+        traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, grants if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
         rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
-        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations },
+        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
         children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
         activity: Activity { past_steps, reruns, branches, recoveries, recovered, log, timeline },
@@ -98,6 +98,14 @@ impl<'de> Deserialize<'de> for Workflow {
 impl AppCommand {
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
+        let needs_grants = match self {
+            AppCommand::Deploy(spec) => spec.protocols().any(|it| it.takeover_ms.is_some()),
+            AppCommand::Report(report) => report.records.iter().any(|it| matches!(it, Record::Grant { .. })),
+            _ => false,
+        };
+        if needs_grants {
+            return Feature::Grants;
+        }
         let needs_matching = match self {
             AppCommand::Restore(restore) => restore.saved.uses_matching(),
             AppCommand::Report(report) => report.records.iter().any(Record::uses_matching),

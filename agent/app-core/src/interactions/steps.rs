@@ -201,6 +201,7 @@ impl StepLog {
                 execution,
                 key,
                 assigned: step.assigned.clone(),
+                tenure: None,
             };
             instance.outbox.write_after(ticket, run, bytes::Bytes::new());
         }

@@ -162,6 +162,7 @@ pub(crate) fn accept(
                 execution,
                 key: None,
                 assigned: None,
+                tenure: None,
             };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }

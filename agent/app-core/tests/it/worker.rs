@@ -95,6 +95,8 @@ impl Instance {
             ToWorker::Due { stop } => self.due = Some(stop),
             ToWorker::Credit { .. }
             | ToWorker::Stopping { .. }
+            | ToWorker::Reclaim { .. }
+            | ToWorker::Recorded { .. }
             | ToWorker::Child { .. }
             | ToWorker::Adopt { .. }
             | ToWorker::Signal { .. } => {}

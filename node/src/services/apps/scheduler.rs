@@ -127,7 +127,12 @@ impl Scheduler {
     ) -> (Vec<AppCommand>, Option<EntryTime>) {
         let mut commands = wakes_on(state, hosts, now);
         commands.extend(self.plan_vacated(state));
-        let next_vacated = self.quarantine.remaining_ms().map(|rest| EntryTime(now.0.saturating_add(rest)));
+        let takeovers = state
+            .apps()
+            .remnants()
+            .filter_map(|(session, host)| self.quarantine.takeover_remaining_ms(state.apps(), session, host));
+        let next_vacated =
+            takeovers.chain(self.quarantine.remaining_ms()).min().map(|rest| EntryTime(now.0.saturating_add(rest)));
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
         let is_full = state.apps().history().bytes() >= self.cluster.history_budget.bytes(state.apps().history());
@@ -152,6 +157,7 @@ impl Scheduler {
         let sessions = ended.flat_map(|host| index.hosted(host).map(move |session| (session, host)));
         remnants()
             .filter(|(_, host)| !self.quarantine.holds_remnants(apps, host))
+            .filter(|(session, host)| self.quarantine.takeover_remaining_ms(apps, *session, host).is_none())
             .chain(sessions.filter(|(session, _)| is_attached(state, *session)))
             .map(|(session, host)| AppCommand::Vacated(session, host.clone()))
             .take(BATCH)

@@ -3,6 +3,7 @@
 pub(crate) mod children;
 pub mod effects;
 pub mod expectations;
+pub mod grants;
 pub mod inbox;
 pub mod ledger;
 pub mod permits;

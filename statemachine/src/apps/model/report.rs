@@ -4,8 +4,8 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Attempt, Change, Checkpoint, ChildRequest, Entry, Event, Failures, Lifetime, LogLine, Note, Payload, PermitChange,
-    Progress, Question, Recovery, Retry, StoredMessage, TraceContext,
+    Attempt, Change, Checkpoint, ChildRequest, Entry, Event, Failures, GrantChange, Lifetime, LogLine, Note, Payload,
+    PermitChange, Progress, Question, Recovery, Retry, StoredMessage, TraceContext,
 };
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 
@@ -106,6 +106,10 @@ pub enum Record {
     },
     /// Precedes `Finish` if the code of an interrupted step still runs.
     Straggling,
+    Grant {
+        id: String,
+        change: GrantChange,
+    },
 }
 
 impl Record {

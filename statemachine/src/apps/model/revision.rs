@@ -124,6 +124,8 @@ pub struct RevisionSpec {
     pub pauses_on_orphan: bool,
     /// How long a request that would be a discrepancy waits for the claims of other tasks and roles.
     pub claim_timeout_ms: Option<u64>,
+    /// See [`RevisionSpec::takeover_ms`].
+    pub takeover_ms: Option<u64>,
     /// The number of superseded checkpoints that a session keeps for forks.
     pub kept_checkpoints: u32,
     /// A role may see a step's outcome before it is durable.

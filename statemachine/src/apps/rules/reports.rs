@@ -12,9 +12,10 @@ use super::recovery::journals::{append, release_output, release_outputs, retract
 use super::recovery::{cuts, earlier, revocations, rewind, verification};
 use super::signals::waits::{apply_note, prune_waits};
 use super::timeline::note_record;
-use super::{flow, observations};
+use super::{flow, grants, observations};
 use crate::apps::model::{
-    AppEffect, AppSession, BranchSummary, Event, Pause, Phase, Record, Release, Report, RevisionSpec, Status, Stop,
+    AppEffect, AppSession, BranchSummary, Event, GrantChange, Pause, Phase, Record, Release, Report, RevisionSpec,
+    Status, Stop,
 };
 use crate::cluster::features::Feature;
 use crate::ids::EntryTime;
@@ -48,6 +49,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
             }
             observations::measure_record(record, session, &spec.app, effects);
             earlier::note_record(session, spec, record);
+            grants::follow(session, record);
             apply_record(session, spec, record, (now, entry), effects);
         }
         prune_waits(session);
@@ -101,7 +103,9 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Note { role, .. }
         | Record::Permit { role, .. }
         | Record::Question { role, .. } => Some(*role),
+        Record::Grant { change: GrantChange::Give(grant), .. } => Some(grant.role),
         Record::Rollback(_)
+        | Record::Grant { .. }
         | Record::Timeline { .. }
         | Record::ChildTrace { .. }
         | Record::Straggling
@@ -170,6 +174,7 @@ fn apply_record(
         }
         Record::Note { role, note } => apply_note(session, *role, note, now),
         Record::Permit { role, change } => session.flow.change_permit(*role, change, entry),
+        Record::Grant { id, change } => _ = grants::apply(session, id, change),
         Record::Recovery(recovery) => session.activity.note_recovery(recovery.clone()),
         Record::Log(line) => session.bytes += session.activity.log.push(line.clone()),
         Record::Fail { reason } => {

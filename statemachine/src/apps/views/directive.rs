@@ -14,7 +14,7 @@ use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
     AppSession, Cut, DEADLINE_KEY, DelegationId, Event, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations,
-    Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollbacks, Signal, TraceContext,
+    Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollbacks, Signal, StepGrants, TraceContext,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
@@ -156,6 +156,9 @@ pub struct Assignment {
     pub reruns: Reruns,
     /// Set from [`Feature::Matching`] on.
     pub waits: BTreeMap<RoleId, OpenWaits>,
+    pub grants: StepGrants,
+    /// Whether `max_concurrent_per_key` applies to it. Set from [`Feature::Grants`] on.
+    pub holds_key: bool,
 }
 
 /// The ids of a role's timers and waits that have no event yet. A question has its subject.
@@ -209,6 +212,8 @@ impl From<&AppSession> for Assignment {
                 Reruns::default()
             },
             waits: if session.placement.level.has(Feature::Matching) { open_waits(session) } else { BTreeMap::new() },
+            grants: session.placement.grants.clone(),
+            holds_key: session.placement.level.has(Feature::Grants) && session.flow.max_concurrent_per_key().is_some(),
         }
     }
 }

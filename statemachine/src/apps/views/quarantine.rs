@@ -9,6 +9,7 @@ use rekindle_protocol::mutants::Mutant;
 
 use crate::apps::state::Apps;
 use crate::cluster::leases::Host;
+use crate::ids::Generation;
 
 /// Its times are milliseconds on any monotonic clock.
 #[derive(Debug, Default)]
@@ -32,6 +33,12 @@ impl Quarantine {
     /// Whether workers of this lost agent may still have leases.
     pub fn covers(&self, host: &Host) -> bool {
         self.ends_ms.get(host).is_some_and(|end| *end > self.now_ms) && !Mutant::WorkersDieWithAgent.is_injected()
+    }
+
+    /// How much longer a worker of this lost agent may run an attempt of a terminated session.
+    pub fn takeover_remaining_ms(&self, apps: &Apps, session: Generation, host: &Host) -> Option<u64> {
+        let end = self.ends_ms.get(host)?.saturating_add(apps.flow.remnants.get(&session)?.takeover_ms?);
+        end.checked_sub(self.now_ms).filter(|rest| *rest > 0)
     }
 
     /// Whether the agent's remnants must stay. A remnant does not name its revision, so any attached one counts.

@@ -69,7 +69,16 @@ impl Steps {
                 step.state = State::Running { seat, own, unknown, has_streamed: false };
                 let (execution, key, reruns, assigned) = step.identity.clone();
                 replica.write(
-                    ToWorker::Run { request: own, unknown, timed_out: false, reruns, execution, key, assigned },
+                    ToWorker::Run {
+                        request: own,
+                        unknown,
+                        timed_out: false,
+                        reruns,
+                        execution,
+                        key,
+                        assigned,
+                        tenure: None,
+                    },
                     Bytes::new(),
                 );
             }

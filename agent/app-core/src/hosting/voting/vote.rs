@@ -143,6 +143,9 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Unread { .. }
         | FromWorker::Memo { .. }
         | FromWorker::Straggling { .. }
+        | FromWorker::Unfinished { .. }
+        | FromWorker::Repeating { .. }
+        | FromWorker::Skipped { .. }
         | FromWorker::Output { .. }
         | FromWorker::Stream { .. }
         | FromWorker::Checkpoint { .. }
@@ -171,6 +174,8 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Due { .. }
         | ToWorker::Credit { .. }
         | ToWorker::Stopping { .. }
+        | ToWorker::Reclaim { .. }
+        | ToWorker::Recorded { .. }
         | ToWorker::Cancel { .. }
         | ToWorker::Abort { .. } => None,
     }

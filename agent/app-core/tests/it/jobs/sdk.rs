@@ -324,7 +324,10 @@ impl Instance {
                 io.out.push_back((FromWorker::Cancelled, Bytes::new()));
                 self.body = Some(Box::pin(async { Ok(Value::Null) }));
             }
-            ToWorker::Credit { .. } | ToWorker::Stopping { .. } => {}
+            ToWorker::Credit { .. }
+            | ToWorker::Stopping { .. }
+            | ToWorker::Reclaim { .. }
+            | ToWorker::Recorded { .. } => {}
             answer => io.answers.push_back((answer, value)),
         }
         drop(io);

@@ -125,7 +125,11 @@ impl Instance {
             | ToWorker::Signal { request, .. }
             | ToWorker::Fired { request, .. }
             | ToWorker::Child { request, .. } => self.answer(request, 0, body, context),
-            ToWorker::Due { .. } | ToWorker::Credit { .. } | ToWorker::Stopping { .. } => {}
+            ToWorker::Due { .. }
+            | ToWorker::Credit { .. }
+            | ToWorker::Stopping { .. }
+            | ToWorker::Reclaim { .. }
+            | ToWorker::Recorded { .. } => {}
         }
         if !self.is_gone && !self.pending.is_empty() && self.running.is_empty() {
             self.emit(FromWorker::Idle { seen: self.seen }, "");

@@ -29,6 +29,7 @@ const PROTOCOL_KEYS: [&str; 5] = ["protocol", "protocol_text", "global_protocol"
 const APP_KEYS: [&str; 4] = ["schedules", "max_concurrent", "env_files", "build"];
 
 const MAX_CLAIM_TIMEOUT_MS: u64 = 24 * 3_600_000;
+const MAX_TAKEOVER_MS: u64 = 24 * 3_600_000;
 const MAX_KEPT_CHECKPOINTS: u32 = 1_024;
 
 /// See `docs/reference/worker-protocol-2.md`.
@@ -64,6 +65,7 @@ struct Manifest {
     record_arguments: Option<bool>,
     on_orphan: Option<OnOrphan>,
     claim_timeout_ms: Option<u64>,
+    takeover_ms: Option<u64>,
     keep_checkpoints: Option<u32>,
     commit: Option<Commit>,
     #[serde(default)]
@@ -201,11 +203,13 @@ pub(crate) async fn revision(
     let mut spec = parts.into_spec(protocols, code, coverage).map_err(RequestError::invalid)?;
     spec.apps = caller.access()?.apps;
     let level = cluster.replica.state().level();
-    if let Some(setting) = spec.ledger_setting().filter(|_| !level.has(Feature::Ledger)) {
+    let takeover = spec.protocols().find_map(|it| it.takeover_ms).map(|_| ("takeover", Feature::Grants));
+    let mut settings = spec.ledger_setting().map(|name| (name, Feature::Ledger)).into_iter().chain(takeover);
+    if let Some((setting, feature)) = settings.find(|(_, feature)| !level.has(*feature)) {
         let message = format!(
             "`{setting}` needs feature level {}, and the cluster is at {level}\n\
              hint: remove the setting, or finish the upgrade; `rekindle cluster level` shows why the level is not raised",
-            Feature::Ledger.since()
+            feature.since()
         );
         return Err(RequestError::Unfit { reason: "LEVEL", message });
     }
@@ -388,6 +392,9 @@ impl Manifest {
         code: Code,
         coverage: Coverage<'_>,
     ) -> Result<RevisionSpec, String> {
+        if self.takeover_ms.is_some_and(|ms| !(1..=MAX_TAKEOVER_MS).contains(&ms)) {
+            return Err("`takeover` must be positive, and at most one day".to_owned());
+        }
         if self.claim_timeout_ms > Some(MAX_CLAIM_TIMEOUT_MS) {
             return Err("`claim_timeout` must be at most one day".to_owned());
         }
@@ -454,6 +461,7 @@ impl Manifest {
             omits_arguments: self.record_arguments == Some(false),
             pauses_on_orphan: self.on_orphan == Some(OnOrphan::Pause),
             claim_timeout_ms: self.claim_timeout_ms,
+            takeover_ms: self.takeover_ms,
             is_pipelined: self.commit == Some(Commit::Pipelined),
             kept_checkpoints: self.keep_checkpoints.unwrap_or(0),
             ..RevisionSpec::default()

@@ -1,10 +1,13 @@
 //! Limits of steps, and the permits that a session waits for or holds.
 //!
 //! An agent requests a permit for a step's attempt, runs the attempt once a notice grants it, and then releases it. Permits are part of
-//! their session, so they end with it or with its remnant. They also end when the session leaves its agent, which is why no crash can leak one.
+//! their session, so they end with it or with its remnant. They also end when the session leaves its agent, unless an attached worker holds the attempt.
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
 use serde::{Deserialize, Serialize};
+
+use super::grants::{self, StepGrants};
 
 /// A limit as declared with `app.limit`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +82,16 @@ pub(crate) struct Permit {
     pub(crate) since: u64,
     pub(crate) turn: u64,
     pub(crate) stage: Stage,
+}
+
+impl Permit {
+    /// Whether an attached worker holds its attempt.
+    pub(crate) fn is_in_use(&self, grants: &StepGrants) -> bool {
+        let mut held = grants.values().filter(|grant| grant.stage == grants::Stage::Held);
+        self.stage != Stage::Waiting
+            && held.any(|grant| grant.role == self.role && grant.attempt.key == self.attempt)
+            && !Mutant::PermitDiesWithAgent.is_injected()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,6 +15,8 @@ use super::{Attached, Policy, RevisionSpec, Workflow};
 use crate::apps::model::Hosting;
 use crate::encoding::bytes;
 
+const DEFAULT_TAKEOVER_MS: u64 = 60_000;
+
 /// What the workers of one codebase and version can run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
@@ -100,6 +102,11 @@ impl RevisionSpec {
     /// Whether its roles run in attached workers. This holds for a revision's spec and for those of its workflows.
     pub fn is_attached(&self) -> bool {
         self.attached.is_some()
+    }
+
+    /// How long an attached worker has to be silent before a step whose repeat is harmful may run elsewhere.
+    pub fn takeover_ms(&self) -> u64 {
+        self.takeover_ms.unwrap_or(DEFAULT_TAKEOVER_MS)
     }
 
     pub fn has_several_services(&self) -> bool {

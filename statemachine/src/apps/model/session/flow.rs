@@ -6,7 +6,7 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use crate::apps::model::interactions::permits::{Grant, Permit, Stage};
-use crate::apps::model::{PermitChange, Phase, StepLimit};
+use crate::apps::model::{PermitChange, Phase, StepGrants, StepLimit};
 use crate::cluster::leases::Host;
 use crate::ids::Generation;
 use crate::shared::SharedMap;
@@ -140,10 +140,11 @@ impl SessionFlow {
     }
 
     /// Returns all permits to waiting after the loss of the session's agent, which may have used any grant. The replay requests the permits
-    /// again, and they keep their places in the queues.
-    pub(crate) fn revoke_permits(&mut self) {
-        let permits = self.0.iter_mut().flat_map(|state| &mut state.permits);
-        permits.for_each(|permit| permit.stage = Stage::Waiting);
+    /// again, and they keep their places in the queues. The permit of an attempt that an attached worker holds passes to the next agent.
+    pub(crate) fn revoke_permits(&mut self, grants: &StepGrants) {
+        for permit in self.0.iter_mut().flat_map(|state| &mut state.permits) {
+            permit.stage = if permit.is_in_use(grants) { Stage::Granted } else { Stage::Waiting };
+        }
     }
 
     /// Drops the permits that the session cannot use in its current phase.
@@ -207,4 +208,7 @@ pub(crate) struct Remnant {
     pub(crate) key: Option<String>,
     /// One for each attempt that may be running.
     pub(crate) limits: Vec<StepLimit>,
+    /// How long an attached worker may continue an attempt after the loss of its agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) takeover_ms: Option<u64>,
 }

@@ -16,7 +16,8 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::{Hosting, RevisionId, RevisionSpec, RoleSettings};
+use crate::apps::model::interactions::grants;
+use crate::apps::model::{Hosting, RevisionId, RevisionSpec, RoleSettings, StepGrants};
 use crate::cluster::features::Level;
 use crate::cluster::leases::Host;
 use crate::ids::{AgentId, Epoch, Generation, SessionSecret};
@@ -122,9 +123,15 @@ pub struct Placement {
     /// `None` if all its roles are on its home agent.
     pub(crate) layout: Option<Box<Layout>>,
     pub(crate) relocations: Option<Box<Relocations>>,
+    pub(crate) grants: StepGrants,
 }
 
 impl Placement {
+    /// Whether an attached worker may be running an attempt that `takeover` still protects.
+    pub(crate) fn has_held_grants(&self) -> bool {
+        self.grants.values().any(|grant| grant.stage == grants::Stage::Held && grant.delay == grants::Delay::Takeover)
+    }
+
     pub fn delegations(&self) -> &[Delegation] {
         self.layout.as_ref().map_or(&[], |layout| &layout.delegations)
     }

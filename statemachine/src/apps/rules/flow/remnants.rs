@@ -21,6 +21,7 @@ pub(crate) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
         workflow: session.workflow.clone(),
         key: session.flow.max_concurrent_per_key().map(|_| session.flow.lane()),
         limits: held.map(|permit| permit.limit.clone()).collect(),
+        takeover_ms: session.placement.has_held_grants().then(|| context.state.spec_of(session).takeover_ms()),
     };
     if !remnant.hosts.is_empty() && (remnant.key.is_some() || !remnant.limits.is_empty()) {
         remnant.count(context.index, true);
@@ -39,6 +40,7 @@ pub(crate) fn await_agent(context: &mut ApplyContext<'_>, generation: Generation
         workflow: session.workflow.clone(),
         key: None,
         limits: <_>::default(),
+        takeover_ms: None,
     };
     context.state.flow.remnants.insert(generation, remnant);
 }

@@ -39,7 +39,7 @@ pub(crate) fn control(
                 .lifecycle
                 .pause
                 .get_or_insert(Box::new(Pause { reason: reason("paused by a client"), retry: None }));
-            if session.host().is_none() {
+            if session.host().is_none() && !session.placement.has_held_grants() {
                 session.lifecycle.phase = Phase::Paused;
                 dismiss_survivors(session, effects);
             }

@@ -9,6 +9,7 @@ use crate::apps::model::{
     AffectedStep, AppEffect, AppSession, Attempt, Event, Fate, Journal, Measurement, Status, Verdict, limits,
 };
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::grants;
 use crate::cluster::features::Feature;
 
 /// Adds the leftovers that are neither claimed nor compensated to the records of a finishing session. If the session was stopped, its
@@ -25,7 +26,8 @@ pub(super) fn report(
     }
     let leftovers = session.rollbacks.iter().flat_map(|rollbacks| rollbacks.unresolved());
     let interrupted = (summary.status != Status::Completed).then(|| in_doubt(session)).into_iter().flatten();
-    let added: Vec<AffectedStep> = leftovers.chain(interrupted).take(limits::DISPLACED_CALLS).collect();
+    let mut added: Vec<AffectedStep> = leftovers.chain(interrupted).take(limits::DISPLACED_CALLS).collect();
+    grants::list_takeovers(session, &mut added);
     if !added.is_empty() {
         let measurement = Measurement::Orphans(added.len() as u64);
         context.effects.push(AppEffect::Measured { app: summary.app.clone(), measurement });

@@ -84,8 +84,16 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
 }
 
 fn renumber_placement(placement: &mut Placement, successor: impl Fn(RoleId) -> Option<RoleId>) {
-    let Placement { relocations, epoch: _, sequence: _, level: _, evicted: _, epoch_after_loss: _, layout: _ } =
-        placement;
+    let Placement {
+        relocations,
+        epoch: _,
+        sequence: _,
+        level: _,
+        evicted: _,
+        epoch_after_loss: _,
+        layout: _,
+        grants: _,
+    } = placement;
     if let Some(Relocations { destinations, restarts: _ }) = relocations.as_deref_mut() {
         let old = std::mem::take(destinations).into_iter();
         destinations.extend(old.filter_map(|(role, agent)| Some((successor(role)?, agent))));

@@ -63,7 +63,7 @@ fn advance(
     let outage = context.state.clock.outage();
     let is_admitted = context.change(generation, |session, spec, effects| {
         if let Some(agent) = lost {
-            session.flow.revoke_permits();
+            session.flow.revoke_permits(&session.placement.grants);
             session.activity.note_recovery(Recovery {
                 time: now,
                 cause: format!("agent `{agent}` was lost"),
@@ -71,7 +71,9 @@ fn advance(
                 stays_down: false,
             });
             session.placement.epoch_after_loss.0 = session.placement.epoch.0 + 1;
-            session.lifecycle.phase = if session.lifecycle.pause.is_some() { Phase::Paused } else { Phase::Ready };
+            // The next agent records the running attempts before the pause takes effect.
+            let pauses = session.lifecycle.pause.is_some() && !session.placement.has_held_grants();
+            session.lifecycle.phase = if pauses { Phase::Paused } else { Phase::Ready };
         }
         follow_leases(session, spec, leases, effects);
         if timed_out {

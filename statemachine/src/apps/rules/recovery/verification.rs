@@ -103,7 +103,7 @@ pub(crate) fn refuse(context: &mut ApplyContext<'_>, generation: Generation, cut
             format!("{reason}\nhint: nothing was rolled back; resume the session to recover from its stored journals");
         session.lifecycle.pause = Some(Box::new(Pause { reason, retry: None }));
         session.lifecycle.phase = Phase::Paused;
-        session.flow.revoke_permits();
+        session.flow.revoke_permits(&<_>::default());
         session.measure();
         follow_leases(session, spec, leases, effects);
     });

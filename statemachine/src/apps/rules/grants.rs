@@ -1,0 +1,60 @@
+//! Stores the grants of attached workers, and lists the attempts that were taken from them.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+
+use crate::apps::model::interactions::grants::{Destination, GrantChange, Stage};
+use crate::apps::model::{AffectedStep, AppSession, Change, Event, Fate, Record};
+
+pub(crate) fn apply(session: &mut AppSession, id: &str, change: &GrantChange) -> Option<()> {
+    let grants = &mut session.placement.grants;
+    match change {
+        GrantChange::Give(grant) => drop(grants.insert(id.to_owned(), (**grant).clone())),
+        GrantChange::Advance(stage) => grants.get_mut(id)?.stage = *stage,
+        GrantChange::End => drop(grants.remove(id)),
+        GrantChange::Void => {
+            let grant = grants.remove(id)?;
+            session.roles.get_mut(grant.role.index())?.journal.begun.remove_key(&grant.attempt.key, |_| true);
+        }
+    }
+    // An emptied map keeps its node, which every waiting session would pay for.
+    if grants.is_empty() {
+        grants.clear();
+    }
+    Some(())
+}
+
+/// Notes the attempts whose outcomes no longer belong in the journal after this record.
+pub(crate) fn follow(session: &mut AppSession, record: &Record) {
+    let mut redirect = |role: RoleId, to: Destination| {
+        for grant in session.placement.grants.values_mut().filter(|grant| grant.role == role) {
+            grant.destination = grant.destination.max(to);
+        }
+    };
+    match record {
+        Record::Rollback(change) => {
+            if let Change::Cut { rollback, .. } = &**change {
+                rollback.cuts.iter().for_each(|cut| redirect(cut.role, Destination::Leftover));
+            }
+        }
+        Record::Event { role, event: Event::Taken(taken) } if taken.hides_from.is_some() => {
+            redirect(*role, Destination::Nowhere);
+        }
+        Record::Event { role, event: Event::Cancelled } => redirect(*role, Destination::Nowhere),
+        _ => {}
+    }
+}
+
+/// Adds the steps that a silent process may have performed besides the recorded run, unless they are listed already.
+pub(crate) fn list_takeovers(session: &AppSession, listed: &mut Vec<AffectedStep>) {
+    let lost = session.placement.grants.values().filter(|it| it.stage > Stage::Held && it.outlasts_takeover());
+    for grant in lost.filter(|_| !Mutant::TakeoverNotListed.is_injected()) {
+        let (role, key) = (grant.role, grant.attempt.step());
+        if !listed.iter().any(|step| step.role == role && step.key == key) {
+            let call = session.rollbacks.as_ref().and_then(|it| it.effects_of(role)?.calls.get(key));
+            let arguments = call.map(|call| call.shown.clone()).unwrap_or_default();
+            let name = grant.attempt.name.clone();
+            listed.push(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
+        }
+    }
+}
