@@ -24,6 +24,7 @@ from ..worker.host import Host
 from ..worker.instance import Instance
 from ..worker.replay.observation import FAILURE_LOGGER
 from ..worker.loading import Loader
+from ..worker.steps import stragglers
 from ..worker.transport import Header, introspection, loops
 from ..worker.transport.lease import Lease
 from . import errors
@@ -131,6 +132,9 @@ class Session:
             return
         if kind == "complete":
             self._attempts.complete(frame)
+        elif player is None and kind in ("late", "undid"):
+            # The instance counts as crashed, so the step stays in doubt.
+            self._loop.call_soon(stragglers.direct, {"id": frame.header["id"]})
         elif player is not None and kind not in ("idle", "log"):
             player.outbox.append(frame)
         self._wake()
@@ -311,6 +315,8 @@ class Session:
         is_own = notice.get("session") == self._plan.session
         if kind == "launched":
             self._unnamed[notice["instance"]] = (self._hosts[notice["app"]], [])
+        elif kind == "undo":
+            stragglers.direct(notice)
         elif kind == "sent" and is_own:
             outcome.messages.append((notice["from"], notice["to"], notice["label"]))
         elif kind in ("output", "stream"):

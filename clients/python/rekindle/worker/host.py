@@ -17,6 +17,7 @@ from .replay.resources import Resources
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .steps import timers
+from .steps import stragglers
 from .transport import Header, introspection
 from .transport.link import Link, Write
 
@@ -64,6 +65,8 @@ class Host:
         elif kind == "stopping":
             if (stopping := self.instances.get(header["instance"])) is not None:
                 stopping.steps.attempts.is_stopping = True
+        elif kind == "undo":
+            stragglers.direct(header)
         elif kind == "restore":
             self._checkpoints[id] = (header.get("content_type", ""), body)
         elif kind == "adopt":

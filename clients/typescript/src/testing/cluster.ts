@@ -22,6 +22,7 @@ export type Notice =
   | { type: "expected"; roles: [string, string][] }
   | { type: "refused"; message: string }
   | { type: "stopping"; instance: number }
+  | { type: "undo"; id: number; after_ms?: number; execution: string }
   | { type: "synced"; next: number | null };
 
 export interface Frame<Header> {

@@ -12,6 +12,7 @@ import type { App } from "../app.js";
 import { NO_VALUE, type Payload } from "../codecs/envelope.js";
 import { UsageError } from "../errors.js";
 import { Host } from "../worker/host.js";
+import { directLate } from "../worker/steps/late.js";
 import type { FromWorker, RunFrame, ToWorker } from "../worker/transport/frames.js";
 import { declaredName } from "../worker/transport/names.js";
 import { Attempts } from "./attempts.js";
@@ -219,6 +220,9 @@ export class Session {
         break;
       case "stopping":
         this.#byInstance.get(BigInt(notice.instance))?.host.receive(0n, notice, payload);
+        break;
+      case "undo":
+        directLate(notice);
         break;
       case "expected":
         this.#expected = notice.roles;

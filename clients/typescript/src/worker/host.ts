@@ -4,6 +4,7 @@ import type { App } from "../app.js";
 import { NO_VALUE, type Payload } from "../codecs/envelope.js";
 import { Instance } from "./instance.js";
 import type { Environment } from "./steps/environment.js";
+import { directLate } from "./steps/late.js";
 import { whenBlocked } from "./transport/answer.js";
 import type { Adopted, FromWorker, ToWorker, Write } from "./transport/frames.js";
 
@@ -62,6 +63,8 @@ export class Host {
       this.#adopted.delete(id);
     } else if (header.type === "stopping") {
       this.#instances.get(BigInt(header.instance))?.activity.noteStopping();
+    } else if (header.type === "undo") {
+      directLate(header);
     } else if (header.type === "adopt") {
       const adopted = this.#adopted.get(id) ?? [];
       adopted.push([header, payload]);

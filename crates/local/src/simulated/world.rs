@@ -254,7 +254,7 @@ impl World {
             }
             Effect::Write(process, mut frame) => {
                 self.resolve(&mut frame);
-                if self.instances.insert(frame.instance, process).is_none() {
+                if frame.instance.0 != 0 && self.instances.insert(frame.instance, process).is_none() {
                     let app = self.processes.get(&process).map_or("", String::as_str);
                     out.notice(&Notice::Launched { instance: frame.instance.0, app });
                 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import inspect
+import json
 from collections.abc import Awaitable, Callable
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
@@ -21,6 +22,7 @@ from ..transport.places import Place
 from . import current_attempt, mutations, previews, shutdown
 from .breakpoints import stops
 from .call import Call
+from .misses import Cause, Lookup, Miss, cause_of
 from .stragglers import Straggler
 
 if TYPE_CHECKING:
@@ -86,6 +88,7 @@ class Attempt:
         self.task: asyncio.Task[Any] | None = None
         self._phase: Phase = "new"
         self._looks_up = False
+        self._found_nothing = False
         self._deadline: float | None = None
         self._span: Span | None = None
         self._straggler: Straggler | None = None
@@ -103,9 +106,9 @@ class Attempt:
             self._context = call.context.copy()
             self._context.run(self._enter_hooks)
         if timed_out:
-            self._fail(call.timeout_error(), is_cut_short=True)
+            self._fail(call.timeout_error(), "timed_out")
         elif (function := call.unknown if in_doubt else call.function) is None:
-            self._complete("unknown", ("", ()), call.unknown_error())
+            self._complete(self._miss("interrupted"), ("", ()), call.unknown_error())
         else:
             self._phase, self._looks_up = "running", in_doubt
             self._attempts.open.add(self)
@@ -133,11 +136,11 @@ class Attempt:
         """Lets the code run for `grace` more seconds at most."""
         if self._phase in _OPEN:
             error = OutcomeUnknown(f"step `{self.call.name}` was interrupted because the session is stopping")
-            self._set_timer(grace, partial(self._give_up, error))
+            self._set_timer(grace, partial(self._give_up, error, "interrupted"))
 
     def outlive_round(self) -> None:
         """The runtime has ended the role's round. With a compensation, the code runs on, and a success is undone."""
-        if self.call.compensation is None:
+        if self.call.compensation is None or self.call.settles:
             return
         if self._phase == "succeeded":
             # The outcome may have crossed `abort`, and then no later instance adopts it.
@@ -149,15 +152,10 @@ class Attempt:
             self._close("closed")
             self._report(None)
 
-    def for_undo(self, has_failed: bool) -> Attempt:
-        """Returns the identity under which the compensation of a late success runs.
-
-        A step that has failed may run again and need another compensation. Any other may be recorded after all, and
-        then its ordinary compensation repeats this one.
-        """
-        key = f"undo/{self.call.key}/late" if has_failed else f"undo/{self.call.key}"
+    def for_undo(self, key: str, execution: str) -> Attempt:
+        """Returns the identity under which the compensation of a late success runs."""
         call = Call(self.call.run, key, f"compensate {self.call.name}", self.call.function)
-        call.execution = self.call.execution
+        call.execution = execution
         return Attempt(self._attempts, call, self.number, 0)
 
     def _enter_hooks(self) -> None:
@@ -287,7 +285,7 @@ class Attempt:
             self.task.cancel()
         self._set_timer(self._overdue_limit(), lambda: self._give_up(error, may_retry=self._may_overlap()))
 
-    def _give_up(self, error: Exception, may_retry: bool = True) -> None:
+    def _give_up(self, error: Exception, cause: Cause = "timed_out", may_retry: bool = True) -> None:
         """Ends the attempt, although its code has not ended."""
         if self.task is not None and self._phase == "running":
             self.task.cancel()
@@ -295,9 +293,9 @@ class Attempt:
             self._attempts.report_running()
         elif self.call.limit_field:
             self._attempts.report_running(self)
-        if not self._looks_up:
+        if not (self._looks_up or self.call.settles):
             self._straggler = self._straggle(has_failed=True)
-        self._fail(error, is_cut_short=True, may_retry=may_retry)
+        self._fail(error, cause, may_retry)
 
     def _finish(self, value: Any, error: BaseException | None) -> None:
         """Takes what the code returned or raised."""
@@ -347,19 +345,19 @@ class Attempt:
                 straggler.end(value, error)
         elif error is None:
             self._succeed(value)
-        elif self.call.settles and (isinstance(error, NotExecuted) if self._looks_up else terminal_error(error)):
-            self._complete("error", failures.encode(error, False), error)
+        elif self.call.settles and self._looks_up and isinstance(error, NotExecuted):
+            self._complete(Miss("raised", "empty", False), failures.encode(error, False), error)
         elif self._looks_up and isinstance(error, NotExecuted) and not self.call.run.link.is_aborted:
             while self._timers:
                 self._timers.pop().cancel()
-            self.task, self._looks_up = None, False
+            self.task, self._looks_up, self._found_nothing = None, False, True
             if self.grant is not None:
                 self.grant.note_repeat()
             self._invoke(self.call.function)
         elif self._phase == "overdue":
-            self._fail(self.call.timeout_error(), is_cut_short=True)
+            self._fail(self.call.timeout_error(), "timed_out")
         else:
-            self._fail(error, is_cut_short=False)
+            self._fail(error, cause_of(error))
 
     def _check_deadline(self) -> None:
         if self._time_left() >= 0:
@@ -379,25 +377,26 @@ class Attempt:
             encoded = codecs.check_size(exact.encode(value if call.compensates is None else None), "it")
         except PayloadError as refusal:
             error = type(refusal)(f"the result of step `{call.name}` cannot be saved: {refusal}")
-            is_unknown = self._looks_up or call.settles
-            self._complete("unknown" if is_unknown else "error", failures.encode(error, False), error)
+            self._complete(self._miss("unstorable"), failures.encode(error, False), error)
         else:
             self._value = value
-            self._complete("ok", encoded, None)
+            self._complete(None, encoded, None)
 
-    def _fail(self, error: BaseException, is_cut_short: bool, may_retry: bool = True) -> None:
-        """`is_cut_short` means that the function did not get to report whether it took effect."""
+    def _fail(self, error: BaseException, cause: Cause, may_retry: bool = True) -> None:
         error, retry = self._decide(error)
-        is_unknown = self.call.unknown is not None and not self.call.idempotent and (self._looks_up or is_cut_short)
-        is_unknown |= bool(self.call.settles)
+        retry = bool(retry and may_retry)
         if self._looks_up and terminal_error(error) is None:
-            cause = error
+            reason = error
             error = OutcomeUnknown(
-                f"step `{self.call.name}` may have taken effect, and its lookup failed with {summary(cause)}; "
+                f"step `{self.call.name}` may have taken effect, and its lookup failed with {summary(reason)}; "
                 "a lookup raises `rekindle.NotExecuted` if the effect did not happen"
             )
-            error.__cause__ = cause
-        self._complete("unknown" if is_unknown else "error", failures.encode(error, retry and may_retry), error)
+            error.__cause__ = reason
+        self._complete(self._miss(cause, retry), failures.encode(error, retry), error)
+
+    def _miss(self, cause: Cause, retry: bool = False) -> Miss:
+        lookup: Lookup = "failed" if self._looks_up else "empty" if self._found_nothing else "unused"
+        return Miss(cause, None if self.call.unknown is None else lookup, retry)
 
     def _decide(self, error: BaseException) -> tuple[BaseException, bool]:
         """Returns the error to record, and whether the policy allows another attempt."""
@@ -413,8 +412,9 @@ class Attempt:
         while self._timers:
             self._timers.pop().cancel()
 
-    def _complete(self, outcome: str, encoded: Encoded, error: BaseException | None) -> None:
+    def _complete(self, miss: Miss | None, encoded: Encoded, error: BaseException | None) -> None:
         call, run = self.call, self.call.run
+        outcome = "ok" if miss is None else miss.released_outcome(call)
         if error is not None:
             error = previews.failure(call.function, error)
         if run.span is not None and self._span is not None:
@@ -442,6 +442,8 @@ class Attempt:
         line = "" if error is None else f',"error":{quote(summary(error))}'
         if error is None and (preview := previews.outcome(call.function, self._value, encoded[0] in ("", codecs.JSON))):
             line = f',"preview":{quote(preview)}'
+        if miss is not None:
+            line += f',"failure":{json.dumps(miss._asdict())}'
         fields = f'"request":{self.request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}'
         if error is not None or self._observation is not None:
             # The parts may be views of objects that a hook can reach.

@@ -3,24 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import inspect
+import itertools
 import json
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ...errors import Aborted, summary
+from ... import codecs
+from ...codecs import Encoded, exact
+from ...errors import Aborted, PayloadError, summary
+from ..transport import Header
 from . import current_attempt
 
 if TYPE_CHECKING:
     from .attempt import Attempt
 
-_COMPENSATION_DELAYS = (0, 0.1, 0.5, 2)
+_RELEASED_DELAYS = (0, 0.1, 0.5, 2)
+_ANSWER_SECONDS = 600
+"""An agent that takes longer is lost, and the session's next agent decides."""
+
+_ids = itertools.count(1)
+_awaited: dict[int, asyncio.Future[Header]] = {}
 
 
 class Straggler:
-    """Reports and compensates a late success. It is not in the journal, because a crash ends it too."""
+    """Reports a late success, and compensates it if the agent asks for that."""
 
     def __init__(self, attempt: Attempt, unsettled: set[Straggler], limit: float, has_failed: bool) -> None:
         """`has_failed` is false if the runtime has ended the step's round instead."""
@@ -45,38 +55,66 @@ class Straggler:
             run.link.warn(f"{text}: its effect has happened, and its result is discarded")
             self._settle()
             return
-        run.link.warn(f"{text}; its compensation runs now")
+        run.link.warn(text)
         undo = call.compensation.bind(value)
         if run.resources.mocks is not None:
             undo = run.resources.mocks.replace(call, undo)
-        self._task = asyncio.Task(self._compensate(undo), loop=run.loop)
+        is_directed = "reference" in run.start.get("ledger", ())
+        self._task = asyncio.Task(self._follow_agent(undo, value) if is_directed else self._act_alone(undo), loop=run.loop)
+        self._task.add_done_callback(lambda _: self._settle())
 
-    async def _compensate(self, undo: Callable[[], Any]) -> None:
+    async def _follow_agent(self, undo: Callable[[], Any], value: Any) -> None:
+        call, id = self.call, next(_ids)
+        self._report(id, value)
+        while "after_ms" in (answer := await _answer(id)):
+            error = await self._try(undo, answer["after_ms"] / 1000, call.origin or call.key, answer["execution"])
+            call.run.link.write(json.dumps({"type": "undid", "id": id, "error": error}), always=True)
+            if error is None:
+                return
+
+    def _report(self, id: int, value: Any) -> None:
         call, run = self.call, self.call.run
-        current_attempt.set(self._attempt.for_undo(self._has_failed))
-        failure: Exception | None = None
-        for delay in _COMPENSATION_DELAYS:
-            await asyncio.sleep(delay)
-            try:
-                await self._call(undo)
-            except Aborted:
-                break
-            except Exception as error:
-                failure = error
-            else:
-                # The step gets a new idempotency key, in case it runs again. Even an aborted instance reports that.
-                text = f"step `{call.name}` was compensated"
-                header = {"type": "log", "level": "info", "text": text}
-                if run.has_ledger:
-                    run.link.write(json.dumps({"type": "undone", "key": call.key}), always=True)
-                else:
-                    header["undone"] = call.key
+        assert call.compensation is not None
+        encoded: Encoded = ("", ())
+        # Without a description, only this process can compensate it.
+        with contextlib.suppress(PayloadError):
+            encoded = call.compensation.describe(run, codecs.check_size(exact.encode(value), "it"))
+        header = {
+            "type": "late",
+            "id": id,
+            "reference": run.start["ledger"]["reference"],
+            "role": run.start["role"],
+            "key": call.key,
+            "name": call.name,
+            "attempt": self._attempt.number,
+            "origin": call.origin,
+            "execution": call.execution,
+            "idempotent": bool(call.idempotent),
+            "has_lookup": call.unknown is not None,
+            "abandoned": not self._has_failed,
+            "content_type": encoded[0],
+        }
+        run.link.write(json.dumps(header), encoded[1], always=True)
+
+    async def _act_alone(self, undo: Callable[[], Any]) -> None:
+        """Below feature level 8, the agent only learns that the step needs a new idempotency key."""
+        call, run = self.call, self.call.run
+        for delay in _RELEASED_DELAYS:
+            if (error := await self._try(undo, delay, call.key + "/late" * self._has_failed, call.execution)) is None:
+                header = {"type": "log", "level": "info", "text": f"step `{call.name}` was compensated", "undone": call.key}
                 run.link.write(json.dumps(header), always=True)
-                break
-        else:
-            assert failure is not None
-            run.link.warn(f"the late effect of step `{call.name}` remains: its compensation raised {summary(failure)}")
-        self._settle()
+                return
+        run.link.warn(f"the late effect of step `{call.name}` remains: its compensation raised {error}")
+
+    async def _try(self, undo: Callable[[], Any], delay: float, key: str, execution: str) -> str | None:
+        """Returns the error of the compensation."""
+        await asyncio.sleep(delay)
+        current_attempt.set(self._attempt.for_undo(f"undo/{key}", execution))
+        try:
+            await self._call(undo)
+        except (Exception, Aborted, asyncio.CancelledError) as error:
+            return summary(error)
+        return None
 
     async def _call(self, undo: Callable[[], Any]) -> None:
         run, lease = self.call.run, self.call.run.resources.lease
@@ -91,6 +129,21 @@ class Straggler:
             self.settled.set_result(None)
             self._unsettled.discard(self)
             self.call.run.link.note_activity()
+
+
+async def _answer(id: int) -> Header:
+    answer = _awaited[id] = asyncio.get_running_loop().create_future()
+    try:
+        await asyncio.wait([answer], timeout=_ANSWER_SECONDS)
+    finally:
+        del _awaited[id]
+    return answer.result() if answer.done() else {}
+
+
+def direct(header: Header) -> None:
+    """Handles `undo`."""
+    if (answer := _awaited.get(header["id"])) is not None and not answer.done():
+        answer.set_result(header)
 
 
 async def wait(stragglers: set[Straggler], has_crashed: bool) -> None:

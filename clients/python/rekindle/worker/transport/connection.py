@@ -243,7 +243,7 @@ class Connection:
                 body[: self._large_filled] = memoryview(data)[body_start:]
                 start = available
                 break
-            if instance or header["type"] in ("stopping", "fetched", "part"):
+            if instance or header["type"] in ("stopping", "undo", "fetched", "part"):
                 self._receive(instance, header, data[body_start:end])
             else:
                 self._receive_own(header)

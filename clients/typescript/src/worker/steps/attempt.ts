@@ -15,7 +15,7 @@ import { StepTimeout, TerminalError } from "../../errors.js";
 import type { Recorder } from "../replay/recorder.js";
 import { lineOf } from "../../source/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
-import type { Outcome, RunFrame } from "../transport/frames.js";
+import type { Miss, RunFrame } from "../transport/frames.js";
 import type { Grant } from "../transport/grant.js";
 import type { Place } from "../transport/places.js";
 import type { Activity, Running } from "./activity.js";
@@ -23,6 +23,8 @@ import { watchCaptures } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
 import { attempts } from "./declarations.js";
 import type { Effect } from "./environment.js";
+import { reportLate } from "./late.js";
+import { causeOf, releasedOutcome } from "./misses.js";
 import { Observation } from "./observation.js";
 import type { StepPlan } from "./plan.js";
 import { preview } from "./previews.js";
@@ -47,6 +49,7 @@ export class RunningAttempt implements Running {
   readonly #timers: (() => void)[] = [];
   /** The lookup has not answered yet, so the effect may have happened. */
   #isLookingUp = false;
+  #foundNothing = false;
   #timeout: StepTimeout | undefined;
   /** The runtime has ended the role's round, so no outcome is recorded. */
   #isAbandoned = false;
@@ -98,7 +101,7 @@ export class RunningAttempt implements Running {
     instance.activity.add(this);
     this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.shownNumber));
     if (this.#isLookingUp && plan.unknown === undefined) {
-      this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
+      this.#finish(() => this.#complete(this.#miss("interrupted"), NO_VALUE, summary(unknownError(plan))));
       return this.#free();
     }
     const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
@@ -136,7 +139,7 @@ export class RunningAttempt implements Running {
     const interrupt = (): void => {
       const error = new OutcomeUnknown(`step \`${this.plan.name}\` was interrupted because the session is stopping`);
       this.instance.activity.reportStragglers();
-      this.#finish(() => this.#complete("unknown", NO_VALUE, summary(error)));
+      this.#finish(() => this.#complete(this.#miss("interrupted"), NO_VALUE, summary(error)));
       this.controller.abort(error);
     };
     this.#timers.push(after(ms, interrupt));
@@ -145,9 +148,8 @@ export class RunningAttempt implements Running {
   /** The role will never get the outcome. One that was reported may have crossed `abort`, so it counts as late too. */
   abandon(): void {
     this.#isAbandoned = true;
-    if (this.#success === undefined || this.plan.compensate === undefined) return;
-    const ending = this.#undo(this.#success[0]);
-    this.instance.environment.track?.(ending);
+    if (this.#success === undefined || this.plan.compensate === undefined || this.plan.settles !== undefined) return;
+    this.#succeededLate(this.#success[0]);
   }
 
   /** No code of the attempt runs any more. */
@@ -174,6 +176,7 @@ export class RunningAttempt implements Running {
         if (!(error instanceof NotExecuted) || this.controller.signal.aborted || plan.settles !== undefined) throw error;
       }
       this.#isLookingUp = false;
+      this.#foundNothing = true;
       this.grant?.noteRepeat();
     }
     const { turns } = instance.gate;
@@ -197,9 +200,8 @@ export class RunningAttempt implements Running {
     return this.identity.key ?? this.plan.key;
   }
 
-  #argument(key = this.#key, controller = this.controller): Attempt {
+  #argument(key = this.#key, controller = this.controller, execution = this.identity.execution): Attempt {
     const { instance } = this;
-    const { execution } = this.identity;
     return {
       attempt: this.shownNumber,
       get idempotencyKey() {
@@ -259,38 +261,74 @@ export class RunningAttempt implements Running {
     return this.instance.environment.isDraining?.() === true && (isRepeatable || diedOfSignal(error));
   }
 
-  async #succeeded(value: unknown): Promise<void> {
+  #succeeded(value: unknown): void {
     if (this.instance.activity.has(this)) {
       if (this.#timeout !== undefined) this.#warn("succeeded after its timeout, so it is not retried");
       return this.#finish(() => this.#returned(value));
     }
     // The agent settles the step again, and then compensates it.
     if (this.plan.settles !== undefined) return;
-    if (this.#isAbandoned || (this.#timeout !== undefined && !this.#isLookingUp)) await this.#undo(value);
+    if (this.#isAbandoned || (this.#timeout !== undefined && !this.#isLookingUp)) this.#succeededLate(value);
   }
 
-  /** Compensates a success that the role does not get. */
-  async #undo(value: unknown): Promise<void> {
+  /** Handles a success that the role does not get. */
+  #succeededLate(value: unknown): void {
+    const { instance, plan } = this;
+    const limit = this.#isAbandoned ? "round" : "timeout";
+    this.#warn(`still ran after its ${limit}, and has succeeded${plan.compensate ? "" : "; its effect stays"}`);
+    if (plan.compensate === undefined) return;
+    const release = this.#release;
+    this.#release = undefined;
+    const reference = instance.start.ledger?.reference;
+    void (reference === undefined ? this.#undoAlone(value) : this.#reportLate(reference, value)).finally(release);
+  }
+
+  #reportLate(reference: number, value: unknown): Promise<void> {
+    const { instance, plan, identity } = this;
+    let result = NO_VALUE;
+    try {
+      const { contentType, body } = checkSize(exact.encode(value), "it");
+      result = { contentType: contentType + this.#describeUndo(), body };
+    } catch {
+      // Only this process can compensate it.
+    }
+    const success = {
+      reference,
+      role: instance.start.role,
+      key: plan.key,
+      name: plan.name,
+      attempt: this.number,
+      origin: identity.key,
+      execution: identity.execution,
+      idempotent: plan.idempotent === true,
+      has_lookup: plan.unknown !== undefined,
+      abandoned: this.#isAbandoned,
+    };
+    return reportLate(instance.link, [success, result], (execution) => this.#undo(value, this.#key, execution));
+  }
+
+  /** Below feature level 8, the agent only learns that the step needs a new idempotency key. */
+  async #undoAlone(value: unknown): Promise<void> {
+    const { instance, plan } = this;
+    const error = await this.#undo(value, this.#key + (this.#isAbandoned ? "" : "/late"), this.identity.execution);
+    if (error !== undefined) return this.#warn(`could not be compensated: ${error}`);
+    const text = `step \`${plan.name}\` was compensated`;
+    const hasLedger = instance.start.ledger !== undefined;
+    if (hasLedger) instance.link.writeAlways({ type: "undone", key: plan.key });
+    instance.link.writeAlways({ type: "log", level: "info", text, undone: hasLedger ? undefined : plan.key });
+  }
+
+  /** Returns the error of the compensation. */
+  #undo(value: unknown, key: string, execution: string | undefined): Promise<string | undefined> {
     const { instance, plan } = this;
     const undo = plan.compensate;
-    const limit = this.#isAbandoned ? "round" : "timeout";
-    this.#warn(`still ran after its ${limit}, and has succeeded; ${undo ? "it is compensated now" : "its effect stays"}`);
-    if (undo === undefined) return;
+    const argument = this.#argument(`undo/${key}`, new AbortController(), execution);
+    const effect: Effect = { kind: "compensation", step: plan.name, undo, values: () => [value] };
+    const call = async (): Promise<unknown> => await this.#call(() => undo?.(value as never, argument), effect, argument);
     this.#isUndoing = true;
-    // A step that has failed may run again and need another compensation. Any other may be recorded after all, and then
-    // its ordinary compensation repeats this one.
-    const argument = this.#argument(`undo/${this.#key}${this.#isAbandoned ? "" : "/late"}`, new AbortController());
-    try {
-      const effect: Effect = { kind: "compensation", step: plan.name, undo, values: () => [value] };
-      await scope.run({ instance, attempt: this }, () => this.#call(() => undo(value as never, argument), effect, argument));
-      // This gives the step a new idempotency key, in case it runs again.
-      const text = `step \`${plan.name}\` was compensated`;
-      const hasLedger = instance.start.ledger !== undefined;
-      if (hasLedger) instance.link.writeAlways({ type: "undone", key: plan.key });
-      instance.link.writeAlways({ type: "log", level: "info", text, undone: hasLedger ? undefined : plan.key });
-    } catch (error) {
-      this.#warn(`could not be compensated after its ${limit}: ${summary(error)}`);
-    }
+    const ending = scope.run({ instance, attempt: this }, call).then(() => undefined, summary);
+    instance.environment.track?.(ending);
+    return ending;
   }
 
   #finish(conclude: () => void): void {
@@ -302,20 +340,21 @@ export class RunningAttempt implements Running {
 
   #returned(value: unknown): void {
     try {
-      this.#complete("ok", checkSize(exact.encode(value), "it"), undefined, value);
+      this.#complete(undefined, checkSize(exact.encode(value), "it"), undefined, value);
       this.#success = [value];
     } catch (error) {
       const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
       const problem = `the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`;
-      this.#fail(this.plan.settles === undefined ? "error" : "unknown", new type(problem), false);
+      this.#fail(this.#miss("unstorable"), new type(problem));
     }
   }
 
   #threw(thrown: unknown, mayRetry = true): void {
     const { plan } = this;
+    const cause = this.#timeout ? "timed_out" : causeOf(thrown);
     if (plan.settles !== undefined) {
-      const hadNoEffect = thrown instanceof (this.#isLookingUp ? NotExecuted : TerminalError);
-      return this.#fail(hadNoEffect ? "error" : "unknown", thrown, false);
+      this.#foundNothing = this.#isLookingUp && thrown instanceof NotExecuted;
+      return this.#fail(this.#miss(cause), thrown);
     }
     let [error, retry] = [thrown, false];
     try {
@@ -327,27 +366,31 @@ export class RunningAttempt implements Running {
       const problem = `the lookup of step \`${plan.name}\` failed, so its effect may have happened: ${summary(error)}`;
       error = new OutcomeUnknown(problem, { cause: error });
     }
-    // After a timeout the effect may have happened too, so a retry asks the lookup first.
-    const isInDoubt = this.#isLookingUp || (this.#timeout && plan.unknown !== undefined && !plan.idempotent);
-    this.#fail(isInDoubt ? "unknown" : "error", error, retry);
+    this.#fail(this.#miss(cause, Boolean(retry)), error);
   }
 
-  #fail(outcome: Outcome, error: unknown, retry: boolean): void {
+  #miss(cause: Miss["cause"], retry = false): Miss {
+    const lookup = this.#foundNothing ? "empty" : this.#isLookingUp ? "failed" : "unused";
+    return { cause, lookup: this.plan.unknown && lookup, retry };
+  }
+
+  #fail(miss: Miss, error: unknown): void {
     if (!(this.controller.signal.reason instanceof CancelledError)) {
       this.#observation?.ending.reject(error);
       if (IS_DEV) process.stderr.write(`step \`${this.plan.name}\` threw ${traceback(error)}\n`);
     }
-    this.#complete(outcome, failures.encode(error, retry, this.instance.app.errors), summary(error));
+    this.#complete(miss, failures.encode(error, miss.retry, this.instance.app.errors), summary(error));
   }
 
-  #complete(outcome: Outcome, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {
+  #complete(failure: Miss | undefined, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {
+    const outcome = failure ? releasedOutcome(failure, this.plan) : "ok";
     this.#span?.end(outcome, error);
     const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
     if (variable !== undefined) this.instance.link.log("warning", describeChange(this.plan, variable));
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 64) : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
     const shown = value === undefined || payload.contentType === JSON_TYPE ? undefined : preview([value]);
-    (this.grant ?? this.instance.link).write({ type: "complete", request: this.request, outcome, error, preview: shown }, payload);
+    (this.grant ?? this.instance.link).write({ type: "complete", request: this.request, outcome, error, preview: shown, failure }, payload);
   }
 
   #describeUndo(): string {

@@ -106,6 +106,8 @@ export interface Start {
     extended?: boolean;
     nondeterministic?: boolean;
     matching?: Matching;
+    /** Identifies the session in `late`. */
+    reference?: number;
   };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
@@ -191,6 +193,7 @@ export type ToWorker =
   | { type: "due"; stop?: boolean }
   | { type: "abort"; abandoned?: boolean; stopping?: boolean }
   | { type: "stopping"; instance: number }
+  | UndoFrame
   | { type: "restore" };
 
 /** The frames that the agent answers, without their `request`. */
@@ -228,7 +231,9 @@ export type FromWorker =
       signature?: Signature;
       flow?: { key: string; priority: number };
     }
-  | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string }
+  | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string; failure?: Miss }
+  | ({ type: "late"; id: number } & LateSuccess)
+  | { type: "undid"; id: number; error: string | undefined }
   | { type: "stream"; step: number | undefined }
   | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
   | { type: "skipped"; request: number; next: number }
@@ -260,3 +265,31 @@ export type ChildNews = ChildFrame & { payload: Payload };
 
 /** The outcome of a step that the role does not replay. */
 export type Adopted = readonly [AdoptFrame, Payload];
+
+/** How an attempt has ended without a result. */
+export interface Miss {
+  cause: "raised" | "terminal" | "unsure" | "timed_out" | "unstorable" | "interrupted";
+  lookup: "unused" | "failed" | "empty" | undefined;
+  retry: boolean;
+}
+
+export interface LateSuccess {
+  reference: number;
+  role: string;
+  key: string;
+  name: string;
+  attempt: number;
+  origin: string | undefined;
+  execution: string | undefined;
+  idempotent: boolean;
+  has_lookup: boolean;
+  abandoned: boolean;
+}
+
+export interface UndoFrame {
+  type: "undo";
+  id: number;
+  /** Absent if the worker has to forget the success. */
+  after_ms?: number;
+  execution: string;
+}

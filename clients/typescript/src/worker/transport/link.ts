@@ -39,8 +39,8 @@ export class Link {
   }
 
   /** Sends a frame that the agent accepts even from an aborted instance. */
-  writeAlways(header: FromWorker): void {
-    this.holdback.write(header, undefined);
+  writeAlways(header: FromWorker, payload?: Payload): void {
+    this.holdback.write(header, payload);
   }
 
   /** Adds a line to the session's log, or to the agent's if the instance has ended. */

@@ -1,0 +1,35 @@
+"""The facts about an attempt without a result. The agent concludes from them whether it has failed or is in doubt."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from ...errors import OutcomeUnknown, terminal_error
+from .call import Call
+
+Cause = Literal["raised", "terminal", "unsure", "timed_out", "unstorable", "interrupted"]
+Lookup = Literal["unused", "failed", "empty"]
+
+
+class Miss(NamedTuple):
+    """The `failure` of a `complete` frame."""
+
+    cause: Cause
+    lookup: Lookup | None
+    retry: bool
+
+    def released_outcome(self, call: Call) -> str:
+        """The `outcome` of that frame, for the agents of releases that ignore `failure`."""
+        if call.settles:
+            is_unknown = self.lookup != "empty" and (self.cause != "terminal" or self.lookup == "failed")
+        else:
+            awaits_lookup = self.cause == "timed_out" and self.lookup is not None and not call.idempotent
+            is_unknown = self.cause == "interrupted" or self.lookup == "failed" or awaits_lookup
+        return "unknown" if is_unknown else "error"
+
+
+def cause_of(error: BaseException) -> Cause:
+    """Classifies what the code of a step has raised."""
+    if isinstance(error, OutcomeUnknown):
+        return "unsure"
+    return "raised" if terminal_error(error) is None else "terminal"

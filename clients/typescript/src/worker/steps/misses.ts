@@ -1,0 +1,17 @@
+/** The facts about an attempt without a result. The agent concludes from them whether it has failed or is in doubt. */
+
+import { OutcomeUnknown, TerminalError } from "../../errors.js";
+import type { Miss, Outcome } from "../transport/frames.js";
+import type { StepPlan } from "./plan.js";
+
+export function causeOf(thrown: unknown): Miss["cause"] {
+  if (thrown instanceof OutcomeUnknown) return "unsure";
+  return thrown instanceof TerminalError ? "terminal" : "raised";
+}
+
+/** The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`. */
+export function releasedOutcome({ cause, lookup }: Miss, plan: StepPlan): Outcome {
+  if (lookup === "failed" || cause === "interrupted") return "unknown";
+  if (plan.settles !== undefined) return lookup === "empty" || cause === "terminal" ? "error" : "unknown";
+  return cause === "timed_out" && lookup !== undefined && !plan.idempotent ? "unknown" : "error";
+}
