@@ -6,7 +6,7 @@ import { App, type Attempt, type Context, NotExecuted, TerminalError } from "rek
 
 import { Job } from "./job.js";
 
-export const app = new App("faults-typescript", { protocol: "faults.scr", maxRestarts: 3 });
+export const app = new App("faults-typescript", { protocol: "faults.scr", maxRestarts: 3, takeover: "1s" });
 
 async function main(ctx: Context, job: Job): Promise<unknown> {
   const result = await scenarios[job.scenario]?.(ctx, job);

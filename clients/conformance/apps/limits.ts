@@ -4,7 +4,7 @@ import { App, type Attempt, type Context } from "rekindle";
 
 import { Job } from "./job.js";
 
-export const app = new App("limits-typescript", { protocol: "limits.scr", maxConcurrentPerKey: 1, evictAfter: 100 });
+export const app = new App("limits-typescript", { protocol: "limits.scr", maxConcurrentPerKey: 1, evictAfter: 100, takeover: "1s" });
 app.limit("provider", { rate: "100/s", concurrent: 1 });
 
 async function charge(job: Job, { signal }: Attempt): Promise<void> {

@@ -13,7 +13,7 @@ from rekindle import Context
 Scenario = Callable[[Context, Job], Awaitable[Any]]
 SCENARIOS: dict[str, Scenario] = {}
 
-app = rekindle.App("scenarios-python", protocol="scenarios.scr", evict_after=0.1, max_restarts=3, cancel_grace=0.05)
+app = rekindle.App("scenarios-python", "scenarios.scr", evict_after=0.1, max_restarts=3, cancel_grace=0.05, takeover=1)
 
 
 @app.role("main", checkpoint_every=3)

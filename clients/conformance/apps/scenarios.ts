@@ -12,6 +12,7 @@ export const app = new App("scenarios-typescript", {
   errors: [ConnectionError],
   evictAfter: 100,
   maxRestarts: 3,
+  takeover: "1s",
 });
 
 async function main(ctx: Context, job: Job): Promise<unknown> {

@@ -28,6 +28,7 @@ class Peer:
     def __init__(self, stream, greeting, drains):
         self.stream, self.frames = stream, queue.Queue()
         self.answers = {"attach": greeting} | ({"drain": DRAINED} if drains else {})
+        self.is_greeted = threading.Event()
         threading.Thread(target=self._read, daemon=True).start()
 
     def _read(self):
@@ -37,6 +38,7 @@ class Peer:
                 header = json.loads(file.read(header_bytes)) | {"body": file.read(body_bytes)}
                 if header["type"] in self.answers:
                     self.send(0, **self.answers[header["type"]])
+                self.is_greeted.set()
                 self.frames.put(header)
         self.frames.put({"type": "closed"})
 
@@ -92,7 +94,9 @@ class Scripted:
                 self.peers.put(Peer(stream, self.refusal or attached, self.drains))
 
     def peer(self):
-        return self.peers.get(timeout=TIMEOUT)
+        peer = self.peers.get(timeout=TIMEOUT)
+        assert peer.is_greeted.wait(TIMEOUT)
+        return peer
 
     def reconnect(self, peer):
         peer.stream.shutdown(socket.SHUT_RDWR)
