@@ -15,6 +15,7 @@ use rekindle_statemachine::apps::trace::TraceContext;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::draws::{Drawn, UuidInfo};
 use crate::grants::{Reclaimed, Tenure};
 use crate::machine::Machine;
 use crate::matching::MatchingInfo;
@@ -386,6 +387,7 @@ pub enum FromWorker {
     Unread {
         signal: u64,
     },
+    Drawn(Drawn),
     /// A fact for the role's later instances. The first value of a key stays.
     Memo {
         key: String,
@@ -523,6 +525,9 @@ pub struct CallInfo {
     /// The call in a form that an instance can settle without the role. One that exceeds [`INTENT_BYTES`] is ignored.
     #[serde(skip_serializing_if = "is_default")]
     pub intent: String,
+    /// The role is a member of a family, and can run the step under the key of another member.
+    #[serde(skip_serializing_if = "is_default")]
+    pub portable: bool,
     /// The callback tokens in the request.
     #[serde(skip_serializing_if = "is_default")]
     pub tokens: Vec<String>,
@@ -557,6 +562,8 @@ pub struct LedgerInfo {
     pub settle: Option<Settle>,
     #[serde(skip_serializing_if = "is_default")]
     pub fork: Option<ForkInfo>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub uuids: UuidInfo,
     /// Set from feature level 8 on.
     #[serde(skip_serializing_if = "is_default")]
     pub matching: Option<MatchingInfo>,

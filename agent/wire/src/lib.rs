@@ -1,5 +1,6 @@
 //! The formats in which an agent talks to its workers, and the limits that both engines share. It has no I/O.
 
+pub mod draws;
 pub mod frames;
 pub mod grants;
 pub mod json_lines;

@@ -23,7 +23,7 @@ function find(input: unknown, effect: string): Receipt {
   return [input, effect];
 }
 
-const STEPS = {
+export const STEPS = {
   charge: step("charge", perform, { idempotent: true }),
   reserve: step("reserve", perform, { idempotent: true, compensate: undo }),
   book: step("book", perform, { lookup: find, compensate: undo }),

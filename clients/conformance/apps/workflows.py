@@ -5,6 +5,7 @@ import os
 from pathlib import Path
 
 import edits
+import keys
 import ledger
 
 import rekindle
@@ -14,6 +15,7 @@ app.workflow(name="reporting", deterministic=False, checkpoint_every=1000, claim
 app.workflow(name="pausing", deterministic=False, on_orphan="pause", claim_timeout=600)(ledger.play)
 app.workflow(name="edited")(edits.play)
 app.workflow(name="strict", on_change="pause")(edits.play)
+keys.declare(app)
 
 
 @rekindle.step(idempotent=True)

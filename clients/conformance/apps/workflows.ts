@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { App, step } from "rekindle";
 
 import * as edits from "./edits.js";
+import * as keys from "./keys.js";
 import { play, undo } from "./ledger.js";
 
 export const app = new App("workflows-typescript", { evictAfter: 100 });
@@ -16,6 +17,7 @@ app.workflow("pausing", play, { deterministic: false, onOrphan: "pause", claimTi
 app.workflow("edited", edits.play);
 app.workflow("strict", edits.play, { onChange: "pause" });
 app.workflow("unguarded", edits.unguarded, { checkpointEvery: 1 });
+keys.declare(app);
 
 function integer(value: unknown): number {
   if (Number.isInteger(value)) return value as number;

@@ -13,8 +13,8 @@ from .errors import AppError, UsageError, printable
 
 READONLY = "__rekindle_readonly__"
 """Marks a step as read-only. `Context.step` passes the keyword `readonly` on to the function."""
-OPTIONAL = "optional"
-"""The value of `READONLY` for a step that an earlier release did not record. In such a replay, it returns None."""
+OPTIONAL = "__rekindle_optional__"
+"""Marks a read-only step that an earlier release did not record. In such a replay, it returns None."""
 UNTRACKED = "__rekindle_untracked__"
 """Marks a step that promises not to change its arguments."""
 VARIES = "__rekindle_varies__"

@@ -319,7 +319,11 @@ impl Context {
     /// Inside a step or a spawned task.
     #[track_caller]
     pub fn uuid(&self) -> String {
-        progress::uuid(self.draw("uuid", Site { location: Location::caller(), is_held: false }))
+        let start = &self.instance.start;
+        let own = &mut *self.instance.state_for("uuid").unwrap_or_else(|error| panic!("{error}"));
+        let number = own.requests.progress.draw(Site { location: Location::caller(), is_held: false });
+        let renewal = own.uuids.draw(number, start, &mut own.requests, &own.lineage);
+        progress::uuid(progress::derive(start, &format!("draw/{number}{renewal}")))
     }
 
     /// Whether to take the new branch of a change to the code. It is false while the role repeats what it did before the change, and
@@ -479,6 +483,7 @@ impl Context {
         let is_unchanged = has_suspect && state.encode().ok() == self.restored;
         let own = &mut *self.instance.state();
         own.requests.pass_checkpoint();
+        own.uuids.pass_checkpoint(&own.requests);
         if let Some(warning) = own.setup.pass_checkpoint(&mut own.memos, is_unchanged) {
             self.instance.log("warning", &warning);
         }
@@ -504,8 +509,9 @@ impl Context {
         self.instance.answer(&mut receiving.answer).await
     }
 
-    fn draw(&self, call: &str, site: Site) -> u128 {
-        let draw = self.instance.state_for(call).unwrap_or_else(|error| panic!("{error}")).requests.progress.draw(site);
+    fn draw(&self, site: Site) -> u128 {
+        let draw =
+            self.instance.state_for("random").unwrap_or_else(|error| panic!("{error}")).requests.progress.draw(site);
         progress::derive(&self.instance.start, &format!("draw/{draw}"))
     }
 }
@@ -542,7 +548,7 @@ impl RngCore for Generator<'_> {
     }
 
     fn next_u64(&mut self) -> u64 {
-        self.0.draw("random", self.1) as u64
+        self.0.draw(self.1) as u64
     }
 
     fn fill_bytes(&mut self, bytes: &mut [u8]) {

@@ -83,6 +83,7 @@ pub(crate) struct Ledger {
     pub(crate) callbacks: BTreeMap<String, String>,
     pub(crate) settle: Option<Settle>,
     pub(crate) fork: Option<Fork>,
+    pub(crate) uuids: UuidInfo,
     nondeterministic: bool,
     /// Set from feature level 8 on.
     matching: Option<Matching>,
@@ -95,6 +96,14 @@ pub(crate) struct Matching {
     /// The journal has steps without a signature.
     pub(crate) unsigned: bool,
     pub(crate) recorded: Option<Recorded>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct UuidInfo {
+    /// From each of these numbers on, that execution becomes part of the values.
+    pub(crate) renewals: Vec<(u64, String)>,
+    /// A fork's own UUIDs begin past its line, and above this number.
+    pub(crate) borrowed: Option<u64>,
 }
 
 /// What a replay has to repeat.
@@ -196,11 +205,13 @@ pub(crate) struct CallInfo {
 
 /// What the ledger records of a step.
 #[derive(Clone, Debug, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
 pub(crate) struct LedgerCall {
     pub(crate) request: String,
     pub(crate) opaque: bool,
     pub(crate) readonly: bool,
     pub(crate) unordered: bool,
+    pub(crate) portable: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) tokens: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -467,6 +478,11 @@ pub(crate) enum ToAgent {
     /// The late success of this step is compensated.
     Undone {
         key: String,
+    },
+    Drawn {
+        number: u64,
+        saved: bool,
+        forked: bool,
     },
     Memo {
         key: String,

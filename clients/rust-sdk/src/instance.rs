@@ -18,6 +18,7 @@ pub(crate) mod progress;
 pub(crate) mod prologue;
 mod requests;
 mod steps;
+mod uuids;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::Location;
@@ -41,6 +42,7 @@ use self::matching::setup::Setup;
 use self::matching::signatures::Signer;
 use self::requests::Requests;
 use self::steps::Steps;
+use self::uuids::Uuids;
 use crate::error::{Error, ErrorKind, shortened};
 use crate::frames::{ChildStatus, Frame, FromAgent, Port, RequestSignature, Run, Start, ToAgent};
 use crate::payload::Payload;
@@ -74,6 +76,7 @@ pub(crate) struct State {
     warnings: BTreeSet<String>,
     pub(crate) mailbox: Mailbox,
     pub(crate) lineage: Lineage,
+    pub(crate) uuids: Uuids,
     pub(crate) inbox: Inbox,
     /// The tokens of the open callbacks.
     pub(crate) callbacks: BTreeSet<String>,
@@ -117,6 +120,7 @@ impl Instance {
             warnings: BTreeSet::new(),
             mailbox: Mailbox::default(),
             lineage: Lineage::default(),
+            uuids: Uuids::default(),
             inbox: Inbox::default(),
             callbacks: BTreeSet::new(),
             closed_callbacks: Vec::new(),

@@ -7,7 +7,7 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Change;
-use rekindle_statemachine::apps::rollback::effects::{Call, Displaced, Moment};
+use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced, Moment};
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, LeftoverId};
 use rekindle_statemachine::ids::SessionId;
 
@@ -231,10 +231,22 @@ impl CallLog {
         let overtaken: BTreeSet<RoleId> =
             overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
         let has_happened = is_effect || (is_taken && !self.may_be_retried(id));
-        let keeps_report =
-            is_unverified || hides_difference || leftover.is_disturbed || self.is_overtaken(&request, leftover);
+        // The operator may have undone it.
+        let was_shown = env.has_matching && leftover.consent != Consent::NotAsked && !leftover.is_loose;
+        let can_take_over = request.can_take_over(leftover);
+        let keeps_report = is_unverified
+            || was_shown
+            || hides_difference
+            || leftover.is_disturbed
+            || self.is_overtaken(&request, leftover);
         let Request { role, key, call, .. } = request;
-        let mut call = if role == id.0 { continuation(call, &key, leftover, has_happened) } else { call };
+        let mut call = if role == id.0 {
+            continuation(call, &key, leftover, has_happened)
+        } else if can_take_over {
+            taken_over(call, env.network.role_name(id.0), leftover)
+        } else {
+            call
+        };
         call.is_reported = is_effect && (keeps_report || leftover.call.is_reported);
         if is_effect {
             call.moment = leftover.call.moment;
@@ -262,4 +274,13 @@ fn continuation(mut call: Call, key: &str, leftover: &Displaced, has_happened: b
         (call.rank, call.after) = (earlier.rank, earlier.after);
     }
     call
+}
+
+/// Gives a call the identity of the leftover of another `member`. Its place in the causal order is its own.
+fn taken_over(call: Call, member: &str, leftover: &Displaced) -> Call {
+    let earlier = &leftover.call;
+    let key = earlier.origin.as_ref().unwrap_or(&leftover.key);
+    let joined = earlier.joined.filter(|it| *it > 0).map(|it| format!("{it:016x}")).unwrap_or_default();
+    let origin = if key.starts_with('@') { key.clone() } else { format!("@{member}@{joined}@{key}") };
+    Call { origin: Some(origin), execution: earlier.execution.clone(), ..call }
 }

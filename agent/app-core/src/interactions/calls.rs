@@ -63,6 +63,8 @@ pub(crate) struct CallLog {
     pub(crate) is_accepting: bool,
     /// The roles whose instances may make the token of a withdrawn callback.
     pub(crate) stale_tokens: BTreeSet<RoleId>,
+    /// The members of pools that were rolled back, and whose steps are still running.
+    pub(crate) busy_members: BTreeSet<RoleId>,
     /// The number of step outcomes so far.
     outcomes: u64,
     /// The number of the last rewind that was requested.
@@ -103,7 +105,7 @@ impl CallLog {
                 }
             }
             Change::Call { call: Call { kind: Some(_), .. }, .. }
-            | Change::Ledger(Decision::Replay { note: ReplayNote::Memo { .. }, .. })
+            | Change::Ledger(Decision::Replay { note: ReplayNote::Memo { .. }, .. } | Decision::Draw { .. })
             | Change::Stage
             | Change::Commit
             | Change::Stable(_) => {}
@@ -139,14 +141,21 @@ impl CallLog {
 
     /// Applies a decision, and queues its record.
     pub(crate) fn decide(&mut self, decision: Decision, env: &Env, reporter: &mut Reporter) {
-        for Withdrawn { role, leftover, .. } in self.change(Change::Ledger(decision), reporter) {
-            self.retract_stream(role, &leftover, env, reporter);
+        self.withdraw_by(decision, env, reporter);
+    }
+
+    /// Like [`CallLog::decide`], and returns the leftovers that the decision withdraws.
+    pub(crate) fn withdraw_by(&mut self, decision: Decision, env: &Env, reporter: &mut Reporter) -> Vec<Withdrawn> {
+        let withdrawn = self.change(Change::Ledger(decision), reporter);
+        for Withdrawn { role, leftover, .. } in &withdrawn {
+            self.retract_stream(*role, leftover, env, reporter);
             if leftover.call.kind() == Kind::Callback {
-                self.stale_tokens.insert(role);
+                self.stale_tokens.insert(*role);
                 reporter.mark_choice();
                 reporter.flush();
             }
         }
+        withdrawn
     }
 
     /// Retracts the items that a leftover has streamed, unless a new step streams under its key.

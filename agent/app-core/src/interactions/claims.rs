@@ -98,6 +98,11 @@ impl Request {
         }
     }
 
+    /// Whether it can run under the key of this leftover of another member.
+    pub(super) fn can_take_over(&self, leftover: &Displaced) -> bool {
+        self.call.is_effect() && self.call.joined.and(leftover.call.joined).is_some()
+    }
+
     /// Whether running it might repeat this leftover's effect with other arguments, which always needs an operator's consent.
     pub(crate) fn may_repeat(&self, role: RoleId, leftover: &Displaced) -> bool {
         let is_in_its_place = self.key == leftover.key || self.compare(leftover) != Likeness::Different;
@@ -131,7 +136,9 @@ impl CallLog {
             return if is_contested() { Ruling::Contested(None) } else { Ruling::New };
         };
         let (id, class) = (id.clone(), leftover.class());
-        let is_elsewhere = id.0 != request.role && leftover.open.is_some();
+        let is_elsewhere = id.0 != request.role
+            && leftover.open.is_some()
+            && (self.busy_members.contains(&id.0) || !request.can_take_over(leftover));
         if class != Class::Inert
             && (self.is_early(leftover) || is_elsewhere || (leftover.is_owed() && self.is_overtaken(request, leftover)))
         {
@@ -272,6 +279,8 @@ impl CallLog {
                 || request.call.signature.is_some()
                 || *leftover.call.origin.as_ref().unwrap_or(&leftover.key) == request.key;
             !leftover.has_expired(round_of(&request.key)) && (has_its_key || self.has_answer(request, role, leftover))
+        } else if request.can_take_over(leftover) {
+            true
         } else {
             let is_current =
                 leftover.is_owed() || (leftover.class() == Class::ReadOnly && self.is_needed(role, leftover));

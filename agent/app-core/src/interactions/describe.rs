@@ -1,17 +1,18 @@
 //! Turns an instance's requests into the calls that the ledger records and compares.
 
-use rekindle_statemachine::apps::inbox::callback_name;
+use rekindle_statemachine::apps::inbox::{Note, callback_name};
 use rekindle_statemachine::apps::journal::{BACKOFF_KEY, ChildRequest};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::Kind;
+use rekindle_statemachine::apps::rollback::ledger::{Deadline, Kind};
 use rekindle_statemachine::apps::timeline::preview;
+use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::INTENT_BYTES;
 
 use super::instance::{Cause, Sleep, Step};
-use crate::journal::{Recorder, Track, digest, digests};
+use crate::journal::{Env, Recorder, Track, digest, digests};
 
 /// The maximum length of a call's arguments in the reason for a pause.
 const SHOWN_BYTES: usize = 256;
@@ -47,6 +48,7 @@ pub(super) fn step(track: &Track, step: &Step, execution: String) -> Call {
         signature: info.signature.clone(),
         hidden: info.hidden.clone().map(digest_of),
         is_opaque: info.opaque,
+        joined: info.portable.then_some(track.base().joined),
         is_unordered: info.unordered,
         is_readonly: info.readonly && !call.has_compensation,
         intent: if has_intent { info.intent.clone() } else { String::new() },
@@ -110,4 +112,12 @@ pub(super) fn sleep(
             }
         }
     }
+}
+
+/// The deadline of a wait with a timeout that begins now.
+pub(super) fn deadline(cause: &Cause, env: &Env) -> Option<Box<Deadline>> {
+    let Cause::Signal(note) = cause else { return None };
+    let Note::Listen { listener, timeout_ms: Some(ms) } = &**note else { return None };
+    let due = EntryTime(env.real_time().0.saturating_add(*ms));
+    env.has_matching.then(|| Box::new(Deadline { wait: listener.digest(*ms), due, is_fixed: false }))
 }

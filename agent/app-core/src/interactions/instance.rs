@@ -9,6 +9,7 @@ use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::shared::{Listed, Listing};
+use rekindle_wire::draws::Drawn;
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 
 use super::claims::Contests;
@@ -93,6 +94,7 @@ pub(crate) enum Action {
     },
     Output(Payload),
     Stream(Payload),
+    Draw(Drawn),
     /// `abandoned` are the timers that the role had stopped waiting for.
     Checkpoint {
         state: Payload,
@@ -134,6 +136,7 @@ impl Action {
                 | Action::Checkpoint { .. }
                 | Action::LocalCheckpoint(_)
                 | Action::Log { .. }
+                | Action::Draw(_)
                 | Action::Note(_)
                 | Action::Callback { .. }
         )
@@ -201,6 +204,8 @@ pub(crate) struct Listen {
     pub(super) is_withdrawn: bool,
     /// The role has saved its state together with the wait.
     pub(super) is_saved: bool,
+    /// The deadline that it has kept through a rollback, if that had passed when the role asked again.
+    pub(super) expired: Option<EntryTime>,
 }
 
 /// The event that ends a [`Sleep`].

@@ -5,6 +5,7 @@ mod admission;
 mod calls;
 pub(crate) mod claims;
 mod describe;
+mod draws;
 mod index;
 mod instance;
 mod level6;

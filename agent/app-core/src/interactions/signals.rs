@@ -11,6 +11,8 @@ use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_na
 use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::rollback::effects::Call;
+use rekindle_statemachine::apps::rollback::ledger::Kind;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Place;
 use rekindle_wire::frames::{FromWorker, ToWorker};
@@ -82,7 +84,10 @@ impl Inbox {
                 return false;
             };
             let (key, time) = (&instance.sleeps[wait].key, self.signals[at].time);
-            if self.fired.iter().any(|(role, timer)| *role == track.role && timer.key == *key && timer.time < time) {
+            let is_late = instance.sleeps[wait].listen.as_ref().and_then(|it| it.expired).is_some_and(|due| due < time);
+            if is_late
+                || self.fired.iter().any(|(role, timer)| *role == track.role && timer.key == *key && timer.time < time)
+            {
                 return false;
             }
             let signal = self.signals.remove(at);
@@ -116,7 +121,7 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
             let (type_name, about) = (excerpt(&type_name, limits::LABEL_BYTES), exclusive.then_some(body));
             let listener = Listener { key: key.clone(), name, type_name, about };
             let cause = Some(Cause::Signal(Box::new(Note::Listen { listener: listener.clone(), timeout_ms })));
-            let listen = Some(Box::new(Listen { listener, is_withdrawn: false, is_saved: saved }));
+            let listen = Some(Box::new(Listen { listener, is_withdrawn: false, is_saved: saved, expired: None }));
             instance.sleeps.push(Sleep { listen, signature, ..Sleep::new(request, key, cause) });
             return Ok(());
         }
@@ -182,6 +187,26 @@ pub(crate) fn report(role: RoleId, note: Box<Note>, is_live: bool, env: &Env, re
             reporter.mark_choice();
         }
         _ => reporter.push_soon(Record::Note { role, note }, env.now),
+    }
+}
+
+/// Records that the role rejects the delivery of a callback, which a rollback then need not report.
+pub(crate) fn note_rejection(track: &Track, note: &Note, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
+    let (Note::Reply { signal: number, reply: Err(_), .. }, true) = (note, env.has_matching && calls.has_callbacks)
+    else {
+        return;
+    };
+    let label = track.events().iter().rev().find_map(|event| match event {
+        Event::Signal(signal) if signal.number == *number => Some(&signal.label),
+        _ => None,
+    });
+    let mut own = calls.state.effects_of(track.role).into_iter().flat_map(|it| &it.calls);
+    let rejected = Some(*number);
+    if let Some((key, call)) =
+        own.find(|(_, it)| it.kind() == Kind::Callback && Some(&it.name) == label && it.rejected < rejected)
+    {
+        let (key, call) = (key.clone(), Call { rejected, ..call.clone() });
+        calls.record(track.role, &key, call, reporter);
     }
 }
 

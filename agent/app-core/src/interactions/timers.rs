@@ -61,6 +61,7 @@ pub(crate) fn admit(
         if let Some(cause) = &sleep.cause {
             let is_callback = calls.has_callbacks.then_some(|name: &str| calls.has_callback(name));
             let mut call = describe::sleep(track, sleep, cause, &reporter.timeline, is_callback);
+            call.deadline = describe::deadline(cause, env);
             match calls.call(role, &sleep.call) {
                 None => {
                     if calls.was_cut(role) {
@@ -98,6 +99,10 @@ pub(crate) fn admit(
             }
         }
         if let Some(call) = calls.call(role, &sleep.call) {
+            if let Some((listen, deadline)) = sleep.listen.as_mut().zip(call.deadline.as_ref()) {
+                listen.expired =
+                    Some(deadline.due).filter(|due| deadline.is_fixed && *due < env.real_time() && calls.was_cut(role));
+            }
             identify(sleep, call);
         }
     }

@@ -14,7 +14,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FromWorker, Restart, RestartKind, Settle, ToWorker};
 
 use super::role::{Compensation, backoff};
-use super::{Duty, Failure, Lifecycle, NEVER, Role, Slot, Stores, discrepancies};
+use super::{Duty, Failure, Lifecycle, NEVER, Role, Slot, Stores, discrepancies, losses};
 use crate::interactions::CallLog;
 use crate::journal::{Env, Recorder, Reporter, Track};
 
@@ -96,8 +96,9 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         return;
     }
     if env.has_ledger {
-        if !stores.calls.index().pending.is_empty() {
-            stores.calls.decide(Decision::Pivot, env, &mut stores.reporter);
+        if !stores.calls.index().pending.is_empty() || stores.calls.state.awaits_renewal() {
+            let withdrawn = stores.calls.withdraw_by(Decision::Pivot, env, &mut stores.reporter);
+            losses::note_callbacks(&withdrawn, true, env, stores);
             stores.reporter.mark_choice();
         }
         discrepancies::accept_decided(env, stores);

@@ -52,8 +52,10 @@ pub(crate) fn defer_step_failure(
     body: Bytes,
     now: EntryTime,
 ) -> Option<(FromWorker, Bytes)> {
-    role.outage_state.has_called_agent |=
-        !matches!(header, FromWorker::Log { .. } | FromWorker::Undone { .. } | FromWorker::Memo { .. });
+    role.outage_state.has_called_agent |= !matches!(
+        header,
+        FromWorker::Log { .. } | FromWorker::Undone { .. } | FromWorker::Memo { .. } | FromWorker::Drawn(_)
+    );
     if let FromWorker::Complete { request, outcome: Verdict::Error, .. } = header
         && !role.providers.is_empty()
         && role.instance.step(request).is_some_and(|step| !step.begin)

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::{Consent, Displaced};
 use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId, Standing};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
-use super::{Lifecycle, Role, Slot, Stores, coded_roles, stability};
+use super::{Lifecycle, Role, Slot, Stores, coded_roles, losses, stability};
 use crate::interactions::CallLog;
 use crate::interactions::claims::{Request, Ruling, pool_of};
 use crate::journal::Env;
@@ -23,6 +24,17 @@ fn timeout_of(role: &Role, env: &Env) -> Option<EntryTime> {
 /// When the next request stops waiting for other claims.
 pub(crate) fn deadline(slots: &[Slot], env: &Env) -> Option<EntryTime> {
     coded_roles(slots).filter_map(|role| timeout_of(role, env)).filter(|at| *at > env.now).min()
+}
+
+/// Restarts the waits for claims while a member of a pool still runs a leftover, which no other member can claim until it ends.
+pub(crate) fn await_members(slots: &mut [Slot], env: &Env, calls: &mut CallLog) {
+    let is_busy = |role: &Role| env.has_matching && role.instance.is_rolled_back && role.instance.runs_a_step();
+    let busy = slots.iter().filter(|slot| slot.role.as_ref().is_some_and(is_busy)).map(|slot| slot.track.role);
+    let members = busy.filter(|role| !pool_of(*role, &env.network).is_empty()).collect();
+    if !std::mem::replace(&mut calls.busy_members, members).is_empty() {
+        let roles = slots.iter_mut().filter_map(|slot| slot.role.as_mut());
+        roles.flat_map(|role| role.instance.contests.values_mut()).for_each(|contest| contest.since = env.now);
+    }
 }
 
 /// Accepts the discrepancies that need no decision: those to which an operator has consented, and those of a stopping session.
@@ -67,7 +79,7 @@ pub(crate) fn resolve(
 
 /// The request of a role that has waited long enough, with the effects in its way.
 fn due_contest(role: &Role, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<(Request, Vec<LeftoverId>)> {
-    let is_overdue = timeout_of(role, env)? <= env.now;
+    let is_overdue = timeout_of(role, env)? <= env.now && calls.busy_members.is_empty();
     if !is_overdue && !role.instance.only_contests() {
         return None;
     }
@@ -114,7 +126,21 @@ fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, store
         "role `{name}` was rolled back across {call}, {state}, and {cause}\nhint: undo the first call yourself if it must not stay, and \
          resume the session, which compensates what it can and lists the rest in `orphaned_steps`; {hint}"
     );
-    pause(reason, affected, stores);
+    let choices = if env.has_matching { undone_hint(&affected, env, calls) } else { String::new() };
+    pause(reason + &choices, affected, stores);
+}
+
+/// Lists the calls that no compensation undoes, as `resume` takes them.
+fn undone_hint(affected: &[LeftoverId], env: &Env, calls: &CallLog) -> String {
+    let describe = |id: &LeftoverId| {
+        let leftover = calls.state.leftover(id).filter(|it| it.class() == Class::Irreversible)?;
+        Some(format!("{} [{}:{}]", leftover.call.describe(), env.network.role_name(id.0), id.1))
+    };
+    let listed: Vec<String> = affected.iter().filter_map(describe).take(limits::SUMMARY_ENTRIES).collect();
+    if listed.is_empty() {
+        return String::new();
+    }
+    format!("; resume with `--undone NAME` for each call that you undo\naffected: {}", listed.join(", "))
 }
 
 pub(super) const TOKEN_HINT: &str = "the call has handed out the URL of a callback for which the session still waits, so make sure that its holder does not use it";
@@ -162,9 +188,10 @@ pub(super) fn pause(reason: String, leftovers: Vec<LeftoverId>, stores: &mut Sto
 }
 
 fn accept(leftovers: Vec<LeftoverId>, cause: &str, env: &Env, stores: &mut Stores) {
+    let affected = stores.calls.state.with_dependents(&leftovers);
+    let withdrawn = stores.calls.withdraw_by(Decision::Accept(leftovers), env, &mut stores.reporter);
+    losses::note_callbacks(&withdrawn, false, env, stores);
     let Stores { calls, reporter, inbox, .. } = stores;
-    let affected = calls.state.with_dependents(&leftovers);
-    calls.decide(Decision::Accept(leftovers), env, reporter);
     for id in affected {
         let Some(orphan) = calls.state.leftover(&id).filter(|it| it.standing == Standing::Orphaned) else { continue };
         let has_ended =

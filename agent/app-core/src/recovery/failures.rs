@@ -8,8 +8,7 @@ use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, ReplayNot
 use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::role::Setback;
-use super::{Lifecycle, NEVER, Slot, Stores, branches, compensation, dependencies};
-use crate::channels::Channels;
+use super::{Lifecycle, NEVER, Slot, Stores, branches, compensation, dependencies, losses};
 use crate::interactions::Cancel;
 use crate::journal::{Env, Reporter};
 
@@ -157,22 +156,21 @@ fn record(slot: &mut Slot, reporter: &mut Reporter, retried: Vec<u64>) {
 /// Cancels an instance whose replay cannot continue, if the session was stopped with `cuts_replay`. Returns whether it did.
 ///
 /// The instance has registered the compensations of the steps that it has replayed, and of no later ones.
-pub(crate) fn cut_replay(
-    slot: &mut Slot,
-    env: &Env,
-    reporter: &mut Reporter,
-    channels: &Channels,
-    violation: &str,
-) -> bool {
+pub(crate) fn cut_replay(slot: &mut Slot, env: &Env, stores: &mut Stores, violation: &str) -> bool {
+    let Stores { reporter, channels, calls, .. } = stores;
     let Slot { track, role: Some(role), .. } = slot else { return false };
     if !env.cuts_replay || role.lifecycle != Lifecycle::Running || role.instance.cancel != Cancel::NotSent {
         return false;
     }
+    let unreplayed = losses::unreplayed_effects(track, calls);
     let skipped = track.skip_to_cancellation();
     role.instance.send_cancel(env.stop.clone().unwrap_or_default(), track.progress.position);
     if track.recorded().is_some() {
         track.pass(None);
         return true;
+    }
+    for key in unreplayed.into_iter().filter(|_| env.has_matching) {
+        calls.decide(Decision::Skip { role: track.role, key }, env, reporter);
     }
     reporter.record(track, Event::Cancelled);
     reporter.mark_choice();
@@ -186,7 +184,7 @@ pub(crate) fn cut_replay(
 }
 
 /// Cancels the roles that wait in replay for messages which a cancelled role no longer repeats. Returns whether there were any.
-pub(crate) fn cut_starved_replays(slots: &mut [Slot], env: &Env, reporter: &mut Reporter, channels: &Channels) -> bool {
+pub(crate) fn cut_starved_replays(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> bool {
     let is_settled =
         |slot: &Slot| slot.is_blocked() && slot.role.as_ref().is_none_or(|it| !it.instance.is_out_of_credit());
     if !env.cuts_replay || !slots.iter().all(is_settled) {
@@ -194,7 +192,7 @@ pub(crate) fn cut_starved_replays(slots: &mut [Slot], env: &Env, reporter: &mut 
     }
     let mut any = false;
     for slot in slots.iter_mut().filter(|slot| slot.track.recorded().is_some()) {
-        any |= cut_replay(slot, env, reporter, channels, "its next message was not sent again");
+        any |= cut_replay(slot, env, stores, "its next message was not sent again");
     }
     any
 }

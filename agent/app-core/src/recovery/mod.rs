@@ -7,6 +7,7 @@ pub(crate) mod compensation;
 pub(crate) mod dependencies;
 pub(crate) mod discrepancies;
 pub(crate) mod failures;
+mod losses;
 mod reordering;
 mod role;
 pub(crate) mod rollback;

@@ -19,7 +19,7 @@ use rekindle_statemachine::apps::rollback::{
 use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::role::Setback;
-use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, reordering, stability};
+use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, losses, reordering, stability};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
 use crate::journal::{Env, Track};
@@ -150,6 +150,7 @@ fn roll_back(
     }
     let links = trace.links(&rollback.cuts);
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
+    let ended = losses::ended_roles(slots, &rollback.cuts, &stores.calls);
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
         release_callbacks(&slots[cut.role.index()].track, cut, stores);
@@ -167,8 +168,9 @@ fn roll_back(
     }
     let mut applied = rollback.clone();
     let cut_journal = |cut: &Cut| removed.remove(&cut.role).unwrap_or_default();
+    let mut withdrawn = Vec::new();
     if env.has_ledger {
-        stores.calls.rewrite().displace(&mut applied, &execution, (slots.len(), &links), cut_journal);
+        withdrawn = stores.calls.rewrite().displace(&mut applied, &execution, (slots.len(), &links), cut_journal);
     } else {
         stores.calls.rewrite().cut(&mut applied, &execution, cut_journal);
     }
@@ -184,8 +186,10 @@ fn roll_back(
             env,
         );
     }
+    losses::note_callbacks(&withdrawn, false, env, stores);
     if env.has_ledger && env.stop.is_some() {
-        stores.calls.decide(Decision::Stop, env, &mut stores.reporter);
+        let stop = if env.has_matching { Decision::StopRoles(ended) } else { Decision::Stop };
+        stores.calls.decide(stop, env, &mut stores.reporter);
     }
     for change in unstarted {
         stores.calls.change(change, &mut stores.reporter);

@@ -41,6 +41,13 @@ pub(super) fn accept(
     if matches!(header, FromWorker::Memo { .. }) && env.has_matching && role.lifecycle == Lifecycle::Running {
         return memos::accept((track, &mut instance.matcher), env, reporter, calls, header);
     }
+    if let FromWorker::Drawn(drawn) = header {
+        if env.has_matching && role.lifecycle == Lifecycle::Running {
+            check_backlog(instance, &header, &data)?;
+            instance.actions.push_back(Action::Draw(drawn));
+        }
+        return Ok(());
+    }
     instance.outbox.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
     instance.spent += credit_cost(&header, &data);
     if env.spec.is_attached() {

@@ -27,6 +27,7 @@ use rekindle_statemachine::apps::journal::{Event, Record, Release, Report};
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
@@ -116,9 +117,10 @@ impl Session {
         });
         let slots: Vec<Slot> = slots.collect();
 
-        // The last checkpoint of a nondeterministic role that has returned holds its result.
+        // The last checkpoint of a role whose return is stable holds its result.
         let result = slots.get(spec.result_role_in(&network).index()).map(|slot| &slot.track);
-        let result = result.filter(|track| track.is_nondeterministic() && track.base().down && !track.describes_undo());
+        let result =
+            result.filter(|track| track.policy != Policy::Replay && track.base().down && !track.describes_undo());
         let result = returned(spec.result_role_in(&network))
             .map(|it| it.state)
             .or_else(|| result?.saved().cloned())
@@ -362,10 +364,9 @@ impl Session {
 
     /// Handles a running instance that has violated the protocol or diverged from its journal.
     fn reject(&mut self, id: RoleId, violation: String) {
-        let Stores { reporter, channels, .. } = &mut self.stores;
         if self.slots[id.index()].role.as_ref().is_some_and(|role| role.instance.expects.is_some()) {
             self.disinherit(id, self.env.now);
-        } else if !failures::cut_replay(&mut self.slots[id.index()], &self.env, reporter, channels, &violation) {
+        } else if !failures::cut_replay(&mut self.slots[id.index()], &self.env, &mut self.stores, &violation) {
             self.fail(id, Failure::Violation(violation));
         }
     }
@@ -571,6 +572,7 @@ impl Session {
         loop {
             rollback::advance(&mut self.slots, &self.env, &mut self.stores);
             compensation::advance(&mut self.slots, &self.env, &mut self.stores);
+            discrepancies::await_members(&mut self.slots, &self.env, &mut self.stores.calls);
             before.2 = self.compensation_turn();
             reshaping::hold_instead_of_restarts(&mut self.slots, &self.env);
             launch::launch(&mut self.slots, &self.identity, self.trial.is_some(), &self.env, &self.stores, out);
@@ -611,7 +613,7 @@ impl Session {
                 && !external::skip_outvoted(slots, env, &mut stores.reporter, &mut stores.channels)
                 && !reshaping::release_laggards(slots, env, stores)
                 && !reshaping::suspend_stuck_drain(slots, env, &mut stores.reporter, &mut stores.channels)
-                && !failures::cut_starved_replays(slots, env, &mut stores.reporter, &stores.channels);
+                && !failures::cut_starved_replays(slots, env, stores);
             if is_settled || !self.residence.is_running() {
                 return;
             }

@@ -30,7 +30,7 @@ pub(super) fn is_complete(track: &Track, instance: &Instance, env: &Env) -> bool
 /// Whether a live instance may take its next action, or get answers. Reports its changes first, or fails for them.
 pub(super) fn admits(track: &Track, instance: &mut Instance, env: &Env, stores: &mut Stores) -> Result<bool, String> {
     let next = instance.actions.front();
-    if is_complete(track, instance, env) || matches!(next, Some(Action::Log { .. })) {
+    if is_complete(track, instance, env) || matches!(next, Some(Action::Log { .. } | Action::Draw(_))) {
         return Ok(true);
     }
     if instance.matcher.held() > 0 {

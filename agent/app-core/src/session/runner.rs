@@ -6,6 +6,7 @@ use rekindle_statemachine::apps::inbox::Note;
 use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Record, Verdict};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 
@@ -231,10 +232,12 @@ impl Runner<'_> {
         } else if is_result {
             self.stores.reporter.result = result.clone();
         }
-        // The return of a nondeterministic role counts as a checkpoint, unless the result needs the blob store, where it would not outlive
-        // that checkpoint.
+        // The return of a role that may run differently counts as a checkpoint, unless the result needs the blob store, where it would
+        // not outlive that checkpoint.
         let state = if is_result { result } else { Payload::default() };
-        let is_final = self.track.is_nondeterministic()
+        let may_diverge =
+            self.track.policy == Policy::ReplayOrRollBack && self.env.has_matching && network.roles.len() > 1;
+        let is_final = (self.track.is_nondeterministic() || may_diverge)
             && self.env.stop.is_none()
             && counts
             && (!compensations || self.can_adopt_compensations());
@@ -329,7 +332,11 @@ impl Runner<'_> {
                     self.stores.reporter.log_for_worker(role, &level, text, self.env);
                 }
             }
+            Some(Action::Draw(drawn)) => {
+                self.stores.calls.note_draw(self.track, drawn, self.env, &mut self.stores.reporter)
+            }
             Some(Action::Note(mut note)) => {
+                signals::note_rejection(self.track, &note, self.env, &mut self.stores.reporter, &mut self.stores.calls);
                 if let Note::Reply { held_for, .. } = &mut *note {
                     *held_for =
                         held_for.and(self.track.progress.position.checked_sub(1)).filter(|_| self.track.is_exposed);
@@ -461,11 +468,19 @@ impl Runner<'_> {
             }
         } else if self.instance.matcher.held() == 0
             && (matches!(self.instance.actions.front(), Some(Action::Done { .. }))
-                || (self.is_stuck_in_replay() && !self.steps.skip_optional(self.track, self.instance)))
+                || (self.is_stuck_in_replay() && !self.skip_optional()))
         {
             return Err(self.divergence(network));
         }
         Ok(repeated)
+    }
+
+    /// Only release 0.3 left optional steps out, so the journal lacks none after a call with a signature.
+    fn skip_optional(&mut self) -> bool {
+        let mut calls =
+            self.stores.calls.state.effects_of(self.track.role).into_iter().flat_map(|it| it.calls.values());
+        let is_newer = calls.any(|call| call.signature.is_some() && call.position <= self.track.progress.position);
+        !is_newer && self.steps.skip_optional(self.track, self.instance)
     }
 
     /// Whether the instance is idle and so will never reach its next recorded event. Waiting for a sender that is also replaying does not

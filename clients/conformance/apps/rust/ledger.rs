@@ -47,7 +47,7 @@ fn find(effect: Effect) -> Ready<Result<Effect>> {
     ready(if is_lost { Err(Error::not_executed().into()) } else { found })
 }
 
-fn step(ctx: &Context, job: &Job, word: &str, effect: &str) -> Step<Effect> {
+pub(crate) fn step(ctx: &Context, job: &Job, word: &str, effect: &str) -> Step<Effect> {
     let name = word.split_once(':').map_or(word, |(name, _)| name);
     let input = (job.clone(), effect.to_owned());
     match name {

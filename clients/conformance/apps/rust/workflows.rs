@@ -3,6 +3,7 @@
 mod edits;
 #[expect(dead_code, reason = "other apps use the rest")]
 mod job;
+mod keys;
 mod ledger;
 
 use std::path::PathBuf;
@@ -25,7 +26,7 @@ async fn main() -> ExitCode {
             counter,
             RoleSettings::default().checkpoint_every(1),
         ));
-    edits::declare(ledger::declare(app)).run().await
+    edits::declare(keys::declare(ledger::declare(app))).run().await
 }
 
 async fn crash_once(marker: PathBuf) -> Result {

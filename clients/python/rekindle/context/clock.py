@@ -42,5 +42,6 @@ class Clock(Base):
         return self._enter("random").progress.random
 
     def uuid(self) -> UUID:
-        """Returns a new UUID, which is the same on replay."""
-        return self._enter("uuid").progress.uuid()
+        """Returns a new UUID, which is the same on replay. A rollback renews it, unless an effect that stays may hold it."""
+        run = self._enter("uuid")
+        return run.progress.uuid(run.delivered, bool(run.lineage.originals))

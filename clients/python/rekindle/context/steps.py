@@ -113,7 +113,7 @@ class Steps(Base):
         call.is_declared, call.varies = is_declared, varies
         if readonly:
             call.readonly = call.idempotent = True
-            call.is_optional = str(readonly) == flow.OPTIONAL
+            call.is_optional = kwargs.pop(flow.OPTIONAL, False)
             run.progress.may_repeat_call = not run.role.is_deterministic
         elif run.checkpoint.precedes_effects:
             run.note_effect(name)

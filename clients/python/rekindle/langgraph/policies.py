@@ -96,7 +96,7 @@ class _OldEntries:
 _old_entries: WeakKeyDictionary[object, WeakKeyDictionary[object, _OldEntries]] = WeakKeyDictionary()
 """By the run of a role, and then by cache."""
 
-_OPTIONAL: steps.Options = {**steps.READ, "readonly": flow.OPTIONAL}
+_OPTIONAL: steps.Options = {**steps.READ, flow.OPTIONAL: True}
 
 
 class RecordedCache(BaseCache[Any]):

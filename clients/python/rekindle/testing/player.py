@@ -12,7 +12,7 @@ from .cluster import Frame
 # Nothing is recorded for these frames, so a crash after one equals a crash before it.
 _NOT_EVENTS = frozenset(
     "restore adopt start run due credit abort complete stream log idle done failed cancelled aborted".split()
-    + "withdraw publish label reply callback expect unread straggling memo late undid".split()
+    + "withdraw publish label reply callback expect unread straggling memo drawn late undid".split()
 )
 _EVENTS = {
     "send": "sent `{label}` to `{to}`",

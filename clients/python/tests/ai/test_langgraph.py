@@ -18,6 +18,7 @@ import rekindle
 from rekindle.langgraph import durable, policies
 from rekindle.testing import run, simulate
 from rekindle.testing.plan import Crash
+from rekindle.worker.replay.scope import current_run
 
 
 class State(TypedDict):
@@ -71,6 +72,7 @@ def test_a_journal_without_cache_lookups_replays(sessions, monkeypatch, entries)
 
     async def body(ctx):
         monkeypatch.setattr(policies, "RecordedCache", wrappers.pop(0))
+        current_run.get().signs = not wrappers
         if entries == "lost" or (entries == "kept" and wrappers):
             cache.clear()
         answers = await ask()
@@ -82,6 +84,21 @@ def test_a_journal_without_cache_lookups_replays(sessions, monkeypatch, entries)
     calls.clear()
     assert sessions.result(sessions.again(first, Crash("main", len(first.events["main"])))) == ["A", "A", "B"]
     assert (calls, wrappers) == ([], [])
+
+
+def test_the_replay_of_a_new_session_stops_at_a_cache_lookup_that_it_has_not_recorded():
+    starts, cache = [], policies.RecordedCache(InMemoryCache(), has_ttl=False)
+
+    async def body(ctx):
+        starts.append(None)
+        if len(starts) > 1:
+            await cache.aget([(("node",), "key")])
+        await ctx.step("after", len, "")
+        if len(starts) == 1:
+            raise ConnectionError("crash")
+
+    with pytest.raises(rekindle.RekindleError, match="its replay differs"):
+        run(workflow(body))
 
 
 def test_interrupts_of_parallel_nodes_and_of_one_node_each_get_their_answer():

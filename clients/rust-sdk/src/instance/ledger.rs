@@ -71,6 +71,7 @@ impl Signature {
             request: hasher.finalize().to_hex()[..24].to_owned(),
             opaque,
             unordered,
+            portable: start.exposed && start.matching().is_some() && start.role.contains('['),
             readonly: self.is_readonly,
             tokens: tokens.into_iter().take(MAX_TOKENS).collect(),
             intent: self.intent(options, registry, if start.exposed { INTENT_BYTES } else { REWIND_INTENT_BYTES }),

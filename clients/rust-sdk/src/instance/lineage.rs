@@ -4,7 +4,7 @@ use crate::frames::{Borrowed, FromAgent, Start};
 
 #[derive(Default)]
 pub(crate) struct Lineage {
-    answers: usize,
+    pub(super) answers: usize,
     /// For each original, the number of sends to its `peer`.
     sends: Vec<usize>,
 }
@@ -14,7 +14,7 @@ impl Lineage {
         self.original(start).unwrap_or(&start.session)
     }
 
-    fn original<'a>(&self, start: &'a Start) -> Option<&'a String> {
+    pub(super) fn original<'a>(&self, start: &'a Start) -> Option<&'a String> {
         let sends = self.sends.iter().copied().chain(std::iter::repeat(0));
         let mut originals = originals(start).iter().zip(sends);
         let (original, _) = originals.find(|(it, sends)| (self.answers, *sends) < (it.answers, it.sends))?;

@@ -19,12 +19,15 @@ use super::prologue::{Prologue, Site};
 use crate::frames::Start;
 
 const MAX_NAME_BYTES: usize = 800;
+const JOINED_CHARACTERS: usize = 16;
 
 /// The part of [`Progress`] that a checkpoint holds.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Position {
     checkpoint_calls: u64,
     draws: u64,
+    /// The highest number of a UUID. Absent in a checkpoint of an earlier release.
+    last_uuid: Option<u64>,
     /// The role did not call the agent before its first `checkpoint`.
     loop_comes_first: bool,
     /// Branches that the runtime has taken for the role. The rounds that they ended are hidden from it.
@@ -120,13 +123,20 @@ impl Progress {
         // If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
         let draws = if saved.loop_comes_first && saved.stable.is_none() { 0 } else { saved.draws };
         let loop_draws = saved.draws;
-        Progress { loop_draws, saved_draws: Some(loop_draws), position: Position { draws, ..saved }, ..Self::default() }
+        let last_uuid = saved.last_uuid.or(saved.dispatching.as_ref().and_then(|it| it.draws)).or(Some(loop_draws));
+        Progress {
+            loop_draws,
+            saved_draws: Some(loop_draws),
+            position: Position { draws, last_uuid, ..saved },
+            ..Self::default()
+        }
     }
 
     /// What a checkpoint keeps.
     pub(crate) fn save(&self, dispatching: Option<&Dispatching>) -> Position {
         Position {
             draws: self.loop_draws,
+            last_uuid: Some(self.last_uuid()),
             dispatching: dispatching.cloned(),
             build: Some(*BUILD),
             ..self.position.clone()
@@ -258,6 +268,17 @@ impl Progress {
         number
     }
 
+    pub(crate) fn last_uuid(&self) -> u64 {
+        self.position.last_uuid.unwrap_or(0)
+    }
+
+    /// Returns whether the number is new. A restored role repeats some earlier ones.
+    pub(crate) fn note_uuid(&mut self, number: u64) -> bool {
+        let last = self.last_uuid();
+        self.position.last_uuid = Some(last.max(number));
+        number > last
+    }
+
     /// Returns `now_ms`, or the earlier time if a restored role repeats a line before its loop.
     pub(crate) fn read_clock(&mut self, location: &Location, now_ms: u64) -> u64 {
         match self.position.stable.as_mut().map(|stable| &mut stable.prologue) {
@@ -306,7 +327,21 @@ impl Progress {
 
 /// Random bits that depend only on the session, the role and `purpose`.
 pub(crate) fn derive(start: &Start, purpose: &str) -> u128 {
-    let Start { seed, role, .. } = start;
+    derive_for(&start.seed, &start.role, purpose)
+}
+
+/// A step's idempotency key. `@ROLE@JOINED@KEY` is the key of another member of the role's pool.
+pub(crate) fn step_uuid(start: &Start, key: &str, execution: &str) -> String {
+    let at = if execution.is_empty() { "" } else { "@" };
+    let purpose = |key| format!("step/{key}{at}{execution}");
+    let ["", role, joined, its_key] = key.splitn(4, '@').collect::<Vec<_>>()[..] else {
+        return uuid(derive(start, &purpose(key)));
+    };
+    let length = start.seed.len().saturating_sub(if start.joined { JOINED_CHARACTERS } else { 0 });
+    uuid(derive_for(&format!("{:.length$}{joined}", start.seed), role, &purpose(its_key)))
+}
+
+fn derive_for(seed: &str, role: &str, purpose: &str) -> u128 {
     let mut hasher = blake3::Hasher::new();
     let mut bytes = [0; 16];
     hasher.update(format!("{seed}\0{role}\0{purpose}").as_bytes());

@@ -76,9 +76,8 @@ impl Steps {
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
         let derive = |prefix: &str, suffix: &str| {
-            let at = if execution.is_empty() { "" } else { "@" };
-            let purpose = format!("step/{prefix}{}{suffix}{at}{execution}", key.as_ref().unwrap_or(&step.plan.key));
-            progress::uuid(progress::derive(&instance.start, &purpose))
+            let key = format!("{prefix}{}{suffix}", key.as_ref().unwrap_or(&step.plan.key));
+            progress::step_uuid(&instance.start, &key, &execution)
         };
         let idempotency_key = derive("", "");
         let undo_keys = step

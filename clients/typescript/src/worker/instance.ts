@@ -24,6 +24,7 @@ import { Lineage } from "./replay/lineage.js";
 import { Progress } from "./replay/progress.js";
 import { Requests } from "./replay/requests.js";
 import { RoleSpans } from "./replay/spans.js";
+import { Uuids } from "./replay/uuids.js";
 import { Waits } from "./replay/waits.js";
 import { Activity, type Running } from "./steps/activity.js";
 import { Compensations } from "./steps/compensations.js";
@@ -94,8 +95,8 @@ export class Instance implements Caller {
     this.setup = new Setup(this.memos, this.link, this.memos.isSupported && !role?.mayDiverge && !start.stopping);
     this.decodings = new Decodings(this.memos, this.backlog);
     this.signatures = new Signatures(start, this.app.pausesOnChange, this.decodings, this.environment.state);
-    this.progress = new Progress(start, this.backlog);
     this.lineage = new Lineage(start);
+    this.progress = new Progress(start, this.backlog, new Uuids(start.ledger, this.link, this.lineage));
     this.requests = new Requests(this.link, this.progress, this.memos, onActivity);
     const onRace = (): void => {
       // The copies of a voting role must send the same frames.

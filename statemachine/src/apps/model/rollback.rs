@@ -79,7 +79,10 @@ impl Rollbacks {
     pub fn apply(&mut self, change: &Change) -> Vec<Withdrawn> {
         match change {
             Change::Ledger(decision) => return self.decide(decision),
-            Change::Call { role, key, attempt, call } => self.of(*role).note(key, call, attempt),
+            Change::Call { role, key, attempt, call } => {
+                self.report_spent_call(*role, key, call);
+                self.of(*role).note(key, call, attempt);
+            }
             Change::Late { role, outcome } => self.of(*role).complete(outcome),
             Change::Forget { role, key } | Change::DropChild { role, key } => {
                 self.of(*role).displaced.remove(key);

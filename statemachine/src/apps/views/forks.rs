@@ -36,6 +36,14 @@ pub struct Fork {
     pub borrowed: Vec<(AffectedStep, bool)>,
 }
 
+impl Fork {
+    /// Gives the roles UUIDs of their own past the line. It needs [`Feature::Matching`].
+    pub fn renew_uuids(&mut self) {
+        let rollbacks = self.saved.rollbacks.get_or_insert_default();
+        self.saved.network.role_ids().for_each(|role| rollbacks.fork_draws(role));
+    }
+}
+
 impl Source {
     /// `nonce` must differ for each fork of a session, because the fork's ids derive from it.
     pub fn fork(

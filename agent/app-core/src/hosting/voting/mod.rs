@@ -141,9 +141,19 @@ impl Voter {
             }
             return self.actions.push(Action::Accept(header, body));
         }
+        // A copy that restarts from a later checkpoint could not tell where the fork's own UUIDs begin.
+        if let (FromWorker::Drawn(drawn), Some((ToWorker::Start { ledger: Some(ledger), .. }, _))) =
+            (&header, &mut self.start)
+            && let Some(fork) = ledger.fork.as_ref().filter(|_| drawn.forked && is_voting)
+            && ledger.uuids.borrowed.take().is_some()
+        {
+            ledger.uuids.renewals.push((drawn.number, fork.execution.clone()));
+        }
         match header {
             FromWorker::Undone { .. } => self.actions.push(Action::Accept(header, body)),
-            FromWorker::Memo { .. } if is_voting => self.actions.push(Action::Accept(header, body)),
+            FromWorker::Memo { .. } | FromWorker::Drawn(_) if is_voting => {
+                self.actions.push(Action::Accept(header, body))
+            }
             FromWorker::Log { .. } if self.steps.runs_in(seat) => self.actions.push(Action::Accept(header, body)),
             _ if !is_voting
                 || matches!(header, FromWorker::Complete { .. } | FromWorker::Stream { step: Some(_), .. }) => {}

@@ -142,6 +142,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Expect { .. }
         | FromWorker::Unread { .. }
         | FromWorker::Memo { .. }
+        | FromWorker::Drawn(_)
         | FromWorker::Straggling { .. }
         | FromWorker::Unfinished { .. }
         | FromWorker::Repeating { .. }

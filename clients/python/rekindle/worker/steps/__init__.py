@@ -48,7 +48,7 @@ def idempotency_key() -> str:
     if (attempt := current_attempt.get()) is None:
         return _direct_call("idempotency_key").key
     call = attempt.call
-    return str(call.run.progress.derive_uuid(f"step/{call.origin or call.key}{call.execution and '@'}{call.execution}"))
+    return str(call.run.progress.step_uuid(call.origin or call.key, call.execution))
 
 
 def step_attempt() -> int:

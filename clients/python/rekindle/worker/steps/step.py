@@ -223,6 +223,8 @@ class Step:
             fields += f',"request":"{request.digest}"' + ',"opaque":true' * request.is_opaque
         if is_exposed and request.hidden and run.memos.is_supported:
             fields += f',"hidden":"{request.hidden}"'
+        if is_exposed and run.memos.is_supported and "[" in run.start["role"]:
+            fields += ',"portable":true'
         if request.tokens:
             fields += f',"tokens":{json.dumps(sorted(request.tokens))}'
         return fields

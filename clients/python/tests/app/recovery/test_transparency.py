@@ -230,8 +230,7 @@ def test_contradictory_options_are_refused():
         rekindle.App("app", on_orphan="ignore")
 
 
-@nondeterministic
-async def invoiced(ctx):
+async def invoice(ctx):
     callback = ctx.callback(str)
     await book([choose(9, 990), callback.path])
     payment = await callback
@@ -239,8 +238,19 @@ async def invoiced(ctx):
     return payment
 
 
+invoiced = app.workflow("invoiced", deterministic=False, on_orphan="report")(invoice)
+app.workflow("invoiced-strictly", deterministic=False)(invoice)
+
+
+def test_the_loss_of_a_delivered_callback_pauses_before_any_further_effect():
+    with pytest.raises(rekindle.SessionPaused, match="a callback that had been delivered"):
+        testing.run(app.workflows["invoiced-strictly"], signals={"callback": "paid 9"})
+    assert [amount for amount, _ in provider.standing()] == [9]
+
+
 def test_the_webhook_of_a_voided_invoice_does_not_pay_its_replacement():
-    assert testing.run(invoiced, signals=[("callback", "paid 9"), ("callback", "paid 990")]) == "paid 990"
+    outcome = testing.simulate(invoiced, signals=[("callback", "paid 9"), ("callback", "paid 990")])
+    assert (outcome.result, [step.name for step in outcome.orphaned_steps]) == ("paid 990", ["callback"])
     voided, replacement = provider.effects.values()
     assert voided[1] != replacement[1] and provider.standing() == [replacement]
 

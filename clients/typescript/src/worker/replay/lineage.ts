@@ -4,6 +4,8 @@ import { ANSWERS, type Borrowed, type Start } from "../transport/frames.js";
 import { reaches } from "../transport/names.js";
 
 export class Lineage {
+  /** The number of answers that the role has had. */
+  answers = 0;
   readonly #start: Start;
   /** With the answers and sends that are left of each. */
   readonly #originals: Borrowed[];
@@ -17,12 +19,18 @@ export class Lineage {
     return (this.#current ?? this.#start).session;
   }
 
+  get isBorrowing(): boolean {
+    return this.#current !== undefined;
+  }
+
   get #current(): Borrowed | undefined {
     return this.#originals.find(({ answers, sends }) => answers > 0 || (answers === 0 && sends > 0));
   }
 
   noteFrame(type: string): void {
-    for (const original of this.#originals) if (ANSWERS.has(type)) original.answers -= 1;
+    if (!ANSWERS.has(type)) return;
+    this.answers += 1;
+    for (const original of this.#originals) original.answers -= 1;
   }
 
   noteSend(to: string): void {

@@ -14,8 +14,10 @@ import { createHash } from "node:crypto";
 import type { Backlog } from "../matching/backlog.js";
 import type { Start } from "../transport/frames.js";
 import { Draws, type Prologue } from "./draws.js";
+import type { Uuids } from "./uuids.js";
 
 const MAX_NAME_BYTES = 800;
+const JOINED_CHARACTERS = 16;
 
 /** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
 export interface Dispatching {
@@ -50,6 +52,8 @@ export interface Position {
   /** The role did not call the agent before its first `ctx.checkpoint`. */
   loopComesFirst: boolean;
   draws: number;
+  /** The highest number of a UUID. */
+  lastUuid?: number;
   /** The branches that the runtime has taken for the role. The rounds that they ended are hidden from it. */
   taken: number;
   /** The pool members that have taken a `crash` branch, with the size of their family at the time. */
@@ -57,6 +61,8 @@ export interface Position {
   /** Set in a checkpoint that `ctx.dispatch` has saved, and until it has resumed from that. */
   dispatching?: Dispatching;
 }
+
+type Owner = Pick<Start, "seed" | "role">;
 
 export class Progress {
   /** The calls of this round that have a key. */
@@ -77,6 +83,7 @@ export class Progress {
   constructor(
     private readonly start: Start,
     private readonly backlog: Backlog,
+    private readonly uuids: Uuids,
   ) {
     this.#nowMs = start.now;
   }
@@ -96,6 +103,7 @@ export class Progress {
     this.#nowMs = Math.min(this.#nowMs, nowMs);
     this.passes = passes ?? saved.checkpointCalls;
     this.#loopDraws = draws;
+    this.uuids.last = saved.lastUuid ?? saved.dispatching?.draws ?? draws;
     this.#isCatchingUp = true;
     this.draws.restore(draws, prologue, loopComesFirst);
   }
@@ -120,7 +128,8 @@ export class Progress {
 
   /** Returns what a checkpoint keeps. */
   save(dispatching: Dispatching | undefined): Position {
-    return { ...this.position, passes: this.passes, draws: this.#loopDraws, prologue: this.draws.prologue, dispatching };
+    const draws = { draws: this.#loopDraws, lastUuid: this.uuids.last, prologue: this.draws.prologue };
+    return { ...this.position, passes: this.passes, ...draws, dispatching };
   }
 
   /** Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once. */
@@ -150,6 +159,7 @@ export class Progress {
    * since it was restored.
    */
   passCheckpoint(isInDispatch: boolean): boolean | undefined {
+    this.uuids.passCheckpoint(this.calls);
     if (this.#isCatchingUp) return this.#catchUp();
     const isFirst = this.position.checkpointCalls === 0;
     if (isFirst) this.position.loopComesFirst = this.calls === 0;
@@ -172,9 +182,17 @@ export class Progress {
     return this.deriveUuid(this.#draw("uuid"));
   }
 
+  /** Returns a step's idempotency key. `@ROLE@JOINED@KEY` is the key of another member of the role's pool. */
+  stepUuid(key: string, execution: string | undefined): string {
+    const [prefix = "", role, joined = ""] = /^@(.+?)@(.*?)@/.exec(key) ?? [];
+    const seed = (this.start.joined ? this.start.seed.slice(0, -JOINED_CHARACTERS) : this.start.seed) + joined;
+    const purpose = `step/${key.slice(prefix.length)}${execution ? `@${execution}` : ""}`;
+    return this.deriveUuid(purpose, role === undefined ? this.start : { seed, role });
+  }
+
   /** Returns a version 4 UUID that depends only on the session, the role and `purpose`. */
-  deriveUuid(purpose: string): string {
-    const bytes = this.#digest(purpose);
+  deriveUuid(purpose: string, owner?: Owner): string {
+    const bytes = this.#digest(purpose, owner);
     bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | 0x40, 6);
     bytes.writeUInt8((bytes.readUInt8(8) & 0x3f) | 0x80, 8);
     return bytes.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
@@ -186,11 +204,11 @@ export class Progress {
   }
 
   #draw(kind: string): string {
-    return `draw/${this.draws.next(kind)}`;
+    const number = this.draws.next(kind);
+    return `draw/${number}${kind === "uuid" ? this.uuids.draw(number, this.calls) : ""}`;
   }
 
-  #digest(purpose: string): Buffer {
-    const { seed, role } = this.start;
+  #digest(purpose: string, { seed, role }: Owner = this.start): Buffer {
     return createHash("sha256").update([seed, role, purpose].join("\0")).digest();
   }
 }

@@ -205,7 +205,7 @@ export class RunningAttempt implements Running {
     return {
       attempt: this.shownNumber,
       get idempotencyKey() {
-        return instance.progress.deriveUuid(`step/${key}${execution ? `@${execution}` : ""}`);
+        return instance.progress.stepUuid(key, execution);
       },
       get signal() {
         return controller.signal;

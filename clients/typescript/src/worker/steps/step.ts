@@ -39,7 +39,8 @@ export class Step {
     const { key, name, idempotent, compensate, compensates, timeoutMs, ledger } = this.plan;
     // Without a digest, the agent would describe a function of `step` as one whose arguments are not declared.
     const digest = this.plan.digest ?? (ledger?.opaque ? undefined : ledger?.request);
-    const { app } = this.instance;
+    const { app, start } = this.instance;
+    const portable = start.exposed && start.ledger?.matching && start.role.includes("[");
     const attempt = (this.#attempt = this.plan.settles ?? this.#attempt + 1);
     const signature = attempt === 1 ? this.plan.signature : undefined;
     const begin = !idempotent || compensate !== undefined;
@@ -55,7 +56,7 @@ export class Step {
       limit: this.plan.limit,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
-      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, signature },
+      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, portable, signature },
       preview: attempt === 1 ? this.plan.arguments : undefined,
     });
     this.pending.set(this.#request, this);

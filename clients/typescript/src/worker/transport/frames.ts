@@ -47,6 +47,7 @@ export interface LedgerCall {
   tokens?: string[];
   intent?: string;
   unordered?: boolean;
+  portable?: boolean;
 }
 
 /** What the agent compares to find the record of a request. */
@@ -103,6 +104,7 @@ export interface Start {
     callbacks?: Record<string, string>;
     settle?: Settle;
     fork?: Fork;
+    uuids?: { renewals: [number, string][]; borrowed?: number };
     extended?: boolean;
     nondeterministic?: boolean;
     matching?: Matching;
@@ -250,6 +252,7 @@ export type FromWorker =
   | { type: "publish" }
   | { type: "log"; level: string; text: string; undone?: string }
   | { type: "undone"; key: string }
+  | { type: "drawn"; number: number; saved?: boolean; forked?: boolean }
   | { type: "memo"; key: string; value: string; lasting?: boolean; disputed?: boolean }
   | { type: "idle"; seen: number }
   | { type: "done"; compensations: boolean; error?: string }

@@ -21,7 +21,7 @@ export class Link {
 
   /** Sends a frame, unless the agent has given up on the instance. */
   write(header: FromWorker, payload?: Payload): void {
-    if (header.type !== "log" && !(header.type === "memo" && header.lasting)) this.#sendCheckpoint();
+    if (header.type !== "log" && header.type !== "drawn" && !(header.type === "memo" && header.lasting)) this.#sendCheckpoint();
     if (this.#isOpen) this.holdback.write(header, payload);
   }
 

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Class, Kind, Predecessors, Replays, Standing, interaction_id};
+use super::ledger::{Class, Deadline, Draws, Holdings, Kind, Predecessors, Replays, Standing, interaction_id};
 use super::signature::Signature;
-use crate::apps::model::{Attempt, Checkpoint, Cut, Event, Origin, Payload, Status, StepOutcome, Verdict, limits};
+use crate::apps::model::{
+    Attempt, Checkpoint, Cut, Event, Origin, Payload, Signal, Status, StepOutcome, Verdict, limits,
+};
 use crate::encoding::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,11 @@ pub struct Effects {
     pub returned: Option<Box<Checkpoint>>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) replays: Option<Box<Replays>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) draws: Option<Box<Draws>>,
+    /// Those of withdrawn waits, each with the last round that the role had reached.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) deadlines: Vec<(u64, Deadline)>,
 }
 
 impl Effects {
@@ -127,7 +134,9 @@ impl Effects {
                 self.displaced.remove(key);
             }
         }
-        self.calls.insert(key.to_owned(), call.clone());
+        let mut call = call.clone();
+        self.inherit_deadline(key, &mut call);
+        self.calls.insert(key.to_owned(), call);
     }
 
     /// Notes that a child has started under another id than the requested one.
@@ -182,7 +191,8 @@ pub struct Call {
     /// The names of the callbacks whose tokens are in the request.
     #[serde(skip_serializing_if = "is_default")]
     pub callbacks: Vec<String>,
-    /// The key under which it was first requested, if a request with another key has claimed it.
+    /// The key under which it was first requested, if a request with another key has claimed it. One of another member of a pool
+    /// has the form `@ROLE@JOINED@KEY`.
     #[serde(skip_serializing_if = "is_default")]
     pub origin: Option<String>,
     /// The `order` that its outcome had before it was claimed.
@@ -208,6 +218,15 @@ pub struct Call {
     /// What a replay has to request. Absent below level 8, and from the workers of earlier releases.
     #[serde(skip_serializing_if = "is_default")]
     pub signature: Option<Box<Signature>>,
+    /// When its role joined its family. Absent if the worker cannot run a step under another member's key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub joined: Option<u64>,
+    /// That of a wait with a timeout.
+    #[serde(skip_serializing_if = "is_default")]
+    pub deadline: Option<Box<Deadline>>,
+    /// The number of the last delivery of a callback that its role has rejected.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rejected: Option<u64>,
     /// A digest of what `request` omits. A claim with another one is reported. Absent below level 8.
     #[serde(skip_serializing_if = "is_default")]
     pub hidden: Option<u64>,
@@ -228,7 +247,11 @@ impl Call {
 
     /// Whether it has a field of feature level 8.
     pub(crate) fn uses_matching(&self) -> bool {
-        self.signature.is_some() || self.hidden.is_some()
+        self.signature.is_some()
+            || self.joined.is_some()
+            || self.deadline.is_some()
+            || self.rejected.is_some()
+            || self.hidden.is_some()
     }
 
     pub(crate) fn signature_bytes(&self) -> usize {
@@ -251,6 +274,12 @@ impl Call {
             Kind::Child => true,
             Kind::Timer | Kind::Wait | Kind::Callback => false,
         }
+    }
+
+    /// Whether it is a callback, and one of these signals is a delivery that its role has not rejected.
+    pub fn is_delivered(&self, signals: &[Signal]) -> bool {
+        self.kind() == Kind::Callback
+            && signals.iter().any(|it| it.label == self.name && Some(it.number) > self.rejected)
     }
 
     /// The name under which reports list it.
@@ -296,6 +325,9 @@ pub struct Displaced {
     /// It is an orphan whose order or foundation has changed, so a claim does not remove its report.
     #[serde(skip_serializing_if = "is_default")]
     pub is_disturbed: bool,
+    /// The last UUIDs past the line that its request may hold.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) holdings: Holdings,
     /// How the child has ended, if its role had seen that.
     #[serde(skip_serializing_if = "is_default")]
     pub child_status: Option<Status>,

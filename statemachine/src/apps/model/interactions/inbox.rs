@@ -26,7 +26,7 @@ use crate::reply::Refusal;
 /// The prefix of the name of a callback's signal. No client can send such a name.
 pub(crate) const CALLBACK_PREFIX: &str = "@callback/";
 /// Shown to clients in place of a callback's name.
-const CALLBACK_LABEL: &str = "callback";
+pub(crate) const CALLBACK_LABEL: &str = "callback";
 /// Separates the parts of the label of a signal that answers a question: the name, the wait's key, and a digest of its subject.
 pub(crate) const ADDRESS_SEPARATOR: char = '\n';
 /// The estimated size of an inbox entry, excluding its strings and values.
@@ -115,6 +115,13 @@ impl Listener {
         };
         let subject = self.about.as_ref().map(digest);
         format!("{}{ADDRESS_SEPARATOR}{}{ADDRESS_SEPARATOR}{}", self.name, self.key, subject.unwrap_or_default())
+    }
+
+    /// Equal for waits with the same name, subject and timeout.
+    pub fn digest(&self, timeout_ms: u64) -> u64 {
+        let subject = self.about.as_ref().map(subject::digest).unwrap_or_default();
+        let hash = blake3::hash(format!("{}\n{subject}\n{timeout_ms}", self.name).as_bytes());
+        u64::from_be_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default())
     }
 
     /// Whether this listener may receive a signal that is addressed to its role.

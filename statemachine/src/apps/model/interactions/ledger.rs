@@ -8,8 +8,10 @@
 //! * a callback past the line stays open only while a kept effect contains its token.
 
 mod causality;
+mod deadlines;
 mod decisions;
 mod displacement;
+mod draws;
 mod replays;
 mod reports;
 
@@ -17,6 +19,9 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 pub use self::causality::{Link, Predecessors};
+pub use self::deadlines::Deadline;
+pub(crate) use self::draws::Holdings;
+pub use self::draws::{Batch, Draws};
 pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 use super::effects::Displaced;
 use crate::apps::model::{Call, Checkpoint};
@@ -89,6 +94,12 @@ pub enum Decision {
     Stop,
     /// From feature level 8 on.
     Replay { role: RoleId, note: ReplayNote },
+    /// The role has drawn UUIDs. `begins_fork` is set if they are its first past the line of a fork.
+    Draw { role: RoleId, batch: Batch, begins_fork: bool },
+    /// Replaces [`Decision::Stop`], and covers only these roles. The cut has made the others skip their cleanup.
+    StopRoles(Vec<RoleId>),
+    /// A stopping role cannot replay the step or child with this key, so neither its cleanup nor a compensation covers that.
+    Skip { role: RoleId, key: String },
 }
 
 impl Decision {
@@ -96,12 +107,15 @@ impl Decision {
     pub(crate) fn roles(&self) -> Vec<RoleId> {
         match self {
             Decision::Pivot | Decision::Stop => Vec::new(),
+            Decision::StopRoles(roles) => roles.clone(),
             Decision::Claim { role, leftover, .. } => vec![*role, leftover.0],
             Decision::Accept(leftovers) => leftovers.iter().map(|(role, _)| *role).collect(),
             Decision::Doubt((role, _))
             | Decision::Overtake(role)
             | Decision::Cancel { leftover: (role, _), .. }
             | Decision::Sweep { role, .. }
+            | Decision::Draw { role, .. }
+            | Decision::Skip { role, .. }
             | Decision::Replay { role, .. }
             | Decision::Return { role, .. } => vec![*role],
         }
@@ -112,6 +126,9 @@ impl Decision {
         256 + match self {
             Decision::Claim { call, .. } => call.bytes(),
             Decision::Accept(leftovers) => leftovers.iter().map(|(_, id)| id.len()).sum(),
+            Decision::Draw { batch, .. } => size_of_val(batch),
+            Decision::StopRoles(roles) => size_of_val(&roles[..]),
+            Decision::Skip { key, .. } => key.len(),
             Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
             Decision::Replay { note, .. } => note.bytes(),
             Decision::Return { checkpoint, .. } => checkpoint.state.size(),

@@ -19,6 +19,7 @@ pub(crate) fn postpone_all(apps: &mut Apps, index: &mut AppIndex, lag_ms: u64) {
         }
         session.lifecycle.deadline.iter_mut().for_each(postpone);
         session.timers.pending_mut().for_each(postpone);
+        session.rollbacks.iter_mut().flat_map(|it| it.deadlines_mut()).for_each(postpone);
         let waits = session.signals.inbox.iter_mut().flat_map(|inbox| &mut inbox.waits);
         waits.filter_map(|wait| wait.due.as_mut()).for_each(postpone);
     }

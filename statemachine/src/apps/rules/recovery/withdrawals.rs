@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 
+use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
 use crate::apps::model::interactions::ledger::{Kind, Withdrawn};
 use crate::apps::model::interactions::shown::Value;
-use crate::apps::model::{AppSession, Cut, DEADLINE_KEY, Event, FiredTimer, Rollbacks, Signal};
+use crate::apps::model::{AffectedStep, AppSession, Cut, DEADLINE_KEY, Event, Fate, FiredTimer, Rollbacks, Signal};
 use crate::apps::rules::children::drop_child;
 use crate::apps::rules::signals::waits::{change_inbox, close_callback, prune_waits, release_reply};
+use crate::cluster::features::Feature;
 
 pub(crate) fn withdraw(session: &mut AppSession, withdrawn: Vec<Withdrawn>) {
     for Withdrawn { role, id, leftover } in withdrawn {
@@ -16,7 +18,20 @@ pub(crate) fn withdraw(session: &mut AppSession, withdrawn: Vec<Withdrawn>) {
             Kind::Step => {}
             Kind::Child => drop_child(session, role, &id),
             Kind::Timer | Kind::Wait => session.timers.remove_key(role, &id),
-            Kind::Callback => close_callback(session, &leftover.call.name),
+            Kind::Callback => {
+                let is_lost = !leftover.is_discarded && leftover.call.is_delivered(&session.signals.buffered);
+                if is_lost && session.placement.level.has(Feature::Matching) {
+                    let (key, name) = (leftover.key, CALLBACK_LABEL.to_owned());
+                    session.rollbacks_mut().list(AffectedStep {
+                        role,
+                        key,
+                        name,
+                        fate: Fate::Uncompensated,
+                        arguments: String::new(),
+                    });
+                }
+                close_callback(session, &leftover.call.name);
+            }
         }
     }
 }

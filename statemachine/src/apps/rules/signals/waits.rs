@@ -150,7 +150,14 @@ fn listen(session: &mut AppSession, role: RoleId, listener: &Listener, timeout_m
     // A wait with the same key and another subject is a new question.
     session.timers.remove(role, |timer| timer.key == listener.key);
     prune_waits(session);
-    let due = timeout_ms.map(|ms| EntryTime(now.0.saturating_add(ms)));
+    let due = timeout_ms.map(|ms| {
+        let due = EntryTime(now.0.saturating_add(ms));
+        session
+            .rollbacks
+            .as_mut()
+            .and_then(|it| it.fix_deadline(role, &listener.key, listener.digest(ms), due))
+            .unwrap_or(due)
+    });
     session.timers.set(role, &listener.key, due.unwrap_or(NEVER));
     change_inbox(session, |inbox| {
         inbox.asked += 1;

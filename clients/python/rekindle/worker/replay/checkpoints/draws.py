@@ -71,6 +71,11 @@ class Draws:
         self._continuation: list[Any] = []
         """Holds the position for new draws while the generator repeats old ones."""
 
+    @property
+    def is_repeating(self) -> bool:
+        """Whether the generator is at a draw from before the restored checkpoint."""
+        return bool(self._continuation)
+
     def restore(self, saved: Any, route: Route | None, from_start: bool) -> None:
         """With `from_start`, draws whose place is unknown are taken to precede the loop."""
         self._route, self._continuation = route, [saved]

@@ -24,6 +24,7 @@ from ...transport import Header
 from ...transport.link import Link
 from .. import places
 from .draws import Draws, Readings, Records
+from .uuids import Uuids
 
 if TYPE_CHECKING:
     from random import Random
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 _MAX_NAME_BYTES = 800
 _FIRST_CALLS = 8
+_JOINED_CHARACTERS = 16
 _DRAWING_METHODS = ("random", "getrandbits")
 
 
@@ -89,6 +91,7 @@ class Progress:
         self._occurrences: dict[str, int] = {}
         self._stable_round = 0
         self._uuids = 0
+        self._renewals: Uuids | None = None
         self._tasks = 0
         self._random: Random | None = None
         self._loop_comes_first: bool | None = None
@@ -179,11 +182,26 @@ class Progress:
         self._random_draws.prepare(places.site())
         return generator
 
-    def uuid(self) -> UUID:
-        """Returns the role's next UUID."""
+    def uuid(self, answers: int, is_borrowing: bool) -> UUID:
+        """Returns the role's next UUID. The role has had so many answers, and may be replaying a fork's original."""
         self._uuid_draws.prepare(places.site())
         self._uuids += 1
-        return self.derive_uuid(f"uuid/{self._uuids}")
+        renewals = self._renewals = self._renewals or Uuids(self._start, self._link)
+        # An edit has added this draw before the checkpoint.
+        is_added = self._uuid_draws.is_repeating and self._uuids > renewals.last
+        suffix = "" if is_added else renewals.draw(self._uuids, (self.calls, answers), is_borrowing)
+        return self.derive_uuid(f"uuid/{self._uuids}{suffix}")
+
+    def step_uuid(self, key: str, execution: str) -> UUID:
+        """Returns a step's idempotency key. `@ROLE@JOINED@KEY` is the key of another member of the role's pool."""
+        from uuid import UUID
+
+        owner = self._start
+        if key.startswith("@"):
+            _, role, joined, key = key.split("@", 3)
+            seed = owner["seed"][:-_JOINED_CHARACTERS] if owner.get("joined") else owner["seed"]
+            owner = {"seed": seed + joined, "role": role}
+        return UUID(bytes=self._digest(f"step/{key}{execution and '@'}{execution}", owner), version=4)
 
     def read_clock(self, now_ms: int) -> int:
         """Returns `now_ms`, or the earlier time if a restored role repeats the calling line."""
@@ -202,6 +220,8 @@ class Progress:
         """
         self._tasks = 0
         self._patch_calls.clear()
+        if self._renewals is not None:
+            self._renewals.pass_checkpoint(self.calls)
         if self._start.get("stable_keys") and (self._occurrences or not self._stable_round):
             self._stable_round += 1
             self._occurrences.clear()
@@ -268,6 +288,7 @@ class Progress:
             "dispatching": self.dispatching,
             "dispatch_draws": self.dispatching and self._dispatch_draws,
             "uuids": uuids,
+            "last_uuid": self._renewals.last if self._renewals else 0,
             "random": random,
             "compensations": compensations,
         }
@@ -295,6 +316,8 @@ class Progress:
         self.taken, self.dispatching = record["taken"], record["dispatching"]
         self._saved_draws = self._head_draws = (record["uuids"], record["random"])
         self._dispatch_draws = record.get("dispatch_draws") or self._saved_draws
+        if last := record.get("last_uuid", self._dispatch_draws[0]):
+            self._renewals = Uuids(self._start, self._link, last)
         # `begin_dispatch` places the draws of a role that saved inside `ctx.dispatch`.
         if self.dispatching is None and "stop" in record:
             self._restore_sites(record)
@@ -454,10 +477,10 @@ class Progress:
         elif self._random is not None:
             self._random.seed(self._digest("random"))
 
-    def _digest(self, purpose: str) -> bytes:
+    def _digest(self, purpose: str, owner: Header | None = None) -> bytes:
         from hashlib import blake2b
 
-        start = self._start
+        start = owner or self._start
         text = f"{start['seed']}\0{start['role']}\0{purpose}"
         return blake2b(text.encode(), digest_size=16).digest()
 

@@ -41,6 +41,11 @@ impl Predecessors {
         self.ranks.get(&role).copied().unwrap_or(0).max(self.floor)
     }
 
+    /// An upper bound for the [`Link::number`] of the role's last preceding message that is rolled back.
+    pub(super) fn last_send(&self, role: RoleId) -> u64 {
+        self.sends.get(&role).copied().unwrap_or(if self.sends.len() < MAX_ROLES { 0 } else { u64::MAX })
+    }
+
     pub fn merge(&mut self, other: &Predecessors) {
         self.floor = self.floor.max(other.floor);
         for (role, rank) in &other.ranks {

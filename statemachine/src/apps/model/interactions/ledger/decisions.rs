@@ -71,11 +71,19 @@ impl Rollbacks {
             }
             Decision::Cancel { leftover, .. } => vec![leftover.clone()],
             Decision::Stop => {
-                let leftovers = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
-                for leftover in leftovers.filter(|it| it.cut == self.count && it.class() == Class::Irreversible) {
-                    leftover.is_final =
-                        leftover.call.is_child || (leftover.success().is_some() && !leftover.call.has_compensation);
-                }
+                self.stop(|_| true);
+                Vec::new()
+            }
+            Decision::StopRoles(roles) => {
+                self.stop(|role| roles.contains(role));
+                Vec::new()
+            }
+            Decision::Skip { role, key } => {
+                self.list_skipped(*role, key);
+                Vec::new()
+            }
+            Decision::Draw { role, batch, begins_fork } => {
+                self.note_draw(*role, *batch, *begins_fork);
                 Vec::new()
             }
             Decision::Sweep { .. } => Vec::new(),
@@ -91,6 +99,29 @@ impl Rollbacks {
         void.iter().filter_map(|id| self.withdraw(id)).collect()
     }
 
+    fn stop(&mut self, has_ended: impl Fn(&RoleId) -> bool) {
+        let ended = self.effects.iter_mut().filter(|(role, _)| has_ended(role));
+        let leftovers = ended.flat_map(|(_, effects)| effects.displaced.values_mut());
+        for leftover in leftovers.filter(|it| it.cut == self.count && it.class() == Class::Irreversible) {
+            leftover.is_final =
+                leftover.call.is_child || (leftover.success().is_some() && !leftover.call.has_compensation);
+        }
+    }
+
+    /// Withdraws a leftover that an operator has undone, and gives up those that rest on it.
+    pub(crate) fn note_undone(&mut self, id: &LeftoverId) -> Vec<Withdrawn> {
+        for successor in self.successors([id].into_iter()) {
+            if let Some(leftover) = self.leftover_mut(&successor).filter(|it| it.is_owed()) {
+                leftover.consent = Consent::Given;
+            }
+        }
+        self.list_undone(id);
+        if let Some(leftover) = self.leftover_mut(id) {
+            leftover.standing = Standing::Undoing;
+        }
+        self.follow_undoing().iter().chain([id]).filter_map(|id| self.withdraw(id)).collect()
+    }
+
     /// Deletes the calls before a stable checkpoint, since no rollback goes back further, and the leftovers that have expired with them.
     pub fn pass_checkpoint(&mut self, role: RoleId, checkpoint: &Checkpoint) -> Vec<Withdrawn> {
         let Some(effects) = self.effects.get_mut(&role) else { return Vec::new() };
@@ -101,6 +132,8 @@ impl Rollbacks {
         let passed = effects.calls.extract_if(.., |_, call| call.position < checkpoint.progress.position);
         let round = passed.map(|(key, _)| round_of(&key)).max().unwrap_or(0);
         effects.callback_executions.retain(|key, _| round_of(key) >= round);
+        effects.deadlines.retain(|(its, _)| *its >= round);
+        effects.draws.iter_mut().for_each(|draws| draws.pass_checkpoint(checkpoint.progress.position, round));
         let expired =
             effects.displaced.iter().filter(|(_, it)| it.has_expired(round) && it.call.kind() != Kind::Callback);
         let expired: Vec<LeftoverId> = expired.map(|(id, _)| (role, id.clone())).collect();
@@ -109,8 +142,11 @@ impl Rollbacks {
 
     /// The predecessors of the effects that stay: the irreversible leftovers, the kept ones, and those that are claimed.
     pub fn foundation(&self) -> Predecessors {
+        let held = self.held_draws();
         let stays = |it: &&Displaced| {
-            it.is_owed() || (it.standing == Standing::Pending && !it.is_discarded && it.class() == Class::Irreversible)
+            it.is_owed()
+                || it.is_kept_for_draws(&held)
+                || (it.standing == Standing::Pending && !it.is_discarded && it.class() == Class::Irreversible)
         };
         let claimed = self.effects.values().flat_map(|it| it.calls.values()).filter(|call| call.is_effect());
         let calls = self.leftovers().map(|(.., it)| it).filter(stays).map(|it| &it.call).chain(claimed);
@@ -144,28 +180,33 @@ impl Rollbacks {
     fn pivot(&mut self) -> Vec<LeftoverId> {
         self.adopt_unsorted();
         let foundation = self.foundation();
+        let held = self.held_draws();
         for id in self.select(|_, it| it.standing == Standing::Pending) {
             let Some(leftover) = self.leftover_mut(&id) else { continue };
             let is_needed =
                 !leftover.is_discarded && leftover.precedes(id.0, &foundation) && !Mutant::NoPivot.is_injected();
-            let is_undone = leftover.class() == Class::Reversible && !is_needed;
+            let is_undone = leftover.class() == Class::Reversible && !is_needed && !leftover.is_kept_for_draws(&held);
             leftover.standing = if is_undone { Standing::Undoing } else { Standing::Kept };
             // The rewind has promised to compensate this step, whose outcome is still unknown.
             if leftover.is_void() && leftover.class() == Class::Irreversible {
                 self.orphan(&id);
             }
         }
+        self.renew_draws();
+        self.note_spent_calls(&held);
         self.follow_undoing()
     }
 
     fn accept(&mut self, leftovers: &[LeftoverId]) -> Vec<LeftoverId> {
         let leftovers = self.with_dependents(leftovers);
+        let held = self.held_draws();
         for id in &leftovers {
             match self.leftover_mut(id) {
                 Some(leftover) if leftover.class() == Class::Reversible => leftover.standing = Standing::Undoing,
                 _ => self.orphan(id),
             }
         }
+        self.note_spent_calls(&held);
         self.follow_undoing()
     }
 
@@ -216,6 +257,7 @@ impl Rollbacks {
         if leftover.standing == Standing::Orphaned {
             self.report(*role, &leftover);
         }
+        self.hold_draws(&leftover);
         Some(Withdrawn { role: *role, id: id.clone(), leftover })
     }
 }

@@ -57,9 +57,12 @@ impl Rollbacks {
             let fresh = effects.take_past(cut, (&removed, &open), unrecorded);
             points.insert(cut.role, effects.admit(fresh, cut, &removed, number));
             effects.reconsider(origin, inherited);
+            effects.keep_deadlines(number, origin, &removed);
+            effects.draws.iter_mut().for_each(|draws| draws.cut(cut, origin));
             execution.clone_into(&mut effects.execution);
         }
         self.order(points, links);
+        self.trace_draws();
         rollback.steps = self.fates();
         if origin == Origin::Fork {
             for role in (0..=u16::MAX).map(RoleId).take(roles) {
@@ -77,6 +80,7 @@ impl Rollbacks {
     /// What the rules will do with the steps that the last cut has displaced, if the interrupted ones can be settled.
     fn fates(&self) -> Vec<AffectedStep> {
         let foundation = self.foundation();
+        let held = self.held_draws();
         let mut steps: Vec<_> =
             self.leftovers().filter(|(.., it)| it.cut == self.count || (it.call.is_child && it.is_discarded)).collect();
         // A rewind reports no child as an orphan, so its plan names them.
@@ -85,7 +89,7 @@ impl Rollbacks {
         let affected = |(role, _, it): (RoleId, &String, &Displaced)| {
             let fate = match it.class() {
                 _ if it.call.is_child && it.is_void() => Fate::Uncompensated,
-                _ if it.call.is_child => Fate::Kept,
+                _ if it.call.is_child || it.is_kept_for_draws(&held) => Fate::Kept,
                 Class::Reversible if it.is_discarded || !it.precedes(role, &foundation) => Fate::Compensated,
                 _ if !it.is_discarded && it.call.arguments.is_some() && it.success().is_some() => Fate::Kept,
                 Class::Irreversible if it.has_effect() => Fate::Uncompensated,

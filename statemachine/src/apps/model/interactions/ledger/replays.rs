@@ -86,7 +86,7 @@ impl Rollbacks {
     pub(crate) fn uses_matching(&self) -> bool {
         let calls = self.effects.values().flat_map(|it| it.calls.values());
         calls.chain(self.leftovers().map(|(.., it)| &it.call)).any(Call::uses_matching)
-            || self.effects.values().any(|it| it.replays.is_some())
+            || self.effects.values().any(|it| it.replays.is_some() || it.draws.is_some() || !it.deadlines.is_empty())
             || self.reports.iter().any(|it| it.fate == Fate::Changed)
     }
 
@@ -112,6 +112,7 @@ impl Rollbacks {
 
     /// An effect counts as an orphan until it is claimed, so one that the new code omits stays listed.
     fn loosen(&mut self) {
+        self.effects.values_mut().flat_map(|it| &mut it.draws).for_each(|draws| draws.keep_displaced());
         for id in self.select(|_, it| it.standing == Standing::Pending) {
             let Some(leftover) = self.leftover_mut(&id) else { continue };
             leftover.is_loose = true;

@@ -35,6 +35,27 @@ impl Rollbacks {
         open.map(|(role, _, it)| entry(role, it))
     }
 
+    /// Lists something that no request can claim.
+    pub(crate) fn list(&mut self, step: AffectedStep) {
+        self.discrepancies += 1;
+        if self.reports.len() < limits::DISPLACED_CALLS {
+            self.reports.push(step);
+        }
+    }
+
+    pub(super) fn list_skipped(&mut self, role: RoleId, key: &str) {
+        if let Some(call) = self.effects_of(role).and_then(|it| it.calls.get(key)) {
+            let (name, arguments) = (call.listed_name().to_owned(), call.shown.clone());
+            self.list(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
+        }
+    }
+
+    pub(super) fn list_undone(&mut self, id: &LeftoverId) {
+        self.orphan(id);
+        let undone = self.leftover(id).map(|it| AffectedStep { fate: Fate::Compensated, ..entry(id.0, it) });
+        self.reports.extend(undone.filter(|_| self.reports.len() < limits::DISPLACED_CALLS));
+    }
+
     pub(super) fn orphan(&mut self, id: &LeftoverId) {
         if let Some(leftover) = self.leftover_mut(id).filter(|it| it.standing != Standing::Orphaned) {
             leftover.standing = Standing::Orphaned;

@@ -1,0 +1,55 @@
+"""UUIDs and idempotency keys through rollbacks. ../README.md describes the workflows."""
+
+from job import Job
+from ledger import STEPS
+
+import rekindle
+
+
+async def draw(ctx: rekindle.Context, job: Job) -> None:
+    script: list[str] = ctx.restored or job.value
+    reference = ""
+    for at, word in enumerate(script):
+        if word == "draw":
+            reference = str(ctx.uuid())
+        elif word == "crash":
+            job.crash_point("role")
+        elif word == "save":
+            await ctx.checkpoint(script[at:])
+        elif word == "wait":
+            await ctx.signal("go")
+        else:
+            await STEPS[word](job, f"{word}:{reference}")
+
+
+async def lead(ctx: rekindle.Context, job: Job) -> None:
+    member = "hand[1]" if job.first_time("started") else "hand[2]"
+    await ctx.send(member, "item", 1)
+    await job.wait_for("paying")
+    if job.first_time("failed"):
+        raise RuntimeError("the lead fails")
+    job.first_time("reassigned")
+    await ctx.receive(member)
+    await ctx.send("hand[*]", "stop")
+
+
+@rekindle.step(idempotent=True)
+async def pay(job: Job) -> None:
+    job.record(f"pay {rekindle.idempotency_key()}")
+    job.first_time("paying")
+    await job.wait_for("reassigned")
+    job.crash_point("step")
+
+
+async def hand(ctx: rekindle.Context, job: Job) -> None:
+    while (await ctx.receive("lead")).label == "item":
+        await pay(job)
+        await ctx.send("lead", "ready")
+
+
+def declare(app: rekindle.App) -> None:
+    app.workflow(name="drawing", deterministic=False, on_orphan="pause")(draw)
+    app.workflow(name="replaying", checkpoint_every=1)(draw)
+    pool = app.add_protocol("pool", "keys.scr", on_orphan="pause")
+    pool.role("lead", deterministic=False)(lead)
+    pool.role("hand", count=2)(hand)

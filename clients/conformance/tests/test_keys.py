@@ -1,0 +1,76 @@
+"""Which UUIDs and idempotency keys a rollback renews. ../README.md describes the workflows."""
+
+import pytest
+from suites import LANGUAGES, Scripts, completes, orphans
+
+from tools.cluster import until
+
+
+class Draws(Scripts):
+    def run(self, workflow, script="", crash="exception"):
+        self.app = f"{self.app}.{workflow}"
+        return self.start("keys", crash, script.split())
+
+    def story(self):
+        """The effects, with a letter for each UUID."""
+        effects = [name.split(":") for name in self.names()]
+        letters = dict(zip(dict.fromkeys(uuid for _, uuid in effects), "abcdefgh"))
+        return " ".join(f"{step}:{letters[uuid]}" for step, uuid in effects)
+
+
+@pytest.fixture
+def draws(cluster, language, tmp_path):
+    return Draws(cluster, LANGUAGES[language].format("workflows"), tmp_path)
+
+
+def question(handle, after=0):
+    return until(lambda: [it.number for it in handle.status().questions if it.number > after])[0]
+
+
+@pytest.mark.parametrize(
+    ("script", "story"),
+    [
+        ("draw charge draw reserve crash", "charge:a reserve:b undo-reserve:b reserve:c"),
+        ("save draw charge save draw reserve crash", "charge:a reserve:b undo-reserve:b reserve:c"),
+        ("draw charge reserve crash", "charge:a reserve:a"),
+    ],
+)
+def test_a_failure_renews_the_uuids_after_the_last_effect_that_stays(draws, script, story):
+    completes(draws.run("drawing", script))
+    assert draws.story() == story
+
+
+def test_a_fork_renews_all_uuids_past_its_line_and_keeps_them_in_a_replay(draws):
+    handle = draws.run("replaying", "draw read draw charge wait crash charge draw charge")
+    question(handle)
+    for session in (handle.fork(f"{handle.id}-fork", step="charge"), handle):
+        session.send("go", True)
+        completes(session)
+    assert draws.story() == "read:a charge:b charge:c charge:c charge:d charge:b charge:e"
+
+
+def test_a_fork_renews_the_uuids_that_its_original_has_yet_to_draw(draws):
+    handle = draws.run("replaying", "wait draw charge")
+    question(handle)
+    for session in (handle.fork(f"{handle.id}-fork"), handle):
+        session.send("go", True)
+        completes(session)
+    assert draws.story() == "charge:a charge:b"
+
+
+def test_a_rewind_lists_the_compensated_step_whose_uuid_it_cannot_renew(draws):
+    handle = draws.run("replaying", "draw book charge draw reserve wait")
+    first = question(handle)
+    handle.rewind(step="book")
+    question(handle, first)
+    handle.send("go", True)
+    assert orphans(handle) == ["book"]
+    assert draws.story() == "book:a charge:a reserve:b undo-reserve:b undo-book:a book:a charge:a reserve:c"
+
+
+@pytest.mark.parametrize(
+    ("interruption", "runs"), [("none", 1), ("exception", 2), pytest.param("kill", 2, marks=pytest.mark.slow)]
+)
+def test_another_member_of_a_pool_resumes_a_step_under_its_key(draws, interruption, runs):
+    completes(draws.run("pool", crash=interruption))
+    assert draws.keys() == draws.keys()[:1] * runs

@@ -1,0 +1,112 @@
+"""Roles from which a rollback takes something that a client or an operator has seen."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import rekindle
+
+app = rekindle.App("losses", on_orphan="pause", abort_timeout=0.05)
+nondeterministic = app.workflow(deterministic=False)
+
+
+def is_first(directory: Path, name: str) -> bool:
+    existed = (directory / name).exists()
+    (directory / name).touch()
+    return not existed
+
+
+def crash_once(directory: Path) -> None:
+    if is_first(directory, "crashed"):
+        raise ConnectionError("crash")
+
+
+def record(directory: Path, what: str) -> None:
+    with open(directory / "effects", "a") as file:
+        file.write(f"{what} {rekindle.idempotency_key()}\n")
+
+
+def cancel(_: None, directory: Path, what: str) -> None:
+    record(directory, f"undo-{what}")
+
+
+@rekindle.step(idempotent=True)
+def charge(directory: Path, what: str) -> None:
+    record(directory, what)
+
+
+@rekindle.step(idempotent=True, compensate=cancel)
+def book(directory: Path, what: str) -> None:
+    record(directory, what)
+
+
+@nondeterministic
+async def detour(ctx: rekindle.Context, directory: Path) -> None:
+    if not is_first(directory, "started") and is_first(directory, "strayed"):
+        await charge(directory, "other")
+    await asyncio.gather(charge(directory, "ada"), charge(directory, "bob"))
+    crash_once(directory)
+
+
+@nondeterministic
+async def locking(ctx: rekindle.Context, directory: Path) -> None:
+    await charge(directory, "lock")
+    try:
+        await ctx.signal("go")
+    finally:
+        crash_once(directory)
+        await charge(directory, "unlock")
+
+
+@app.workflow
+async def straying(ctx: rekindle.Context, directory: Path) -> None:
+    if is_first(directory, "started"):
+        await book(directory, "seat")
+        raise ConnectionError("crash")
+    await ctx.signal("go")
+
+
+@nondeterministic
+async def waiting(ctx: rekindle.Context, directory: Path) -> None:
+    await book(directory, "seat")
+    await ctx.signal("go", about=(directory / "subject").read_text(), timeout="1d")
+
+
+@nondeterministic
+async def escalating(ctx: rekindle.Context, directory: Path) -> object:
+    answer = await ctx.signal("approve", timeout=0.01, default="expired")
+    await charge(directory, answer)
+    await ctx.signal("go")
+    crash_once(directory)
+    return answer
+
+
+PAIR = rekindle.Protocol("global protocol Pair(role sink, role source) { word(Word) from source to sink; }")
+returning, drawing = app.add_protocol("returning", PAIR), app.add_protocol("drawing", PAIR)
+
+
+@returning.role("source", on_divergence="rollback")
+async def noisy_source(ctx: rekindle.Context) -> None:
+    await ctx.send("sink", "word", os.urandom(8).hex())
+
+
+@returning.role("sink", deterministic=False)
+async def saving_sink(ctx: rekindle.Context, directory: Path) -> str:
+    word: str = ctx.restored or (await ctx.receive("source")).payload
+    await ctx.checkpoint(word)
+    await ctx.output(word)
+    await ctx.signal("go", state=word)
+    return word
+
+
+@drawing.role("source", deterministic=False)
+async def drawing_source(ctx: rekindle.Context, directory: Path) -> None:
+    await ctx.send("sink", "word", str(ctx.uuid()))
+    await book(directory, str(ctx.uuid()))
+    await ctx.signal("go")
+    crash_once(directory)
+
+
+@drawing.role("sink")
+async def charging_sink(ctx: rekindle.Context, directory: Path) -> None:
+    await charge(directory, (await ctx.receive("source")).payload)
