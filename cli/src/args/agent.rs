@@ -45,6 +45,9 @@ pub(crate) enum Agent {
     Drain {
         /// Name of the agent
         name: String,
+        /// Return only when every role that can move has left the agent
+        #[arg(long)]
+        wait: bool,
     },
     /// Declare an agent and the data on its disk permanently lost
     ///

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use rekindle_agent::{Agent as Supervisor, AgentConfig};
@@ -32,9 +33,9 @@ pub(crate) fn run(agent: Agent, settings: &[Setting], global: &Global, output: &
         Agent::Config(_) => config::show(settings, output),
         Agent::List { stale } => list(stale, global, output),
         Agent::Show { name, stale } => show(&name, stale, global, output),
-        Agent::Cordon { name } => assign(&name, Duty::Cordoned, global, output),
-        Agent::Uncordon { name } => assign(&name, Duty::Open, global, output),
-        Agent::Drain { name } => assign(&name, Duty::Draining, global, output),
+        Agent::Cordon { name } => assign(&name, Duty::Cordoned, false, global, output),
+        Agent::Uncordon { name } => assign(&name, Duty::Open, false, global, output),
+        Agent::Drain { name, wait } => assign(&name, Duty::Draining, wait, global, output),
         Agent::Lost { name, force } => mark_lost(&name, force, global, output),
     }
 }
@@ -100,7 +101,7 @@ pub(crate) fn table(agents: &[Row]) -> String {
     tabulate(&["AGENT", "ADDRESS", "LIVE", "ROLES", "DUTY", "LABELS"], rows)
 }
 
-fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<ExitCode> {
+fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async {
         let client = client(global)?;
         let there = agents(&client).await?;
@@ -112,13 +113,33 @@ fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<E
         if duty == Duty::Draining {
             report_unmoved(&client, agent).await?;
         }
+        if waits {
+            await_drained(&client, agent).await?;
+        }
         output.value(&json!({"agent": agent, "duty": duty.word()}), |_| match duty {
             Duty::Open => format!("agent {agent} accepts roles"),
             Duty::Cordoned => format!("agent {agent} accepts no new roles"),
+            Duty::Draining if waits => format!("agent {agent} is drained"),
             Duty::Draining => format!("agent {agent} is draining; `agent list` shows how many roles are left"),
         })?;
         Ok(ExitCode::SUCCESS)
     })
+}
+
+async fn await_drained(client: &Client, agent: &str) -> Result<()> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(250);
+    let mut is_announced = false;
+    loop {
+        let details = client.get_agent(agent, false).await?;
+        let Some(role) = details.roles.iter().find(|role| role.stays.is_empty()) else { return Ok(()) };
+        if Row::try_from(details.agent.unwrap_or_default())?.duty != Duty::Draining.word() {
+            bail!("the drain of agent `{}` was called off while it still had roles", shown(agent));
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            say(&shown(&format!("waiting for session {}; `agent show {agent}` lists all that are left", role.session)));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Lists the roles that a drain will not move, so that the user does not wait for them.
