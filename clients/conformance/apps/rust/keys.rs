@@ -26,7 +26,7 @@ async fn draw(ctx: Context, job: Job) -> Result {
             "draw" => reference = ctx.uuid(),
             "crash" => job.crash_point("role")?,
             "save" => ctx.checkpoint(&script[at..]).await?,
-            "wait" => _ = ctx.signal::<bool>("go").receive().await?,
+            "wait" => _ = ctx.signal("go").receive::<bool>().await?,
             _ => _ = step(&ctx, &job, word, &format!("{word}:{reference}")).await?,
         }
     }
