@@ -343,6 +343,14 @@ impl RunningAgent {
         engines.stats().await
     }
 
+    /// Returns when no attached worker is left, and the cluster has stored their deaths.
+    pub async fn workers_gone(&self) {
+        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(engines) = engines {
+            engines.apps.workers_gone().await;
+        }
+    }
+
     /// Moves every role that can move without losing work to another agent. Returns when no more can, or after
     /// `timeout`.
     pub async fn drain(&self, timeout: Duration) {

@@ -17,7 +17,7 @@ HERE = Path(__file__).resolve().parent
 OUTPUT = HERE / "src" / "client" / "apps_pb.ts"
 PROTO = "rekindle/v1/apps.proto"
 METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind")
-SERVING = ("RegisterWorker", "LocateAgents")
+SERVING = ("RegisterWorker", "LocateAgents", "AttendRun")
 STREAMS = ("Outputs", "Stream", "Logs")
 SCALARS = {
     Field.TYPE_BOOL: "bool",

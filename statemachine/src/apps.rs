@@ -29,11 +29,13 @@ pub use self::views::cursors::cursors;
 pub use self::views::directive;
 pub use self::views::forks;
 pub use self::views::quarantine::Quarantine;
+pub use self::views::runs;
+pub use self::views::successors;
 pub use self::views::waiting;
 
 pub mod command {
     pub use crate::apps::model::{
-        Action, Adoption, AppCommand, AppEffect, HistoryWrite, SignalRequest, Start, StartChild, Tick,
+        Action, Adoption, AppCommand, AppEffect, HistoryWrite, Rebind, SignalRequest, Start, StartChild, Tick,
     };
     pub use crate::cluster::leases::Host;
     pub use crate::reply::{AppReply, Refusal};
@@ -87,7 +89,7 @@ pub mod schedules {
 
 pub mod session {
     pub use crate::apps::model::session::with_suffix;
-    pub use crate::apps::model::{AppSession, Log, Outputs, Phase, Reshape};
+    pub use crate::apps::model::{AppSession, Binding, Deaths, Log, Outputs, Phase, Pin, Reshape};
 }
 
 pub mod spread {

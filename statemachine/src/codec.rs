@@ -92,6 +92,11 @@ impl Serialize for FullState<'_> {
             let released = (state.level, state, &state.credentials, deployment::extensions(state), &state.apps);
             let extension = Head::of("", &state.apps.flow);
             let index = state.apps.history.stored.as_ref().filter(|index| **index != StoredIndex::default());
+            if state.apps.rollouts.len() > 0 {
+                let clock = Head::of("", &state.apps.clock);
+                return (released, extension, Head("", index), clock, Head::of("", &state.apps.rollouts))
+                    .serialize(serializer);
+            }
             if state.apps.clock.offset_ms().is_some() {
                 return (released, extension, Head("", index), Head::of("", &state.apps.clock)).serialize(serializer);
             }
@@ -151,6 +156,9 @@ fn extended(body: &[u8]) -> Result<State, DecodeError> {
     }
     if level.has(Feature::RealTime) {
         apps.clock = optional_part(&mut end)?;
+    }
+    if level.has(Feature::Bindings) {
+        apps.rollouts = optional_part(&mut end)?;
     }
     bytes::decode::<()>(end)?;
     deployment::attach(State { credentials, level, apps, ..state }, roles)

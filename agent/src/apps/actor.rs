@@ -55,9 +55,16 @@ pub(super) struct Actor {
     values: Values,
     shared: (Arc<SharedBodies>, mpsc::UnboundedReceiver<BufferId>),
     leader: Option<mpsc::UnboundedSender<ToLeader>>,
-    sessions: watch::Sender<usize>,
+    occupancy: watch::Sender<Occupancy>,
     /// The wall clock is read once, so that a jump of it does not move deadlines.
     origin: (Instant, Duration),
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Occupancy {
+    pub(super) sessions: usize,
+    /// An attached worker counts until its death is stored.
+    pub(super) has_workers: bool,
 }
 
 fn time_since((instant, unix_time): (Instant, Duration)) -> EntryTime {
@@ -77,7 +84,7 @@ impl Actor {
         environment: Arc<Environment>,
         store: Option<Arc<Store>>,
         tasks: TaskTracker,
-        sessions: watch::Sender<usize>,
+        occupancy: watch::Sender<Occupancy>,
     ) -> (Self, mpsc::Sender<Input>) {
         let (sender, inputs) = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let engine = if store.is_some() { Engine::with_blob_store() } else { Engine::default() };
@@ -97,7 +104,7 @@ impl Actor {
             values: Values::new(store),
             shared: SharedBodies::new(),
             leader: None,
-            sessions,
+            occupancy,
             origin: (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
         };
         (actor, sender)
@@ -138,8 +145,9 @@ impl Actor {
                 timer.as_mut().reset(Instant::now() + wait);
                 armed = Some(deadline);
             }
-            let count = self.engine.session_count() + self.delegations.count();
-            self.sessions.send_if_modified(|known| std::mem::replace(known, count) != count);
+            let sessions = self.engine.session_count() + self.delegations.count();
+            let occupancy = Occupancy { sessions, has_workers: !self.engine.has_stored_deaths() };
+            self.occupancy.send_if_modified(|known| std::mem::replace(known, occupancy) != occupancy);
         }
     }
 

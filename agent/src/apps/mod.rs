@@ -78,7 +78,7 @@ pub(crate) struct Apps {
     store: Option<Arc<Store>>,
     lease: Mutex<Option<Lease>>,
     draining: watch::Sender<bool>,
-    sessions: watch::Sender<usize>,
+    occupancy: watch::Sender<actor::Occupancy>,
 }
 
 struct Lease {
@@ -101,8 +101,8 @@ impl Apps {
             CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log), launcher.watch_lease());
         let (grants, disagreements) = Default::default();
         let environment = Environment { launcher, log, limits, code, inventory, dialer, grants, disagreements };
-        let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
-        Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, sessions }
+        let (draining, occupancy) = (watch::Sender::default(), watch::Sender::default());
+        Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, occupancy }
     }
 
     pub(crate) fn with_blobs(self, blobs: Option<Blobs>) -> Self {
@@ -136,7 +136,7 @@ impl Apps {
             Arc::clone(&self.environment),
             self.store.clone(),
             tasks.clone(),
-            self.sessions.clone(),
+            self.occupancy.clone(),
         );
         tasks.spawn(stop.clone().run_until_cancelled_owned(actor.run(self.draining.subscribe())));
         if let Some(store) = self.store.clone() {
@@ -181,7 +181,7 @@ impl Apps {
         if tokio::time::timeout(EXIT_TIMEOUT, tasks.wait()).await.is_err() {
             tracing::error!("a killed application worker has not exited");
         }
-        self.sessions.send_replace(0);
+        self.occupancy.send_replace(<_>::default());
     }
 
     pub(crate) fn set_draining(&self, draining: bool) {
@@ -193,11 +193,15 @@ impl Apps {
     }
 
     pub(crate) fn session_count(&self) -> usize {
-        *self.sessions.borrow()
+        self.occupancy.borrow().sessions
+    }
+
+    pub(crate) async fn workers_gone(&self) {
+        drop(self.occupancy.subscribe().wait_for(|occupancy| !occupancy.has_workers).await);
     }
 
     /// Returns when no session is left here.
     pub(crate) async fn drained(&self) {
-        drop(self.sessions.subscribe().wait_for(|count| *count == 0).await);
+        drop(self.occupancy.subscribe().wait_for(|occupancy| occupancy.sessions == 0).await);
     }
 }

@@ -185,6 +185,11 @@ impl LocalSite {
         self.stop_or_kill(std::future::pending()).await;
     }
 
+    /// Returns when no attached worker is left, and their deaths are stored.
+    pub async fn workers_gone(&self) {
+        self.agent.workers_gone().await;
+    }
+
     /// Like [`LocalSite::stop`], but cuts the workers' grace period short once `hurry` completes.
     pub async fn stop_or_kill(self, hurry: impl Future<Output = ()>) {
         self.agent.shutdown_or_kill(hurry).await;

@@ -162,6 +162,7 @@ asked! {
     Operate DeployRequest Some("deploy an app"), |asked| deployed(Some(asked));
     Operate RegisterWorkerRequest Some("register a worker"), |asked| Resource::Worker(deployed(asked.revision.as_ref()).name().to_owned().into());
     Read LocateAgentsRequest None, |asked| Resource::Agents(&asked.app);
+    Operate AttendRunRequest None, |asked| Resource::Session(&asked.id);
     Operate DeleteAppRequest Some("delete an app"), |asked| Resource::App(&asked.app);
     Operate DeployCheckRequest Some("check an app's new code"), |asked| deployed(asked.revision.as_ref());
     Operate AppScheduleRequest Some("control a schedule"), |asked| Resource::App(&asked.app);

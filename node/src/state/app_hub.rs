@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::apps::session::Phase;
+use rekindle_statemachine::apps::session::{Binding, Phase};
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::{Notify, oneshot, watch};
@@ -58,8 +58,8 @@ pub(crate) struct Offer {
 
 impl Offer {
     /// Whether the agent has, or can start, a worker for every role of a session that follows `spec`.
-    pub(crate) fn serves(&self, spec: &RevisionSpec) -> bool {
-        self.services.as_ref().is_none_or(|services| spec.is_served_by(services))
+    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding) -> bool {
+        self.services.as_ref().is_none_or(|services| binding.is_served(spec, services))
     }
 }
 

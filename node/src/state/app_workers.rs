@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, Service};
+use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, RunId, Service};
 use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::apps::session::Binding;
 use rekindle_statemachine::ids::{Epoch, Generation, SessionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -57,7 +58,7 @@ pub(crate) struct Stranded {
     pub(crate) app: String,
     pub(crate) id: SessionId,
     pub(crate) tried_at: (Epoch, RevisionId),
-    pub(crate) target: RevisionId,
+    pub(crate) target: (RevisionId, Binding),
     pub(crate) reason: String,
     /// A trial has run, and has stopped at a difference.
     pub(crate) differs: bool,
@@ -70,7 +71,9 @@ pub(crate) struct Rollouts {
     /// Signalled when a worker registers, connects or leaves.
     pub(crate) changes: watch::Sender<()>,
     /// Held from choosing an app's latest revision until that is committed, so that an earlier choice cannot overtake a later one.
-    pub(crate) promotion: tokio::sync::Mutex<()>,
+    /// For each app, it holds since when a workflow of that revision has had no worker.
+    pub(crate) promotion: tokio::sync::Mutex<BTreeMap<String, Instant>>,
+    runs: Mutex<BTreeMap<RunId, Instant>>,
     expected: Mutex<Vec<(Arc<Service>, Instant)>>,
     stranded: Mutex<BTreeMap<Generation, Stranded>>,
 }
@@ -93,6 +96,11 @@ impl Rollouts {
 
     pub(crate) fn stranded(&self) -> MutexGuard<'_, BTreeMap<Generation, Stranded>> {
         self.stranded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// When each call of `app.run` that holds sessions was last known to be alive.
+    pub(crate) fn runs(&self) -> MutexGuard<'_, BTreeMap<RunId, Instant>> {
+        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn stranded_by_app(&self) -> BTreeMap<String, i64> {

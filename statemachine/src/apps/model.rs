@@ -20,7 +20,7 @@ pub use self::blobs::{ARCHIVE_PERIOD_SECONDS, Lifetime, Name, REFERENCE, Referen
 pub use self::clock::AppClock;
 pub(crate) use self::command::Moved;
 pub use self::command::{
-    Action, Adoption, AppCommand, Archive, Place, RelocationRequest, Restore, RewindRequest, ScheduleAction,
+    Action, Adoption, AppCommand, Archive, Place, Rebind, RelocationRequest, Restore, RewindRequest, ScheduleAction,
     ScheduleControl, SignalRequest, Start, StartChild, Tick,
 };
 pub use self::effect::{AppEffect, AppEvent, HistoryWrite, Measurement};
@@ -45,11 +45,13 @@ pub use self::report::{Record, Release, Report};
 pub(crate) use self::revision::PAUSED;
 pub use self::revision::resources::Resources;
 pub use self::revision::roles::{Hosting, ProtocolSource, RoleSettings};
+pub use self::revision::rollout::Rollout;
 pub use self::revision::{App, Code, LastTick, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
 pub(crate) use self::rollback::HeldReply;
 pub use self::rollback::{AffectedStep, Arrow, Change, Cut, Origin, Reason, Rewind, Rollback, Rollbacks, Target};
 pub use self::saved::Saved;
-pub use self::session::activity::{Activity, BranchSummary, Log};
+pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};
+pub use self::session::binding::{Binding, Pin};
 pub(crate) use self::session::flow::{BucketId, Deficit, FlowState, Remnant};
 pub use self::session::flow::{Debounce, Flow, SessionFlow};
 pub use self::session::lifecycle::{Lifecycle, Phase, Retry, Status};

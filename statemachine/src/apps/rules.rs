@@ -15,7 +15,7 @@ mod timeline;
 
 use self::context::{ApplyContext, unfinished};
 use self::lifecycle::{control, reshaping, revisions, schedules, scheduling, starting};
-use self::placement::relocation;
+use self::placement::{bindings, relocation};
 use self::recovery::rewind;
 use crate::apps::model::{AppCommand, AppEffect};
 use crate::reply::{AppReply, Refusal};
@@ -32,6 +32,8 @@ impl ApplyContext<'_> {
             AppCommand::Deploy(spec) => revisions::deploy(self, spec),
             AppCommand::Promote(revision) => revisions::promote(self, *revision),
             AppCommand::Adopt(adoption) => reshaping::adopt(self, adoption),
+            AppCommand::Rebind(rebind) => bindings::rebind(self, rebind),
+            AppCommand::Rollout(app, rollout) => revisions::store_rollout(self, app, rollout),
             AppCommand::DeleteApp { app } => revisions::delete_app(self, app),
             AppCommand::Start(start) => starting::start(self, start),
             AppCommand::Restore(restore) => starting::restore(self, restore),
@@ -45,7 +47,8 @@ impl ApplyContext<'_> {
             AppCommand::Control { id, action, reason } => control::control(self, id, *action, reason),
             AppCommand::Reshape { id, revision, network } => {
                 let generation = unfinished(self, id)?.generation;
-                reshaping::request(self, generation, *revision, network)
+                reshaping::request(self, generation, *revision, network)?;
+                bindings::release_versions(self, generation)
             }
             AppCommand::Rewind(request) => rewind::request(self, request),
             AppCommand::Relocate(request) => relocation::request(self, request),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::apps::history::{History, delete_details};
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::{
-    App, AppClock, AppSession, FlowState, HistoryWrite, Revision, RevisionId, RevisionSpec, limits,
+    App, AppClock, AppSession, FlowState, HistoryWrite, Pin, Revision, RevisionId, RevisionSpec, Rollout, limits,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{Generation, SessionId};
@@ -35,6 +35,9 @@ pub struct Apps {
     pub(crate) flow: FlowState,
     #[serde(skip)]
     pub(crate) clock: AppClock,
+    /// By app. A service may register before its app exists.
+    #[serde(skip)]
+    pub(crate) rollouts: SharedMap<String, Rollout>,
 }
 
 impl Apps {
@@ -44,6 +47,10 @@ impl Apps {
 
     pub fn apps(&self) -> impl Iterator<Item = (&String, &App)> {
         self.apps.iter()
+    }
+
+    pub fn rollout(&self, app: &str) -> Option<&Rollout> {
+        self.rollouts.get(&app.to_owned())
     }
 
     pub fn revision(&self, id: RevisionId) -> Option<&Revision> {
@@ -60,12 +67,14 @@ impl Apps {
         self.revisions().filter(move |(_, revision)| revision.spec.app == app)
     }
 
-    /// The attached revisions that may become an app's latest, oldest first. Uploaded code always has workers, so no older one replaces it.
+    /// The attached revisions that may become an app's latest, oldest first. Uploaded code always has workers, so only a newer service replaces it.
     pub fn promotable(&self, app: &str) -> impl Iterator<Item = (RevisionId, &Revision)> {
         let latest = self.latest(app);
         self.revisions_of(app).filter(move |(id, revision)| {
             revision.spec.is_attached()
-                && latest.is_some_and(|(current, latest)| latest.spec.is_attached() || current < *id)
+                && latest.is_some_and(|(current, latest)| {
+                    latest.spec.is_attached() || (current < *id && !revision.spec.is_from_run())
+                })
         })
     }
 
@@ -175,6 +184,24 @@ impl Apps {
         let (app, workflow) = self.split_name(name);
         let (id, Revision { spec, .. }) = self.latest(app).ok_or_else(|| unknown_app(name))?;
         Ok((id, if spec.workflows.is_empty() { spec } else { spec.choose(workflow)? }))
+    }
+
+    /// Like [`Apps::resolve`], but the revision of a pin comes first while its call lasts, and last afterwards.
+    pub fn resolve_for(&self, name: &str, pin: Option<&Pin>) -> Result<(RevisionId, &Arc<RevisionSpec>), Refusal> {
+        match pin.and_then(|pin| self.resolve_in(pin.revision?, name)) {
+            Some(own) if pin.is_some_and(|pin| pin.is_held) => Ok(own),
+            own => self.resolve(name).or_else(|refusal| own.ok_or(refusal)),
+        }
+    }
+
+    fn resolve_in(&self, id: RevisionId, name: &str) -> Option<(RevisionId, &Arc<RevisionSpec>)> {
+        let spec = &self.revision(id)?.spec;
+        self.latest(&spec.app)?;
+        let workflow = match name.strip_prefix(&spec.app)? {
+            "" => "",
+            rest => rest.strip_prefix('.').filter(|_| self.latest(name).is_none())?,
+        };
+        Some((id, spec.workflow(workflow).or_else(|| spec.choose(workflow).ok())?))
     }
 }
 

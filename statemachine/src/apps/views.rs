@@ -9,4 +9,6 @@ pub(crate) mod garbage;
 pub(crate) mod lookups;
 pub(crate) mod quarantine;
 pub(crate) mod rewinds;
+pub mod runs;
+pub mod successors;
 pub mod waiting;

@@ -81,6 +81,8 @@ pub enum Feature {
     SlotDeadlocks,
     /// A timeline sums the tokens of model calls.
     ModelUsage,
+    /// Sessions are bound to calls of `app.run` and to the versions of services. Rollouts and the deaths of workers are stored.
+    Bindings,
     /// Calls store their signatures, by which a replay matches requests with records.
     Matching,
     /// The attempts of attached workers outlive connections and agents.
@@ -117,7 +119,7 @@ impl Feature {
             | Feature::SafeForks
             | Feature::RealTime
             | Feature::AttachedWorkers => Level(7),
-            Feature::Grants | Feature::Matching | Feature::ServingTokens => Level(8),
+            Feature::Grants | Feature::Bindings | Feature::Matching | Feature::ServingTokens => Level(8),
         }
     }
 }

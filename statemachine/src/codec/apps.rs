@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::extension::layout;
 use crate::apps::history::summary::{Details, Summary};
+use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
     Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Decision, Event, Lifecycle, Note,
     Placement, Record, RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
@@ -33,7 +34,12 @@ layout! {
 
 layout! {
     Start: app, id, input, timeout_ms, delay_ms, labels, seed, host, network;
-    extension: signal, reuses_finished, trace, flow, debounce, apps;
+    extension: signal, reuses_finished, trace, flow, debounce, apps, pin if is_set;
+}
+
+layout! {
+    Service: app, version, roles, manifest, machines, consents;
+    extension: run, limits, rank;
 }
 
 layout! {
@@ -45,7 +51,7 @@ layout! {
     Assignment: id, generation, epoch, revision, network, seed, started, input, journals, children, steps, sequence,
         recoveries, loss, notices;
     extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set,
-        waits if is_set, grants if is_set, holds_key if is_set;
+        waits if is_set, binding if is_set, deaths if is_set, grants if is_set, holds_key if is_set;
 }
 
 layout! {
@@ -69,16 +75,17 @@ layout! {
         deadline, phase, layout, admitted, epoch, sequence, version, stop, pause, roles, timers, signals, signalled,
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
-        traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, grants if is_set;
+        traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
+        deaths if is_set, grants if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
-        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes,
+        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
         children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
-        activity: Activity { past_steps, reruns, branches, recoveries, recovered, log, timeline },
+        activity: Activity { past_steps, reruns, branches, recoveries, recovered, deaths, log, timeline },
     }
 }
 
@@ -96,6 +103,17 @@ impl<'de> Deserialize<'de> for Workflow {
 }
 
 impl AppCommand {
+    fn uses_bindings(&self) -> bool {
+        match self {
+            AppCommand::Deploy(spec) => spec.is_from_run() || spec.borrows_workflows(),
+            AppCommand::Start(start) => start.pin.is_some(),
+            AppCommand::Report(report) => {
+                report.records.iter().any(|record| matches!(record, Record::Version { .. } | Record::Deaths { .. }))
+            }
+            command => matches!(command, AppCommand::Rebind(_) | AppCommand::Rollout(..)),
+        }
+    }
+
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
         let needs_grants = match self {
@@ -105,6 +123,9 @@ impl AppCommand {
         };
         if needs_grants {
             return Feature::Grants;
+        }
+        if self.uses_bindings() {
+            return Feature::Bindings;
         }
         let needs_matching = match self {
             AppCommand::Restore(restore) => restore.saved.uses_matching(),

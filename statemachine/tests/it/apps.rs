@@ -3,4 +3,5 @@
 mod flow;
 mod history;
 mod recovery_table;
+mod rollouts;
 mod scripts;

@@ -59,6 +59,13 @@ impl Engine {
         self.host.sessions.len()
     }
 
+    /// Whether no attached worker is left, and the cluster has stored their deaths.
+    pub fn has_stored_deaths(&self) -> bool {
+        let Host { attached, sessions, .. } = &self.host;
+        let mut affected = attached.suspects.affected().filter_map(|session| sessions.get(&session));
+        attached.workers.is_empty() && affected.all(|hosted| hosted.session.report_in_flight().is_none())
+    }
+
     pub fn spec(&self, revision: RevisionId) -> Option<&Arc<RevisionSpec>> {
         self.host.pools.spec(revision)
     }
@@ -80,6 +87,9 @@ impl Engine {
             ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
             ToAgent::Relocate { session, epoch, relocations } => {
                 self.follow_relocations((session, epoch), &relocations, now);
+            }
+            ToAgent::Pin(session, pin) => {
+                self.host.sessions.entry(session).and_modify(|hosted| hosted.binding.pin = Some(pin));
             }
             // Workers for the sessions of other agents do not pass through the engine.
             // Nor do the leader's answers about attached workers, which several engines share.
@@ -122,6 +132,7 @@ impl Engine {
             if let Some(rewind) = assignment.rollbacks.and_then(|rollbacks| rollbacks.request) {
                 self.change(generation, epoch, |session| session.rewind(rewind));
             }
+            self.host.sessions.entry(generation).and_modify(|hosted| hosted.binding.pin = assignment.binding.pin);
             return self.notify((generation, epoch), assignment.notices, now);
         }
         self.remove(generation, now);
@@ -132,7 +143,10 @@ impl Engine {
         let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
         let keeps_transcripts = assignment.level.has(Feature::Extensions) && spec.survives_its_home();
         let inherits = keeps_transcripts && assignment.loss.is_some();
+        let binding = assignment.binding.clone();
+        let deaths = assignment.deaths.clone();
         let mut session = Session::new(assignment, Arc::clone(&spec), now, self.lag_ms);
+        self.host.attached.suspects.restore(generation, &mut session, deaths);
         for restart in self.host.attached.restarts.take(generation, epoch) {
             session.continue_restart(restart);
         }
@@ -144,7 +158,7 @@ impl Engine {
         }
         let roles = vec![Placement::default(); session.network().roles.len()];
         let (copies, spread) = (BTreeMap::new(), Spread::new(keeps_transcripts));
-        let hosted = HostedSession { session, epoch, revision, spec, roles, copies, spread, deadline: None };
+        let hosted = HostedSession { session, epoch, revision, spec, binding, roles, copies, spread, deadline: None };
         self.host.sessions.insert(generation, Box::new(hosted));
         remote::follow_layout(&mut self.host, (generation, epoch), version, layout, now);
         if inherits {
@@ -188,6 +202,7 @@ impl Engine {
 
     fn remove(&mut self, generation: Generation, now: EntryTime) {
         let Some(hosted) = self.host.sessions.remove(&generation) else { return };
+        self.host.attached.suspects.leave(generation);
         if let Some(deadline) = hosted.deadline {
             self.deadlines.remove(&(deadline, generation));
         }
@@ -376,6 +391,7 @@ impl Engine {
         let (spreading, voting) =
             (remote::maintain_sites(&mut self.host, generation, now), copies::vote(&mut self.host, generation, now));
         let Some(hosted) = self.host.sessions.get_mut(&generation) else { return };
+        self.host.attached.suspects.store(generation, &mut hosted.session);
         hosted.session.residence.has_stragglers = self.host.remnants.has_stragglers(generation);
         let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).chain(spreading).min();
         if let Some(old) = std::mem::replace(&mut hosted.deadline, deadline) {
@@ -518,7 +534,7 @@ impl Engine {
         // A trial only replays the session's journals: it gets no signal or timer, runs no recovery hook, and stays on this agent.
         let notices = Notices { stop: assignment.notices.stop.clone(), ..Notices::default() };
         let generation = assignment.generation;
-        self.assign(Assignment { notices, loss: None, ..assignment }, now);
+        self.assign(Assignment { notices, loss: None, deaths: BTreeMap::new(), ..assignment }, now);
         if let Some(hosted) = self.host.sessions.get_mut(&generation) {
             hosted.session.begin_trial();
         }

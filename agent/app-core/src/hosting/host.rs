@@ -176,16 +176,18 @@ impl Host {
     pub(super) fn attached_worker_for(&self, id: InstanceId) -> Option<ProcessId> {
         let placed = self.instances.get(&id)?;
         let hosted = self.sessions.get(&placed.session)?;
-        let role = declared_name(hosted.session.network().role_name(placed.role));
         let serving =
             self.attached.workers.iter().filter(|(_, worker)| {
-                matches!(worker.stage, Stage::Serving) && worker.grant.serves(&hosted.spec, role)
+                matches!(worker.stage, Stage::Serving) && hosted.admits(&worker.grant, placed.role)
             });
         let rank = |process| Some((!self.stalls.is_responsive(process), self.pools.attached_load(process)?, process));
         serving.filter_map(|(process, _)| rank(*process)).min().map(|(.., process)| process)
     }
 
     fn find_attached_worker(&mut self, id: InstanceId, now: EntryTime) -> Option<ProcessId> {
+        let placed = self.instances.get(&id)?;
+        let serving = self.attached.workers.values().filter(|worker| matches!(worker.stage, Stage::Serving));
+        self.sessions.get_mut(&placed.session)?.bind(placed.role, serving.map(|worker| &worker.grant));
         let process = self.attached_worker_for(id);
         let placed = self.instances.get_mut(&id)?;
         let app = &self.sessions.get(&placed.session)?.spec.app;

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::declared_name;
+use rekindle_statemachine::apps::attachment::WorkerGrant;
 use rekindle_statemachine::apps::directive::ToLeader;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::session::Binding;
 use rekindle_statemachine::apps::spread::Seat;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 use rekindle_wire::frames::{InstanceId, ToWorker};
@@ -21,6 +24,7 @@ pub(super) struct HostedSession {
     pub(super) epoch: Epoch,
     pub(super) revision: RevisionId,
     pub(super) spec: Arc<RevisionSpec>,
+    pub(super) binding: Binding,
     pub(super) roles: Vec<Placement>,
     /// The copies of each replicated role, which take the place of its single instance.
     pub(super) copies: BTreeMap<RoleId, Copies>,
@@ -75,6 +79,32 @@ impl Copies {
 }
 
 impl HostedSession {
+    /// Whether an attached worker may run the role.
+    pub(super) fn admits(&self, grant: &WorkerGrant, role: RoleId) -> bool {
+        let name = declared_name(self.session.network().role_name(role));
+        let version = self.binding.versions.get(name).filter(|_| self.spec.version_of(name).is_none());
+        self.binding.admits(&grant.service, &self.spec, name) && version.is_none_or(|it| *it == grant.service.version)
+    }
+
+    /// Prepares a role for one of these workers. Outside the leading service, it keeps its version or takes the newest.
+    pub(super) fn bind<'a>(&mut self, role: RoleId, grants: impl Iterator<Item = &'a WorkerGrant> + Clone) {
+        let services = grants.map(|grant| &grant.service).filter(|service| service.app == self.spec.app);
+        for service in services.clone() {
+            self.session.declare_limits(&service.limits);
+        }
+        let name = declared_name(self.session.network().role_name(role));
+        if !self.session.stores_workers() || self.binding.version_of(&self.spec, name).is_some() {
+            return;
+        }
+        let bound = self.binding.versions.get(name);
+        let able = services.filter(|service| self.binding.admits(service, &self.spec, name));
+        let best = able.max_by_key(|service| (bound == Some(&service.version), service.rank));
+        if let Some(best) = best.filter(|best| bound != Some(&best.version)) {
+            self.binding.versions.insert(name.to_owned(), best.version.clone());
+            self.session.store_version(role, best.version.clone());
+        }
+    }
+
     /// Drops the outputs that a trial must not have. Returns whether the session is a trial that has ended.
     pub(super) fn conclude_trial(
         &mut self,

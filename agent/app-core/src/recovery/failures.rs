@@ -55,6 +55,12 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     let (network, track, id, now) = (&env.network, &slot.track, slot.track.role, env.now);
     let (name, is_running) = (network.role_name(id), env.stop.is_none());
     if role.compensation.is_some() {
+        if let Failure::Process { cause, charged } = &failure
+            && env.has_matching
+            && env.spec.is_attached()
+        {
+            return interrupt_compensation(slot, env, &mut stores.reporter, cause, *charged);
+        }
         let (Failure::Exception { error, .. } | Failure::Violation(error) | Failure::Process { cause: error, .. }) =
             &failure;
         return compensation::fail(role, track, env, stores, error);
@@ -144,6 +150,23 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     }
     stores.reporter.report_recovery(id, cause, stores.channels.is_closed(id), env);
     None
+}
+
+/// The death of an attached worker uses up no attempt of a compensation or a lookup. It counts like any other death.
+fn interrupt_compensation(
+    slot: &mut Slot,
+    env: &Env,
+    reporter: &mut Reporter,
+    cause: &str,
+    charged: bool,
+) -> Option<Release> {
+    let id = slot.track.role;
+    let failures = slot.role.as_mut()?.count_failure(&slot.track, charged, env.now);
+    let cause = truncated(format!("during a rollback, the worker of role `{}` {cause}", env.network.role_name(id)));
+    reporter.log(id, "error", cause.clone(), env);
+    record(slot, reporter, Vec::new());
+    let is_exhausted = charged && failures > env.spec.max_restarts / ATTACHED_DEATH_WEIGHT;
+    is_exhausted.then_some(Release::Paused { reason: cause, retry: None })
 }
 
 /// Stores the role's failure count, and deletes the outcomes of the steps that its next instance runs again.

@@ -2,6 +2,7 @@
 //!
 //! On one agent, a role's next instance starts only after the previous one has confirmed `abort` or its process has exited.
 
+mod attachment;
 mod departure;
 mod external;
 mod inheritance;

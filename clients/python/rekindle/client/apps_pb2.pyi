@@ -155,28 +155,50 @@ class DeployReply(_message.Message):
     def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RegisterWorkerRequest(_message.Message):
-    __slots__ = ("revision", "version", "roles")
+    __slots__ = ("revision", "version", "roles", "run")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
     revision: DeployRequest
     version: str
     roles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., version: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+    run: int
+    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., version: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., run: _Optional[int] = ...) -> None: ...
 
 class RegisterWorkerReply(_message.Message):
-    __slots__ = ("app", "revision", "created", "registration", "warnings")
+    __slots__ = ("app", "revision", "created", "registration", "warnings", "is_run")
     APP_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     REGISTRATION_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    IS_RUN_FIELD_NUMBER: _ClassVar[int]
     app: str
     revision: int
     created: bool
     registration: str
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ..., registration: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    is_run: bool
+    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ..., registration: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., is_run: _Optional[bool] = ...) -> None: ...
+
+class AttendRunRequest(_message.Message):
+    __slots__ = ("id", "registration", "leaving")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    REGISTRATION_FIELD_NUMBER: _ClassVar[int]
+    LEAVING_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    registration: str
+    leaving: bool
+    def __init__(self, id: _Optional[str] = ..., registration: _Optional[str] = ..., leaving: _Optional[bool] = ...) -> None: ...
+
+class AttendRunReply(_message.Message):
+    __slots__ = ("waiting", "warning")
+    WAITING_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    waiting: str
+    warning: str
+    def __init__(self, waiting: _Optional[str] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class LocateAgentsRequest(_message.Message):
     __slots__ = ("app",)
@@ -505,7 +527,7 @@ class AppAllowedMessage(_message.Message):
     def __init__(self, role: _Optional[str] = ..., to: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppStartRequest(_message.Message):
-    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id", "traceparent", "tracestate", "key", "priority", "debounce_ms")
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id", "traceparent", "tracestate", "key", "priority", "debounce_ms", "run_registration")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -537,6 +559,7 @@ class AppStartRequest(_message.Message):
     KEY_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     DEBOUNCE_MS_FIELD_NUMBER: _ClassVar[int]
+    RUN_REGISTRATION_FIELD_NUMBER: _ClassVar[int]
     app: str
     id: str
     input: Payload
@@ -554,7 +577,8 @@ class AppStartRequest(_message.Message):
     key: str
     priority: int
     debounce_ms: int
-    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., debounce_ms: _Optional[int] = ...) -> None: ...
+    run_registration: str
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., debounce_ms: _Optional[int] = ..., run_registration: _Optional[str] = ...) -> None: ...
 
 class AppStartReply(_message.Message):
     __slots__ = ("created", "debounced_id")

@@ -39,6 +39,7 @@ export const METHODS = {
   Logs: ["AppLogsRequest", "AppLogLine"],
   RegisterWorker: ["RegisterWorkerRequest", "RegisterWorkerReply"],
   LocateAgents: ["LocateAgentsRequest", "LocateAgentsReply"],
+  AttendRun: ["AttendRunRequest", "AttendRunReply"],
 } as const;
 
 export const MESSAGES = {
@@ -60,6 +61,7 @@ export const MESSAGES = {
     key: [140, "string"],
     priority: [141, "int32"],
     debounceMs: [142, "uint64"],
+    runRegistration: [160, "string"],
   },
   AppStartReply: {
     created: [1, "bool"],
@@ -217,6 +219,7 @@ export const MESSAGES = {
     revision: [1, "DeployRequest", "optional"],
     version: [2, "string"],
     roles: [3, "string", "repeated"],
+    run: [4, "uint64"],
   },
   RegisterWorkerReply: {
     app: [1, "string"],
@@ -224,12 +227,22 @@ export const MESSAGES = {
     created: [3, "bool"],
     registration: [4, "string"],
     warnings: [5, "string", "repeated"],
+    isRun: [6, "bool"],
   },
   LocateAgentsRequest: {
     app: [1, "string"],
   },
   LocateAgentsReply: {
     agents: [1, "WorkerAgent", "repeated"],
+    warning: [2, "string"],
+  },
+  AttendRunRequest: {
+    id: [1, "string"],
+    registration: [2, "string"],
+    leaving: [3, "bool"],
+  },
+  AttendRunReply: {
+    waiting: [1, "string"],
     warning: [2, "string"],
   },
   AppRole: {

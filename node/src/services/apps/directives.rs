@@ -63,6 +63,8 @@ impl Directives {
                 ToAgent::Assign(assignment)
             });
             directives.extend(relocation_directive(session));
+            directives
+                .extend(session.binding.pin.clone().filter(|_| is_known).map(|pin| ToAgent::Pin(generation, pin)));
         }
         directives
     }

@@ -185,7 +185,8 @@ impl AgentStream {
         let lease_ms = cluster.worker_lease().as_millis().try_into().unwrap_or(u64::MAX);
         ToAgent::Worker(
             id,
-            admitted.map(|worker| WorkerGrant { service: Arc::unwrap_or_clone(worker.service), lease_ms }),
+            admitted
+                .map(|worker| WorkerGrant { service: claims::granted(&replica.state(), &worker.service), lease_ms }),
         )
     }
 

@@ -25,6 +25,7 @@ use rekindle_statemachine::apps::flow::{Debounce, Flow};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::saved::Restore;
+use rekindle_statemachine::apps::session::Binding;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Feature;
@@ -35,7 +36,7 @@ use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
 use self::scheduler::placement::Placement;
 use self::sessions::{callbacks, exports, follow, interface, lookup, rewinds, search, signals, snapshots, waiting};
-use self::workers::{acceptance, registration, status};
+use self::workers::{acceptance, registration, runs, status};
 use super::Answer;
 use super::authorization::{Caller, Export};
 use super::cluster::ClusterService;
@@ -140,6 +141,11 @@ impl v1::applications_server::Applications for AppsService {
         Ok(Response::new(registration::agents(&self.cluster, &caller.access()?, &request.app)))
     }
 
+    async fn attend_run(&self, request: Request<v1::AttendRunRequest>) -> Answer<v1::AttendRunReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(runs::attend(&self.cluster, &caller, request).await?))
+    }
+
     async fn control_schedule(&self, request: Request<v1::AppScheduleRequest>) -> Answer<v1::AppScheduleReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let commit = |command| self.commit(&caller, None, command);
@@ -182,14 +188,18 @@ impl v1::applications_server::Applications for AppsService {
         let (request_id, signal) = signals::for_start(&request)?;
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
         self.cluster.check_history_budget(&id.0)?;
-        let network = sizes::for_start(&self.cluster, (&request.app, request.revision), &request.sizes).await?;
+        let run = Some(&request.run_registration).filter(|registration| !registration.is_empty());
+        let pin = run.map(|run| runs::pin(&self.cluster, &caller, run, &id)).transpose()?;
+        let binding = Binding { pin, ..Binding::default() };
+        let network =
+            sizes::for_start(&self.cluster, (&request.app, request.revision), binding.holder(), &request.sizes).await?;
         let host = {
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
             state
                 .apps()
-                .resolve(&request.app)
+                .resolve_for(&request.app, binding.holder())
                 .ok()
-                .and_then(|(_, spec)| Placement::new(&state, hosts).choose(&id, spec))
+                .and_then(|(_, spec)| Placement::new(&state, hosts).choose(&id, spec, &binding))
         };
         // During a rolling upgrade, drop a trace context that the cluster cannot store rather than reject the start.
         let trace = TraceContext::parse(&request.traceparent, &request.tracestate)
@@ -215,6 +225,7 @@ impl v1::applications_server::Applications for AppsService {
             flow,
             debounce,
             apps: caller.access()?.apps,
+            pin: binding.pin,
         };
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;

@@ -18,6 +18,7 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::Quarantine;
 use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
 use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::apps::session::Binding;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 use tokio::task::JoinSet;
@@ -27,7 +28,7 @@ use self::children::SizedChild;
 use self::placement::Placement;
 use super::archive;
 use super::schedules::{Times, blocker, session_id};
-use super::workers::{adoption, promotion};
+use super::workers::{adoption, promotion, runs};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::runtime::clock::millis;
 use crate::services::cluster::ClusterService;
@@ -78,6 +79,7 @@ impl Scheduler {
                 () = archive::run(&cluster) => {}
                 () = promotion::run(&cluster) => {}
                 () = adoption::run(&cluster) => {}
+                () = runs::run(&cluster) => {}
             }
         }
     }
@@ -247,16 +249,22 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
         Some(revision) if revision.spec.constrains_placement() => BACKLOG_BATCH,
         _ => 4 * BATCH,
     };
+    let has_runs = index.bound().any(|(binding, _)| binding.holder().is_some());
     let mut ready: BTreeSet<Generation> = BTreeSet::new();
     for (id, waiting) in index.ready().filter(|_| placement.has_capacity()) {
         let Some(revision) = apps.revision(id).filter(|revision| revision.spec.is_attached()) else {
             ready.extend(waiting.iter().take(front(id)));
             continue;
         };
-        let served: BTreeSet<_> =
-            revision.spec.protocols().filter(|spec| placement.serves(spec)).map(|spec| &spec.workflow).collect();
-        let is_served = |session: &&Generation| apps.session(**session).is_some_and(|it| served.contains(&it.workflow));
-        if !served.is_empty() {
+        let mut served = BTreeMap::new();
+        let is_served = |session: &&Generation| {
+            apps.session(**session).is_some_and(|it| {
+                *served
+                    .entry((&it.workflow, &it.binding))
+                    .or_insert_with(|| placement.serves(apps.spec_of(it), &it.binding))
+            })
+        };
+        if has_runs || revision.spec.protocols().any(|spec| placement.serves(spec, &Binding::default())) {
             ready.extend(waiting.iter().take(MAX_UNSERVED).filter(is_served).take(front(id)));
         }
     }

@@ -2,7 +2,9 @@
 
 pub(super) mod acceptance;
 pub(super) mod adoption;
+mod borrowing;
 pub(super) mod claims;
 pub(super) mod promotion;
 pub(super) mod registration;
+pub(super) mod runs;
 pub(super) mod status;

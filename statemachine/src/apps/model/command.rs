@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::session::placement::Stage;
 use super::{
-    Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Reference, Report, RevisionId, RevisionSpec, Rewind,
-    Saved, Share, TraceContext,
+    Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Reference, Report, RevisionId, RevisionSpec,
+    Rewind, Rollout, Saved, Share, TraceContext,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
@@ -79,6 +79,10 @@ pub enum AppCommand {
     Promote(RevisionId),
     /// From the leader, after a trial replay.
     Adopt(Box<Adoption>),
+    /// From the leader.
+    Rebind(#[serde(with = "crate::encoding::named")] Box<Rebind>),
+    /// From the leader: replaces what is known about the versions of this app.
+    Rollout(String, #[serde(with = "crate::encoding::named")] Box<Rollout>),
 }
 
 impl AppCommand {
@@ -105,6 +109,8 @@ impl AppCommand {
             | AppCommand::Archive(_)
             | AppCommand::Promote(_)
             | AppCommand::Adopt(_)
+            | AppCommand::Rebind(_)
+            | AppCommand::Rollout(..)
             | AppCommand::Report(_)
             | AppCommand::Place(_)
             | AppCommand::Delegation(..)
@@ -145,6 +151,7 @@ pub struct Start {
     pub debounce: Option<Debounce>,
     /// The prefix of the apps that the session and its descendants may start as children.
     pub apps: String,
+    pub pin: Option<Box<Pin>>,
 }
 
 /// Starts a session for a schedule that is due.
@@ -267,4 +274,14 @@ pub struct Adoption {
     pub tried_at: (Epoch, RevisionId),
     pub revision: RevisionId,
     pub network: Shared<Network>,
+}
+
+/// Gives a session to another call of `app.run` or another version of a service, unless its binding has changed meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rebind {
+    pub session: Generation,
+    pub from: Binding,
+    pub to: Binding,
+    /// The session's epoch at its trial, if the change needs one.
+    pub tried_at: Option<Epoch>,
 }

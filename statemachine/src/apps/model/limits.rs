@@ -18,6 +18,8 @@ pub const BUNDLE_BYTES: usize = 6 << 20;
 pub const REVISIONS: usize = 1_024;
 /// Attached revisions of one app that are kept without sessions, so that a worker of an old version is recognized as old.
 pub const IDLE_VERSIONS: usize = 32;
+/// The versions of all services of an app whose order is stored.
+pub const VERSIONS: usize = 128;
 /// Length of an attached worker's version, in bytes.
 pub const VERSION_BYTES: usize = 128;
 /// Roles of a session, counting each member of a family.

@@ -4,8 +4,8 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Attempt, Change, Checkpoint, ChildRequest, Entry, Event, Failures, GrantChange, Lifetime, LogLine, Note, Payload,
-    PermitChange, Progress, Question, Recovery, Retry, StoredMessage, TraceContext,
+    Attempt, Change, Checkpoint, ChildRequest, Deaths, Entry, Event, Failures, GrantChange, Lifetime, LogLine, Note,
+    Payload, PermitChange, Progress, Question, Recovery, Retry, StoredMessage, TraceContext,
 };
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 
@@ -106,6 +106,16 @@ pub enum Record {
     },
     /// Precedes `Finish` if the code of an interrupted step still runs.
     Straggling,
+    /// A role or family outside the leading service runs in this version of its service.
+    Version {
+        role: RoleId,
+        version: String,
+    },
+    Deaths {
+        role: RoleId,
+        #[serde(with = "crate::encoding::named")]
+        deaths: Box<Deaths>,
+    },
     Grant {
         id: String,
         change: GrantChange,

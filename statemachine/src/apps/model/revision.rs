@@ -5,6 +5,7 @@ mod outline;
 pub mod recovery_table;
 pub mod resources;
 pub mod roles;
+pub mod rollout;
 pub mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -255,6 +256,12 @@ pub struct Attached {
     pub machines: BTreeMap<String, u64>,
     /// For each role, those whose failure may roll it back.
     pub rolled_back_by: BTreeMap<String, BTreeSet<String>>,
+    /// A call of `app.run` has registered it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_run: bool,
+    /// In a revision's spec: the workflows that it has taken from other revisions, whose workers run them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub borrowed: BTreeSet<String>,
 }
 
 /// How a role recovers.

@@ -1,6 +1,7 @@
 //! An unfinished session of an application.
 
 pub(crate) mod activity;
+pub(crate) mod binding;
 pub(crate) mod flow;
 pub(crate) mod lifecycle;
 pub(crate) mod placement;
@@ -16,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use self::placement::seats;
 use super::{
-    Activity, AppEffect, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine, Payload,
-    Phase, Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers, Traces, Wait,
-    limits,
+    Activity, AppEffect, Binding, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine,
+    Payload, Phase, Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers,
+    Traces, Wait, limits,
 };
 use crate::cluster::features::Feature;
 use crate::cluster::leases::Host;
@@ -54,6 +55,7 @@ pub struct AppSession {
     pub apps: String,
     pub lifecycle: Lifecycle,
     pub placement: Placement,
+    pub binding: Binding,
     pub roles: Vec<RoleState>,
     /// The number of step outcomes so far.
     pub(crate) steps: u64,
@@ -83,6 +85,12 @@ impl AppSession {
     /// The revision that it runs, and the one to which it is about to move.
     pub(crate) fn revisions(&self) -> [Option<RevisionId>; 2] {
         [Some(self.revision), self.reshape.as_ref().map(|reshape| reshape.revision).filter(|id| *id != self.revision)]
+    }
+
+    /// A copy for a trial in other workers.
+    #[must_use]
+    pub fn with_binding(&self, binding: Binding) -> AppSession {
+        AppSession { binding, ..self.clone() }
     }
 
     pub fn host(&self) -> Option<&Host> {
@@ -146,6 +154,11 @@ impl AppSession {
 
     pub fn open_waits(&self) -> Vec<&Wait> {
         self.signals.open_waits(&self.timers)
+    }
+
+    /// Whether a role waits for a signal, a callback or an external role.
+    pub fn awaits_answer(&self) -> bool {
+        !self.open_waits().is_empty() || self.roles.iter().any(|role| role.question.is_some())
     }
 
     /// The time of a buffered signal, if it came after its role's last timer or wait had run out, and the role has begun nothing else since.

@@ -111,6 +111,7 @@ fn start_child(
         network: network.clone().unwrap_or_default(),
         trace: parent.traces.of_child(&request.id),
         flow: request.flow.clone(),
+        pin: parent.binding.pin.clone(),
         ..Start::default()
     };
     let depth = parent.children.parent.map_or(1, |parent| parent.depth + 1);

@@ -1,5 +1,6 @@
 //! Assigns a session to its home agent, and delegates its seats to other agents.
 
+pub(crate) mod bindings;
 pub(crate) mod relocation;
 
 use std::collections::BTreeSet;

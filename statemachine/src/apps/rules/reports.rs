@@ -2,6 +2,7 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
+use rekindle_protocol::network::declared_name;
 
 use super::children::{self, request_child};
 use super::context::ApplyContext;
@@ -102,6 +103,8 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Failed { role, .. }
         | Record::Note { role, .. }
         | Record::Permit { role, .. }
+        | Record::Version { role, .. }
+        | Record::Deaths { role, .. }
         | Record::Question { role, .. } => Some(*role),
         Record::Grant { change: GrantChange::Give(grant), .. } => Some(grant.role),
         Record::Rollback(_)
@@ -175,6 +178,11 @@ fn apply_record(
         Record::Note { role, note } => apply_note(session, *role, note, now),
         Record::Permit { role, change } => session.flow.change_permit(*role, change, entry),
         Record::Grant { id, change } => _ = grants::apply(session, id, change),
+        Record::Version { role, version } => {
+            let role = declared_name(session.network(spec).role_name(*role)).to_owned();
+            session.binding.versions.insert(role, version.clone());
+        }
+        Record::Deaths { role, deaths } => session.activity.note_deaths(*role, deaths),
         Record::Recovery(recovery) => session.activity.note_recovery(recovery.clone()),
         Record::Log(line) => session.bytes += session.activity.log.push(line.clone()),
         Record::Fail { reason } => {

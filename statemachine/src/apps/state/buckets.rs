@@ -150,12 +150,13 @@ impl Buckets {
 }
 
 impl BucketId {
-    /// The latest revision's settings apply to the sessions of all revisions.
+    /// The latest revision's settings apply to the sessions of all revisions. Other services may add limits.
     fn limit(&self, apps: &Apps) -> Limit {
         let latest = apps.latest(&self.app).and_then(|(_, it)| it.spec.limits.get(&self.limit.name));
         let own = apps.revisions.values().filter(|revision| revision.spec.app == self.app);
         let earlier = || own.filter_map(|revision| revision.spec.limits.get(&self.limit.name)).last();
-        latest.or_else(earlier).copied().unwrap_or_default()
+        let declared = || apps.rollout(&self.app)?.limits.get(&self.limit.name);
+        latest.or_else(declared).or_else(earlier).copied().unwrap_or_default()
     }
 
     fn full_at_us(&self, apps: &Apps, rate: &Rate) -> u64 {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Apps;
 use super::admissions::Admissions;
 use super::buckets::Buckets;
-use crate::apps::model::{AppSession, Phase, Remnant, RevisionId, Status};
+use crate::apps::model::{AppSession, Binding, Phase, Remnant, RevisionId, Status};
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Generation};
 
@@ -18,6 +18,7 @@ pub struct AppIndex {
     hosted: BTreeMap<Host, BTreeSet<Generation>>,
     delegated: BTreeMap<Host, BTreeSet<Generation>>,
     unplaced: BTreeSet<Generation>,
+    bound: BTreeMap<Binding, BTreeSet<Generation>>,
     sizing: BTreeSet<Generation>,
     queues: BTreeMap<String, BTreeSet<Generation>>,
     active: BTreeMap<String, BTreeSet<Generation>>,
@@ -54,6 +55,9 @@ impl AppIndex {
         for delegation in session.placement.delegations() {
             self.delegated.entry(delegation.share.host.clone()).or_default().insert(generation);
         }
+        if session.binding != Binding::default() {
+            self.bound.entry(session.binding.clone()).or_default().insert(generation);
+        }
         self.unplaced.extend(session.placement.unplaced().next().map(|_| generation));
         self.sizing.extend(session.children.sized().next().map(|_| generation));
         if session.lifecycle.admitted {
@@ -81,6 +85,7 @@ impl AppIndex {
             Phase::Delayed | Phase::Waiting => {}
         }
         session.placement.delegations().iter().for_each(|it| take(&mut self.delegated, &it.share.host, generation));
+        take(&mut self.bound, &session.binding, generation);
         self.unplaced.remove(&generation);
         self.sizing.remove(&generation);
         if session.lifecycle.admitted {
@@ -149,6 +154,11 @@ impl AppIndex {
     /// Sessions that wait for an agent, by revision and oldest first.
     pub fn ready(&self) -> impl Iterator<Item = (RevisionId, &BTreeSet<Generation>)> {
         self.ready.iter().map(|(revision, sessions)| (*revision, sessions))
+    }
+
+    /// The sessions that have a pin or the version of a service, by their binding.
+    pub fn bound(&self) -> impl Iterator<Item = (&Binding, &BTreeSet<Generation>)> {
+        self.bound.iter()
     }
 
     /// Agents that have sessions or delegations. Their leases may have ended.

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::RevisionSpec;
-pub use crate::apps::model::revision::attached::{Mismatch, Service};
+pub use crate::apps::model::revision::attached::{Mismatch, RunId, Service};
 use crate::cluster::access::TokenDigest;
 use crate::ids::TokenName;
 
@@ -44,13 +43,6 @@ pub struct WorkerGrant {
     pub service: Service,
     /// 0 in an embedded cluster, where a closed socket proves that the worker has ended.
     pub lease_ms: u64,
-}
-
-impl WorkerGrant {
-    /// See [`Service::serves`].
-    pub fn serves(&self, spec: &RevisionSpec, role: &str) -> bool {
-        self.service.serves(spec, role)
-    }
 }
 
 /// Why a worker may not attach, or stay attached. Each has a message for the worker.

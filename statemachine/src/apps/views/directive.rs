@@ -13,8 +13,9 @@ use super::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
 use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
-    AppSession, Cut, DEADLINE_KEY, DelegationId, Event, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations,
-    Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollbacks, Signal, StepGrants, TraceContext,
+    AppSession, Binding, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal, Layout, Payload, Pin,
+    REFERENCE, Relocations, Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollbacks, Signal,
+    StepGrants, TraceContext,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
@@ -66,6 +67,8 @@ pub enum ToAgent {
     Time(EntryTime),
     /// From level 7. Answers [`ToLeader::Worker`]. A refusal may also follow a grant, if the token is revoked.
     Worker(ConnectionId, Result<WorkerGrant, WorkerRefusal>),
+    /// From level 8. Follows each notification about a session that has a pin.
+    Pin(Generation, Box<Pin>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,6 +159,8 @@ pub struct Assignment {
     pub reruns: Reruns,
     /// Set from [`Feature::Matching`] on.
     pub waits: BTreeMap<RoleId, OpenWaits>,
+    pub binding: Binding,
+    pub deaths: BTreeMap<RoleId, Deaths>,
     pub grants: StepGrants,
     /// Whether `max_concurrent_per_key` applies to it. Set from [`Feature::Grants`] on.
     pub holds_key: bool,
@@ -206,6 +211,8 @@ impl From<&AppSession> for Assignment {
             workflow: session.workflow.clone(),
             public_url: session.signals.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
             trace: session.traces.parent().cloned(),
+            binding: session.binding.clone(),
+            deaths: session.activity.deaths.clone(),
             reruns: if session.placement.level.has(Feature::Ledger) {
                 session.activity.reruns.clone()
             } else {

@@ -6,10 +6,13 @@
 mod commands;
 mod records;
 mod traces;
+mod workers;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use datadriven::TestCase;
+use rekindle_statemachine::apps::attachment::Service;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Command;
@@ -42,6 +45,8 @@ struct Script {
     names: BTreeMap<Generation, SessionId>,
     /// Set by the directive `watch`: the traces include the events for watchers.
     watches: bool,
+    /// The attached workers, by name.
+    workers: BTreeMap<String, Arc<Service>>,
 }
 
 impl Script {
@@ -55,11 +60,16 @@ impl Script {
             "watching\n".to_owned()
         } else {
             self.fixture.time = arguments.number("time").unwrap_or(self.fixture.time + 10);
-            let command = match directive.as_str() {
-                "restart-agent" => self.register(arguments.agent()),
-                _ => Command::App(self.command(&directive, &input, &mut arguments)),
-            };
-            self.apply(command)
+            match directive.as_str() {
+                "restart-agent" => {
+                    let command = self.register(arguments.agent());
+                    self.apply(command)
+                }
+                "attach" | "detach" | "run" | "attend" | "follow" | "workers" => {
+                    self.lead_workers(&directive, &mut arguments)
+                }
+                _ => self.apply(Command::App(self.command(&directive, &input, &mut arguments))),
+            }
         };
         case.expect_empty().expect("known arguments");
         text

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::Record;
+use rekindle_statemachine::apps::session::Deaths as Stored;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
 use crate::session::Session;
@@ -30,6 +32,8 @@ const MAX_RECORDS: usize = 65_536;
 pub(in crate::hosting) struct Suspects {
     /// The records outlive assignments, because a session leaves the agent while its only worker restarts.
     deaths: BTreeMap<(Generation, RoleId), Deaths>,
+    /// What the cluster has been told about the sessions on this agent.
+    stored: BTreeMap<Generation, BTreeMap<RoleId, Stored>>,
     /// By app.
     turns: BTreeMap<String, Turns>,
 }
@@ -61,6 +65,60 @@ struct Turns {
 }
 
 impl Suspects {
+    /// Continues from what other agents, or an earlier process of this one, have counted.
+    pub(in crate::hosting) fn restore(
+        &mut self,
+        id: Generation,
+        session: &mut Session,
+        stored: BTreeMap<RoleId, Stored>,
+    ) {
+        for (&role, &Stored { count, position, concurrency, ref timed_out }) in &stored {
+            if let Some(steps) = session.timed_out_steps(role) {
+                steps.clone_from(timed_out);
+            }
+            if self.deaths.get(&(id, role)).is_none_or(|known| (known.position, known.count) < (position, count)) {
+                self.insert((id, role), Deaths { count, position, concurrency, wait: None });
+            }
+        }
+        self.stored.extend((!stored.is_empty()).then_some((id, stored)));
+    }
+
+    /// Reports the changes in a session's deaths and timed-out steps.
+    pub(in crate::hosting) fn store(&mut self, id: Generation, session: &mut Session) {
+        if !session.stores_workers() {
+            return;
+        }
+        for role in (0..).map(RoleId).take(session.network().roles.len()) {
+            let timed_out = session.timed_out_steps(role).cloned().unwrap_or_default();
+            let deaths = match self.deaths.get(&(id, role)) {
+                Some(&Deaths { count, position, concurrency, .. }) => {
+                    Stored { count, position, concurrency, timed_out }
+                }
+                None => Stored { timed_out, ..Stored::default() },
+            };
+            if deaths != *self.stored.get(&id).and_then(|roles| roles.get(&role)).unwrap_or(&Stored::default()) {
+                self.stored.entry(id).or_default().insert(role, deaths.clone());
+                session.store_now(Record::Deaths { role, deaths: Box::new(deaths) });
+            }
+        }
+    }
+
+    pub(in crate::hosting) fn leave(&mut self, id: Generation) {
+        self.stored.remove(&id);
+    }
+
+    /// The sessions on this agent that have reported deaths.
+    pub(in crate::hosting) fn affected(&self) -> impl Iterator<Item = Generation> {
+        self.stored.keys().copied()
+    }
+
+    fn insert(&mut self, role: (Generation, RoleId), deaths: Deaths) {
+        if self.deaths.len() >= MAX_RECORDS {
+            self.deaths.pop_first();
+        }
+        self.deaths.insert(role, deaths);
+    }
+
     fn record(&self, id: Generation, session: &Session, role: RoleId) -> Option<&Deaths> {
         self.deaths.get(&(id, role)).filter(|it| it.position >= session.max_position(role))
     }
@@ -90,10 +148,7 @@ impl Suspects {
                 concurrency: if counts[&id] > SUSPECT_DEATHS { earlier } else { new }.div_ceil(ROUNDS),
                 wait: None,
             };
-            if self.deaths.len() >= MAX_RECORDS {
-                self.deaths.pop_first();
-            }
-            self.deaths.insert((id, role), deaths);
+            self.insert((id, role), deaths);
         }
         if let Some(turns) = self.turns.get_mut(app) {
             turns.deaths += 1;

@@ -21,6 +21,8 @@ use crate::commands::{Interrupts, block_on_agent};
 /// One node has no peer to wait for, and a busy machine must not cost the agent its lease.
 const NODE_FLAGS: [&str; 3] = ["--embedded-workers", "--raise-after=0s", "--lease-ttl=60s"];
 const START_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a stop waits until the death of the last user is stored with its sessions.
+const DEATH_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn run(directory: &SharedDirectory, global: &Global) -> Result<ExitCode> {
     let (notify, unused) = oneshot::channel();
@@ -43,6 +45,7 @@ pub(super) fn run(directory: &SharedDirectory, global: &Global) -> Result<ExitCo
             Err(error) = serve(directory, &site, web) => Err(error),
         };
         let retracted = directory.retract();
+        let _ = tokio::time::timeout(DEATH_TIMEOUT, site.workers_gone()).await;
         site.stop().await;
         outcome.and(retracted).and(Ok(ExitCode::SUCCESS))
     })

@@ -114,7 +114,8 @@ pub(crate) async fn check_upgrade(
     let approved = || Ok(v1::AppControlReply::default());
     let AppCommand::Reshape { id, revision, network } = command else { return approved() };
     let apps = cluster.replica.state().apps().clone();
-    let session = apps.find(id).filter(|session| session.revision != *revision);
+    let changes_versions = |session: &AppSession| session.host().is_none() && !session.binding.versions.is_empty();
+    let session = apps.find(id).filter(|session| session.revision != *revision || changes_versions(session));
     let Some((session, target)) = session.zip(apps.revision(*revision)) else { return approved() };
     // Skip the replay of a session that is paused because it already diverges on its current revision.
     let is_broken = is_paused_by_replay(session);
@@ -123,7 +124,7 @@ pub(crate) async fn check_upgrade(
         Ok(Plan { at_once: true, network }) if !is_broken => {
             check_move(cluster, (session, &[]), *revision, network).await
         }
-        Ok(Plan { at_once: false, .. }) if !spec.is_served_by(&cluster.replica.apps().services()) => {
+        Ok(Plan { at_once: false, .. }) if !session.binding.is_served(spec, &cluster.replica.apps().services()) => {
             Err(RequestError::Unfit {
                 reason: INCOMPATIBLE,
                 message: format!(
@@ -153,7 +154,8 @@ pub(crate) async fn check_move(
     let reply = v1::AppControlReply::default();
     let Some(target) = cluster.replica.state().apps().revision(revision).cloned() else { return Ok(reply) };
     let id = &session.id;
-    match replay(cluster, (session, cuts), (revision, &target.spec), network).await? {
+    let upgraded = session.with_binding(session.binding.without_versions());
+    match replay(cluster, (&upgraded, cuts), (revision, &target.spec), network).await? {
         Finding::Compatible => Ok(reply),
         Finding::Changed(reason) => {
             Ok(v1::AppControlReply { warning: format!("has a changed request: {reason}"), ..reply })
@@ -218,10 +220,10 @@ pub(crate) async fn replay(
         if state.agents().next().is_none() {
             return unchecked("the cluster has no agent to replay it");
         }
-        if !workflow.is_served_by(&services) {
+        if !session.binding.is_served(workflow, &services) {
             return unchecked("the revision has no attached workers to replay it");
         }
-        Placement::new(&state, hosts).choose(&session.id, workflow)
+        Placement::new(&state, hosts).choose(&session.id, workflow, &session.binding)
     };
     let mut assignment = Assignment { revision, network: Some(network), ..Assignment::at_level(session, level) };
     assignment.cut(cuts);

@@ -13,6 +13,7 @@ use rekindle_statemachine::apps::command::{Action, AppCommand, Refusal};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::ProtocolSource;
+use rekindle_statemachine::apps::session::Pin;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Shared;
@@ -135,13 +136,14 @@ pub(crate) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId,
 pub(crate) async fn for_start(
     cluster: &ClusterService,
     (app, expected): (&str, u64),
+    pin: Option<&Pin>,
     asked: &HashMap<String, u32>,
 ) -> Result<Option<(RevisionId, Shared<Network>)>, RequestError> {
     if asked.is_empty() && expected == 0 {
         return Ok(None);
     }
     cluster.consensus.read_barrier().await?;
-    let (revision, spec) = latest(cluster, app)?;
+    let (revision, spec) = cluster.replica.state().apps().resolve_for(app, pin).map(|(id, it)| (id, Arc::clone(it)))?;
     if expected != 0 && cluster.replica.state().apps().revision(revision).is_none_or(|it| it.number != expected) {
         return Err(Refusal::QueueFull(format!("app `{app}` was deployed during the start")).into());
     }

@@ -34,7 +34,10 @@ impl SizedChild {
         let parents = state.app_index().sizing().filter_map(|parent| apps.session(parent));
         let children = parents.flat_map(|parent| {
             parent.children.sized().map(|request| {
-                let revision = apps.resolve(&request.app).map(|(id, spec)| (id, Arc::clone(spec))).map_err(Into::into);
+                let revision = apps
+                    .resolve_for(&request.app, parent.binding.pin.as_deref())
+                    .map(|(id, spec)| (id, Arc::clone(spec)))
+                    .map_err(Into::into);
                 let sizes = request.sizes.clone().into_iter().collect();
                 SizedChild { parent: parent.generation, id: request.id.clone(), revision, sizes }
             })

@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::limits::SESSIONS_PER_AGENT;
 use rekindle_statemachine::apps::resources::{self, Resources};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::RoleSettings;
-use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::apps::session::{AppSession, Binding};
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
 use rekindle_statemachine::ids::{AgentId, SessionId, SessionSecret};
 
@@ -89,20 +89,28 @@ impl<'a> Placement<'a> {
     }
 
     /// Whether some agent has the workers for a session that follows `spec`.
-    pub(crate) fn serves(&self, spec: &RevisionSpec) -> bool {
-        self.agents.iter().any(|agent| agent.offer.serves(spec))
+    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding) -> bool {
+        self.agents.iter().any(|agent| agent.offer.serves(spec, binding))
     }
 
     /// The least loaded agent that accepts a session without resources.
-    pub(crate) fn choose(&mut self, session: &SessionId, spec: &RevisionSpec) -> Option<Host> {
-        self.choose_for(session, spec, None)
+    pub(crate) fn choose(&mut self, session: &SessionId, spec: &RevisionSpec, binding: &Binding) -> Option<Host> {
+        self.choose_for(session, spec, binding, None)
     }
 
-    fn choose_for(&mut self, session: &SessionId, spec: &RevisionSpec, wanted: Option<&AgentId>) -> Option<Host> {
+    fn choose_for(
+        &mut self,
+        session: &SessionId,
+        spec: &RevisionSpec,
+        binding: &Binding,
+        wanted: Option<&AgentId>,
+    ) -> Option<Host> {
         let state = self.state;
         let able = self.agents.iter_mut().filter(|it| it.load < SESSIONS_PER_AGENT);
         let able = able.filter(|it| {
-            state.accepts(&it.offer.host, session) && it.has_labels(state, &spec.roles) && it.offer.serves(spec)
+            state.accepts(&it.offer.host, session)
+                && it.has_labels(state, &spec.roles)
+                && it.offer.serves(spec, binding)
         });
         let agent = able.min_by_key(|agent| (!agent.is(wanted), agent.load))?;
         agent.load += 1;
@@ -123,7 +131,7 @@ impl<'a> Placement<'a> {
         };
         self.agents.retain_mut(|it| {
             let accepts = is_allowed(&it.offer.host) && state.accepts(&it.offer.host, &session.id);
-            accepts && it.offer.serves(spec) && it.has_labels(state, roles) && it.fits(state, &demand)
+            accepts && it.offer.serves(spec, &session.binding) && it.has_labels(state, roles) && it.fits(state, &demand)
         });
         let load = |agent: &Candidate| agent.load + state.app_index().delegations(&agent.offer.host);
         self.agents.into_iter().min_by_key(load).map(|agent| agent.offer.host)
@@ -137,7 +145,7 @@ impl<'a> Placement<'a> {
         let spec = state.apps().spec_of(session);
         let wanted = session.placement.destinations().next().map(|(_, agent)| agent);
         if demand.is_empty() {
-            return self.choose_for(&session.id, spec, wanted);
+            return self.choose_for(&session.id, spec, &session.binding, wanted);
         }
         if self.unmet.contains(&demand) {
             return None;

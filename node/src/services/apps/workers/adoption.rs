@@ -1,4 +1,4 @@
-//! Moves sessions whose attached workers are gone to their app's latest revision, if a trial replay succeeds there.
+//! Moves sessions whose attached workers are gone to the current version of each service, if a trial replay succeeds there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,11 +7,13 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::Apps;
-use rekindle_statemachine::apps::command::{Adoption, AppCommand};
+use rekindle_statemachine::apps::attachment::Service;
+use rekindle_statemachine::apps::command::{Adoption, AppCommand, Rebind};
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::reshaping::{self, Plan};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
-use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::apps::session::{AppSession, Binding};
+use rekindle_statemachine::apps::successors::destination;
 use rekindle_statemachine::ids::Generation;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -38,40 +40,41 @@ const MAX_RETRY_DELAY: Duration = Duration::from_mins(10);
 pub(crate) async fn run(cluster: &ClusterService) {
     let rollouts = &cluster.replica.apps().rollouts;
     let mut applied = cluster.replica.applied();
-    let mut absent_since = BTreeMap::new();
+    let mut absent_since = BTreeMap::<Generation, Instant>::new();
     loop {
         sleep(CHECK_INTERVAL).await;
         applied.mark_unchanged();
-        let (apps, earlier) = earlier_versions(cluster);
         let started = Instant::now();
-        let services = cluster.replica.apps().services();
-        let lacks_workers = |id: &&RevisionId| {
-            apps.revision(**id)
-                .is_some_and(|revision| revision.spec.protocols().any(|spec| !spec.is_served_by(&services)))
-        };
-        absent_since = earlier
-            .iter()
-            .filter(lacks_workers)
-            .map(|id| (*id, absent_since.get(id).copied().unwrap_or(started)))
-            .collect();
-        let is_abandoned = |id| absent_since.get(&id).is_some_and(|since| started - *since >= ABSENCE_TIMEOUT);
-        let is_orphan = |session: &&AppSession| {
-            is_abandoned(session.revision) && session.host().is_none() && !apps.spec_of(session).is_served_by(&services)
-        };
-        let scan =
-            || apps.sessions_from(Generation(u64::MAX)).filter(is_orphan).map(|session| session.generation).collect();
-        let orphans: BTreeSet<_> = if absent_since.is_empty() { BTreeSet::new() } else { run_blocking(scan) };
+        let unserved = unserved(cluster, &cluster.replica.apps().services());
         let pause = started.elapsed() * SCAN_PAUSE_FACTOR;
-        drop(apps);
+        let since = |session: &Generation| (*session, absent_since.get(session).copied().unwrap_or(started));
+        absent_since = unserved.iter().flatten().map(since).collect();
+        let overdue = absent_since.iter().filter(|(_, since)| started - **since >= ABSENCE_TIMEOUT);
+        let orphans: BTreeSet<_> = overdue.map(|(session, _)| *session).collect();
         rollouts.stranded().retain(|session, _| orphans.contains(session));
         stream::iter(orphans).for_each_concurrent(CONCURRENT_TRIALS, |session| adopt(cluster, session)).await;
-        if earlier.is_empty() {
+        if unserved.is_none() {
             // The sender lives as long as the replica.
             let _ = applied.changed().await;
         } else {
             sleep(pause.min(MAX_SCAN_PAUSE)).await;
         }
     }
+}
+
+/// The sessions that lack a worker, among those that are bound or have an earlier revision. `None` if there are no such sessions.
+fn unserved(cluster: &ClusterService, services: &[Arc<Service>]) -> Option<Vec<Generation>> {
+    let (apps, mut earlier) = earlier_versions(cluster);
+    let bound: Vec<_> = cluster.replica.state().app_index().bound().flat_map(|(_, it)| it).copied().collect();
+    if earlier.is_empty() && bound.is_empty() {
+        return None;
+    }
+    earlier.retain(|id| apps.revision(*id).is_some_and(|it| it.spec.protocols().any(|it| !it.is_served_by(services))));
+    let all = apps.sessions_from(Generation(u64::MAX)).take_while(|_| !earlier.is_empty());
+    let old = all.filter(|session| earlier.contains(&session.revision));
+    let candidates = bound.iter().filter_map(|session| apps.session(*session)).chain(old);
+    let unserved = candidates.filter(|session| !session.binding.is_served(apps.spec_of(session), services));
+    Some(run_blocking(|| unserved.map(|session| session.generation).collect()))
 }
 
 /// The attached revisions that have sessions and are not the latest.
@@ -92,22 +95,20 @@ async fn adopt(cluster: &ClusterService, generation: Generation) {
     let apps = cluster.replica.state().apps().clone();
     let Some(session) = apps.session(generation).filter(|session| session.host().is_none()) else { return };
     let spec = apps.spec_of(session);
-    let Some((target, latest)) = apps.latest(&spec.app) else { return };
-    let services = hub.services();
-    if spec.is_served_by(&services) || latest.spec.successor(session).is_ok_and(|next| !next.is_served_by(&services)) {
-        return;
-    }
+    let Some(target) = destination(&apps, session, &hub.services(), cluster.replica.now()) else { return };
+    let Some(revision) = apps.revision(target.0) else { return };
     let tried_at = (session.placement.epoch, session.revision);
     let last = hub
         .rollouts
         .stranded()
         .get(&generation)
-        .filter(|last| (last.tried_at, last.target) == (tried_at, target))
+        .filter(|last| last.tried_at == tried_at && last.target == target)
         .cloned();
     if last.as_ref().is_some_and(|last| last.failed.elapsed() < last.retry_delay) {
         return;
     }
-    let outcome = timeout(TRIAL_TIMEOUT, try_move(cluster, (session, spec), (target, &latest.spec))).await;
+    let outcome =
+        timeout(TRIAL_TIMEOUT, try_move(cluster, (session, spec), (target.0, &revision.spec), &target.1)).await;
     let differs = matches!(outcome, Ok(Ok(Finding::Differs(_))));
     let reason = match outcome {
         Ok(Ok(Finding::Differs(reason) | Finding::Unchecked(reason))) => reason,
@@ -145,7 +146,17 @@ async fn try_move(
     cluster: &ClusterService,
     (session, spec): (&AppSession, &RevisionSpec),
     (revision, target): (RevisionId, &Arc<RevisionSpec>),
+    binding: &Binding,
 ) -> Result<Finding, RequestError> {
+    let rebound = session.with_binding(binding.clone());
+    if revision == session.revision {
+        let finding =
+            compatibility::replay(cluster, (&rebound, &[]), (revision, target), session.network(spec).clone()).await?;
+        if is_passed(&finding) {
+            rebind(cluster, session, binding).await?;
+        }
+        return Ok(finding);
+    }
     if session.reshape.is_some() {
         return Ok(Finding::Unchecked("it waits for a resize or an upgrade".to_owned()));
     }
@@ -156,8 +167,9 @@ async fn try_move(
     else {
         return Ok(Finding::Unchecked(compatibility::OTHER_PROTOCOL.to_owned()));
     };
-    let finding = compatibility::replay(cluster, (session, &[]), (revision, target), renumbered).await?;
-    if matches!(finding, Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_)) {
+    let finding = compatibility::replay(cluster, (&rebound, &[]), (revision, target), renumbered).await?;
+    if is_passed(&finding) {
+        rebind(cluster, session, binding).await?;
         let tried_at = (session.placement.epoch, session.revision);
         let adoption = Adoption { session: session.generation, tried_at, revision, network };
         propose(cluster, AppCommand::Adopt(Box::new(adoption))).await?;
@@ -171,4 +183,17 @@ async fn try_move(
         }
     }
     Ok(finding)
+}
+
+fn is_passed(finding: &Finding) -> bool {
+    matches!(finding, Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_))
+}
+
+async fn rebind(cluster: &ClusterService, session: &AppSession, to: &Binding) -> Result<(), RequestError> {
+    if session.binding == *to {
+        return Ok(());
+    }
+    let tried_at = Some(session.placement.epoch);
+    let rebind = Rebind { session: session.generation, from: session.binding.clone(), to: to.clone(), tried_at };
+    propose(cluster, AppCommand::Rebind(Box::new(rebind))).await
 }

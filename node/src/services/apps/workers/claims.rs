@@ -1,12 +1,14 @@
 //! Decides whether a worker that has connected to an agent may run what it claims.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rekindle_net::secret::same;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::attachment::{Bearer, Service, WorkerClaim, WorkerRefusal};
+use rekindle_statemachine::apps::attachment::{Bearer, RunId, Service, WorkerClaim, WorkerRefusal};
 use rekindle_statemachine::apps::limits::{LABEL_BYTES, VERSION_BYTES};
+use rekindle_statemachine::apps::model::{Limit, Policy};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::printable::excerpt;
 use serde::{Deserialize, Serialize};
 
@@ -16,9 +18,33 @@ use crate::state::app_workers::Worker;
 /// What a worker carries from `RegisterWorker` to its agents. It is not signed: a forged one gets only roles that its token may serve.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Registration {
+    #[serde(with = "RegisteredService")]
     pub(super) service: Service,
     /// The number of the revision that it has registered, or 0.
     pub(super) revision: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Service")]
+struct RegisteredService {
+    app: String,
+    version: String,
+    roles: BTreeSet<String>,
+    manifest: u64,
+    machines: BTreeMap<u64, Policy>,
+    consents: BTreeSet<u64>,
+    #[serde(default)]
+    run: Option<RunId>,
+    #[serde(default)]
+    limits: BTreeMap<String, Limit>,
+    #[serde(skip)]
+    rank: u64,
+}
+
+/// The service as its agent learns of it.
+pub(crate) fn granted(state: &StateMachine, service: &Service) -> Service {
+    let rollout = state.apps().rollout(&service.app).filter(|_| service.run.is_none());
+    Service { rank: rollout.map_or(0, |rollout| rollout.rank(&service.version, &service.roles)), ..service.clone() }
 }
 
 pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim) -> Result<Worker, WorkerRefusal> {
@@ -30,7 +56,11 @@ pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim) -> Result<Worker, 
         ));
     }
     let fits = |Registration { service, .. }: &Registration| {
-        service.app == claim.app && service.roles == claim.roles && service.version.len() <= VERSION_BYTES
+        service.app == claim.app
+            && service.roles == claim.roles
+            && service.version.len() <= VERSION_BYTES
+            && service.check_limits().is_ok()
+            && (state.level().has(Feature::Bindings) || (service.run.is_none() && service.limits.is_empty()))
     };
     let Registration { service, revision } =
         serde_json::from_str(&claim.registration).ok().filter(fits).ok_or_else(|| {

@@ -1,6 +1,8 @@
 //! Keeps each app's latest revision at the newest one that has workers. While none has any, the latest stays as it is.
+//!
+//! A call of `app.run` replaces only the revision of another call.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,19 +11,26 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{Mismatch, Service};
 use rekindle_statemachine::apps::command::{AppCommand, Refusal};
+use rekindle_statemachine::apps::model::{Binding, Rollout};
 use rekindle_statemachine::apps::revision::{Policy, RevisionId, RevisionSpec};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
-use tokio::time::sleep;
+use rekindle_statemachine::features::Feature;
+use tokio::time::{Instant, sleep};
 
+use super::borrowing::{self, has_workflow, has_workflows_of};
+use super::registration::DEFAULT_VERSION;
 use crate::runtime::threads::run_blocking;
 use crate::services::cluster::ClusterService;
 
 /// Notices a lost agent, and a registered worker that never connects.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A workflow stays in the latest revision for so long without workers, which may be restarting.
+const WORKFLOW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs while this node leads.
 pub(crate) async fn run(cluster: &ClusterService) {
     let mut changes = cluster.replica.apps().rollouts.changes.subscribe();
+    cluster.replica.apps().rollouts.promotion.lock().await.clear();
     loop {
         if let Err(error) = update(cluster).await {
             tracing::debug!(%error, "cannot change an app's latest revision");
@@ -35,22 +44,157 @@ pub(crate) async fn run(cluster: &ClusterService) {
     }
 }
 
-pub(super) async fn update(cluster: &ClusterService) -> Result<(), RequestError> {
-    let _turn = cluster.replica.apps().rollouts.promotion.lock().await;
-    let services = present(cluster);
-    let names: BTreeSet<&str> = services.iter().map(|service| service.app.as_str()).collect();
-    let apps = || cluster.replica.state().apps().clone();
-    for app in names {
-        if let Some(spec) = with_policies(&apps(), app, &services)
-            && let Err(error) = propose(cluster, AppCommand::Deploy(Arc::new(spec))).await
-        {
-            tracing::warn!(app, %error, "cannot register the recovery policies of an app's services");
-        }
-        if let Some(revision) = successor(&apps(), app, &services) {
-            propose(cluster, AppCommand::Promote(revision)).await?;
+async fn update(cluster: &ClusterService) -> Result<(), RequestError> {
+    let mut lacking_since = cluster.replica.apps().rollouts.promotion.lock().await;
+    let mut by_app = BTreeMap::<_, Vec<_>>::new();
+    for service in present(cluster) {
+        by_app.entry(service.app.clone()).or_default().push(service);
+    }
+    lacking_since.retain(|app, _| by_app.contains_key(app));
+    for (app, services) in &by_app {
+        store_rollout(cluster, app, services, None).await?;
+        let since = lacking_since.remove(app).unwrap_or_else(Instant::now);
+        if promote(cluster, app, services, since.elapsed() < WORKFLOW_TIMEOUT).await? {
+            lacking_since.insert(app.clone(), since);
         }
     }
     Ok(())
+}
+
+/// Counts a new worker, so that the next session already follows from it.
+pub(super) async fn register(cluster: &ClusterService, service: Service) -> Result<(), RequestError> {
+    let rollouts = &cluster.replica.apps().rollouts;
+    let _turn = rollouts.promotion.lock().await;
+    let mut services = present(cluster);
+    services.retain(|other| other.app == service.app);
+    let has_others = services.iter().any(|other| other.run.is_none());
+    let service = Arc::new(service);
+    store_rollout(cluster, &service.app, &services, Some(&service)).await?;
+    rollouts.expect(Service::clone(&service));
+    services.push(Arc::clone(&service));
+    promote(cluster, &service.app, &services, has_others).await?;
+    let apps = cluster.replica.state().apps().clone();
+    let is_new = |id: &RevisionId| apps.latest(&service.app).is_some_and(|(latest, _)| latest != *id);
+    if service.run.is_some()
+        && belongs_to_runs(cluster, &apps, &service.app)
+        && let Some(own) = revision_of_run(&apps, &service, &services).filter(is_new)
+    {
+        propose(cluster, AppCommand::Promote(own)).await?;
+    }
+    Ok(())
+}
+
+async fn store_rollout(
+    cluster: &ClusterService,
+    app: &str,
+    services: &[Arc<Service>],
+    new: Option<&Arc<Service>>,
+) -> Result<(), RequestError> {
+    if !cluster.replica.state().level().has(Feature::Bindings) {
+        return Ok(());
+    }
+    let now = cluster.replica.now();
+    let apps = cluster.replica.state().apps().clone();
+    let stored = apps.rollout(app).cloned().unwrap_or_default();
+    let present: Vec<_> = services.iter().chain(new).cloned().collect();
+    let mut rollout = stored.clone();
+    if !rollout.has_versions() && present.iter().any(|service| service.run.is_none()) {
+        // Below feature level 8, only the revisions have recorded the order.
+        for (_, revision) in apps.revisions_of(app).filter(|(_, it)| it.spec.is_attached() && !it.spec.is_from_run()) {
+            rollout.add(&Service::of(&revision.spec));
+        }
+    }
+    if let Some(new) = new {
+        rollout.register(new, services, now);
+    }
+    rollout.observe(&present, now);
+    if rollout != stored {
+        propose(cluster, AppCommand::Rollout(app.to_owned(), Box::new(rollout))).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether the latest revision has a workflow without workers. It keeps that only if `is_patient`.
+async fn promote(
+    cluster: &ClusterService,
+    app: &str,
+    services: &[Arc<Service>],
+    is_patient: bool,
+) -> Result<bool, RequestError> {
+    store_policies(cluster, app, services).await;
+    let apps = cluster.replica.state().apps().clone();
+    let Some((current, latest)) = apps.latest(app) else { return Ok(false) };
+    let (runs, served): (Vec<_>, Vec<_>) = led(&apps, app, services).into_iter().partition(|(_, it)| it.is_from_run());
+    let may_borrow = cluster.replica.state().level().has(Feature::Bindings);
+    let Some((mut chosen, base)) = successor(&latest.spec, &served, services, may_borrow) else {
+        let mut able = runs.iter().filter(|(_, it)| is_complete(it, services)).map(|(id, _)| *id);
+        if let Some(run) =
+            able.clone().next_back().filter(|_| latest.spec.is_from_run() && able.all(|id| id != current))
+        {
+            propose(cluster, AppCommand::Promote(run)).await?;
+        }
+        return Ok(false);
+    };
+    let mut lenders: Vec<_> = served.iter().map(|(_, spec)| *spec).collect();
+    let lacks_workers = latest.spec.is_attached()
+        && !latest.spec.is_from_run()
+        && latest.spec.protocols().any(|spec| !lenders.iter().any(|lender| has_workflow(lender, &spec.workflow)));
+    if lacks_workers && is_patient {
+        lenders.insert(0, &latest.spec);
+    }
+    if let Some(merged) = borrowing::complete(base, &lenders).filter(|_| may_borrow) {
+        chosen = deploy(cluster, merged).await.unwrap_or(current);
+    }
+    if chosen != current {
+        propose(cluster, AppCommand::Promote(chosen)).await?;
+    }
+    Ok(lacks_workers)
+}
+
+async fn store_policies(cluster: &ClusterService, app: &str, services: &[Arc<Service>]) {
+    let apps = cluster.replica.state().apps().clone();
+    let newest = led(&apps, app, services).into_iter().rfind(|(_, it)| !it.is_from_run()).map(|(id, _)| id);
+    let runs = services.iter().filter(|service| service.run.is_some());
+    let bases: BTreeSet<_> = runs.filter_map(|run| revision_of_run(&apps, run, services)).chain(newest).collect();
+    for id in bases {
+        if let Some(spec) = apps.revision(id).and_then(|base| with_policies(&base.spec, services)) {
+            deploy(cluster, spec).await;
+        }
+    }
+}
+
+/// Finds or adds a revision that the leader has derived.
+async fn deploy(cluster: &ClusterService, spec: RevisionSpec) -> Option<RevisionId> {
+    let spec = Arc::new(spec);
+    let find = || cluster.replica.state().apps().revisions_of(&spec.app).find(|(_, it)| it.spec == spec).map(|it| it.0);
+    let add = async {
+        spec.check()?;
+        propose(cluster, AppCommand::Deploy(Arc::clone(&spec))).await
+    };
+    if find().is_none()
+        && let Err(error) = add.await
+    {
+        tracing::warn!(app = spec.app, %error, "cannot combine the manifests of an app's workers");
+    }
+    find()
+}
+
+/// Whether the app's latest revision came from a call of `app.run`. Below feature level 8 that was not recorded, and in an embedded
+/// cluster a revision without a version counts as such until the app is served.
+fn belongs_to_runs(cluster: &ClusterService, apps: &Apps, app: &str) -> bool {
+    let is_unrecorded = cluster.embedded_workers && !apps.rollout(app).is_some_and(Rollout::has_versions);
+    let attached = apps.latest(app).and_then(|(_, latest)| latest.spec.attached.as_ref());
+    attached.is_some_and(|it| it.is_from_run || (is_unrecorded && it.version == DEFAULT_VERSION))
+}
+
+/// The revision for the sessions of a call; `None` if another service leads.
+pub(super) fn revision_of_run(apps: &Apps, run: &Service, services: &[Arc<Service>]) -> Option<RevisionId> {
+    let own = apps.revisions_of(&run.app).filter(|(_, revision)| run.leads(&revision.spec));
+    own.max_by_key(|(_, revision)| is_complete(&revision.spec, services)).map(|(id, _)| id)
+}
+
+fn is_complete(revision: &RevisionSpec, services: &[Arc<Service>]) -> bool {
+    revision.protocols().all(|spec| spec.is_served_by(services))
 }
 
 fn present(cluster: &ClusterService) -> Vec<Arc<Service>> {
@@ -71,32 +215,41 @@ pub(super) async fn propose(cluster: &ClusterService, command: AppCommand) -> Re
 
 /// The revisions whose leading service is present, oldest version first. A changed manifest does not make an old version new.
 fn led<'a>(apps: &'a Apps, app: &'a str, services: &[Arc<Service>]) -> Vec<(RevisionId, &'a RevisionSpec)> {
-    let candidates = apps.promotable(app).map(|(id, revision)| (id, &*revision.spec));
+    let candidates =
+        apps.promotable(app).map(|(id, revision)| (id, &*revision.spec)).filter(|(_, spec)| !spec.borrows_workflows());
     let mut led: Vec<_> = candidates.filter(|(_, spec)| services.iter().any(|service| service.leads(spec))).collect();
     let version = |spec: &'a RevisionSpec| spec.attached.as_ref().map(|attached| &attached.version);
     led.sort_by_cached_key(|&(_, spec)| {
-        apps.revisions_of(app).position(|(_, first)| version(&first.spec) == version(spec))
+        let rank =
+            apps.rollout(app).zip(spec.attached.as_ref()).map(|(rollout, it)| rollout.rank(&it.version, &it.roles));
+        (rank, apps.revisions_of(app).position(|(_, first)| version(&first.spec) == version(spec)))
     });
     led
 }
 
-/// The revision that should replace the latest.
-fn successor(apps: &Apps, app: &str, services: &[Arc<Service>]) -> Option<RevisionId> {
-    let (current, latest) = apps.latest(app)?;
-    let led = led(apps, app, services);
-    let complete = led.iter().rfind(|(_, revision)| revision.protocols().all(|spec| spec.is_served_by(services)));
+/// The revision of a service that new sessions should use. With `prefers_whole`, a part of a version does not replace all of it.
+fn successor<'a>(
+    latest: &RevisionSpec,
+    led: &[(RevisionId, &'a RevisionSpec)],
+    services: &[Arc<Service>],
+    prefers_whole: bool,
+) -> Option<(RevisionId, &'a RevisionSpec)> {
+    let version = |spec: &'a RevisionSpec| spec.attached.as_ref().map(|attached| &attached.version);
+    let complete = led.iter().filter(|(_, revision)| is_complete(revision, services));
+    let newest = complete.rev().reduce(|newer, older| {
+        let has_more = has_workflows_of(older.1, newer.1) && !has_workflows_of(newer.1, older.1);
+        if prefers_whole && has_more && version(older.1) == version(newer.1) { older } else { newer }
+    });
     // If every version lacks another service, sessions wait on the newest.
-    let chosen = complete.or(led.last().filter(|_| latest.spec.is_attached()));
-    chosen.map(|(id, _)| *id).filter(|id| *id != current)
+    newest.or(led.last().filter(|_| latest.is_attached())).copied()
 }
 
 /// A new revision with the recovery policies that other services declare for their roles, which the leading service does not know.
-fn with_policies(apps: &Apps, app: &str, services: &[Arc<Service>]) -> Option<RevisionSpec> {
-    let (_, newest) = led(apps, app, services).pop()?;
+fn with_policies(newest: &RevisionSpec, services: &[Arc<Service>]) -> Option<RevisionSpec> {
     let mut derived = newest.clone();
     for (spec, old) in derived.protocols_mut().into_iter().zip(newest.protocols()) {
         for role in old.roles_with_code() {
-            let checks: Vec<_> = services.iter().map(|service| service.check(old, role)).collect();
+            let checks: Vec<_> = services.iter().map(|service| Binding::default().check(service, old, role)).collect();
             if checks.iter().any(|check| matches!(check, Ok(()) | Err(Mismatch::Consent(_)))) {
                 continue;
             }
@@ -108,7 +261,5 @@ fn with_policies(apps: &Apps, app: &str, services: &[Arc<Service>]) -> Option<Re
         }
         spec.policies.retain(|_, policy| *policy != Policy::Replay);
     }
-    let derived = (derived != *newest).then(|| run_blocking(|| derived.with_exposures()))?;
-    let is_new = apps.revisions_of(app).all(|(_, known)| *known.spec != derived);
-    is_new.then_some(derived)
+    (derived != *newest).then(|| run_blocking(|| derived.with_exposures()))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
-use rekindle_statemachine::apps::attachment::Service;
+use rekindle_statemachine::apps::attachment::{RunId, Service};
 use rekindle_statemachine::apps::command::{AppCommand, AppReply};
 use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_role};
 use rekindle_statemachine::command::Duty;
@@ -15,7 +15,7 @@ use rekindle_statemachine::features::Feature;
 use tokio::time::timeout;
 
 use super::claims::Registration;
-use super::{promotion, status};
+use super::{borrowing, promotion, status};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::manifest::{self, Coverage};
 use crate::services::apps::revisions::{machines, sizes};
@@ -24,11 +24,11 @@ use crate::services::apps::sessions::interface;
 use crate::services::authorization::{Caller, serving_refusal};
 use crate::services::cluster::ClusterService;
 
-const DEFAULT_VERSION: &str = "default";
+pub(super) const DEFAULT_VERSION: &str = "default";
 /// Each worker holds a connection to this many agents at most.
 const MAX_AGENTS: usize = 8;
 /// A registration must fit into a worker's first frame.
-const MAX_REGISTRATION_BYTES: usize = 32 << 10;
+pub(super) const MAX_REGISTRATION_BYTES: usize = 32 << 10;
 /// A new cluster raises its feature level just after its first election.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -39,10 +39,15 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     commit: impl FnOnce(AppCommand) -> F,
 ) -> Result<v1::RegisterWorkerReply, RequestError> {
     await_level(cluster).await?;
+    let has_bindings = cluster.replica.state().level().has(Feature::Bindings);
+    let run = (has_bindings && request.run != 0).then_some(RunId(request.run));
     let own = revision(cluster, caller, request).await?;
-    let service = Service::of(&own);
+    let own = if run.is_some() { own.into_run() } else { own };
+    let limits = if has_bindings { own.limits.clone() } else { <_>::default() };
+    let service = Service { run, limits, ..Service::of(&own) };
     let warnings = own.schedules.iter().filter_map(schedules::warning).chain(ignored_option(cluster, &own)).collect();
-    let mut reply = v1::RegisterWorkerReply { app: own.app.clone(), warnings, ..Default::default() };
+    let mut reply =
+        v1::RegisterWorkerReply { app: own.app.clone(), warnings, is_run: run.is_some(), ..Default::default() };
     encode(&service, u64::MAX)?;
 
     cluster.consensus.read_barrier().await?;
@@ -51,9 +56,12 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     let leads =
         service.roles.is_empty() || leading_role(latest.unwrap_or(&own)).is_some_and(|role| service.has_role(role));
     let is_known = apps.revisions_of(&own.app).any(|(_, revision)| has_machines(&revision.spec, &service));
+    reply.warnings.extend(latest.filter(|_| !leads || run.is_some()).and_then(|it| overridden_limit(it, &service)));
     let spec = match latest {
         _ if leads => Some(own),
-        Some(latest) if !is_known => with_protocols(cluster, latest, &own).await?,
+        Some(latest) if !is_known && (run.is_none() || latest.is_from_run()) => {
+            with_protocols(cluster, borrowing::base_of(&apps, latest), &own).await?
+        }
         _ => None,
     };
     if let Some(spec) = spec
@@ -62,9 +70,17 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
         (reply.revision, reply.created) = (revision, created);
     }
     reply.registration = encode(&service, reply.revision)?;
-    cluster.replica.apps().rollouts.expect(service);
-    promotion::update(cluster).await?;
+    promotion::register(cluster, service).await?;
     Ok(reply)
+}
+
+fn overridden_limit(latest: &RevisionSpec, service: &Service) -> Option<String> {
+    let mut declared = service.limits.iter().filter(|_| !latest.is_from_run());
+    let (name, _) = declared.find(|(name, limit)| latest.limits.get(*name).is_some_and(|other| other != *limit))?;
+    Some(format!(
+        "app `{}`: its leading service declares the limit `{name}` with other values, which apply",
+        latest.app
+    ))
 }
 
 /// An embedded cluster sets its workers no deadline, so that they can stop at a breakpoint.

@@ -7,7 +7,7 @@ use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::attachment::{Bearer, Mismatch, Service};
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
-use rekindle_statemachine::apps::session::Phase;
+use rekindle_statemachine::apps::session::{AppSession, Binding, Phase};
 use rekindle_statemachine::ids::SessionId;
 
 use crate::state::app_hub::AppHub;
@@ -25,21 +25,31 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
         return;
     };
     let services = replica.apps().services();
-    let mut reasons: Vec<_> = spec.roles_with_code().filter_map(|role| absence(&spec, role, &services)).collect();
-    if reasons.is_empty() {
+    let (mut reasons, is_stranded) = absences(replica.apps(), &session, &spec, &services);
+    if reasons.is_empty() || (is_delayed && !is_stranded) {
         return;
     }
-    if let Some(stranded) = replica.apps().rollouts.stranded().get(&session.generation) {
-        shown.stranded = true;
-        reasons.push(format!("it cannot move to the latest revision: {}", stranded.reason));
-    } else if is_delayed {
-        return;
-    }
+    shown.stranded = is_stranded;
     let waits_for_agent = session.lifecycle.phase == Phase::Ready && !session.lifecycle.is_stopping();
     if !waits_for_agent && !shown.reason.is_empty() {
         reasons.insert(0, std::mem::take(&mut shown.reason));
     }
     shown.reason = reasons.join("; ");
+}
+
+/// Describes the workers that a session lacks, and returns whether it is stranded.
+pub(super) fn absences(
+    hub: &AppHub,
+    session: &AppSession,
+    spec: &RevisionSpec,
+    services: &[Arc<Service>],
+) -> (Vec<String>, bool) {
+    let roles = spec.roles_with_code().filter(|_| spec.is_attached());
+    let mut reasons: Vec<_> = roles.filter_map(|role| absence(spec, &session.binding, role, services)).collect();
+    let stranded = hub.rollouts.stranded();
+    let stranded = stranded.get(&session.generation).filter(|_| !reasons.is_empty());
+    reasons.extend(stranded.map(|it| format!("it cannot move to the latest revision: {}", it.reason)));
+    (reasons, stranded.is_some())
 }
 
 /// What the workers of an app log about its stranded sessions; empty if it has none.
@@ -57,11 +67,11 @@ pub(crate) fn stranded_warning(replica: &Replica, access: &Access, app: &str) ->
     )
 }
 
-fn absence(spec: &RevisionSpec, role: &str, services: &[Arc<Service>]) -> Option<String> {
+fn absence(spec: &RevisionSpec, binding: &Binding, role: &str, services: &[Arc<Service>]) -> Option<String> {
     let kind = if spec.is_plain { "workflow" } else { "role" };
     let mut detail = String::new();
     for service in services {
-        match service.check(spec, role).err()? {
+        match binding.check(service, spec, role).err()? {
             Mismatch::Role | Mismatch::Version => {}
             Mismatch::Machine => {
                 detail = format!(": the attached one lacks this {kind}, or has another protocol for it");
@@ -76,14 +86,24 @@ fn absence(spec: &RevisionSpec, role: &str, services: &[Arc<Service>]) -> Option
             }
         }
     }
-    let version = spec.version_of(role).map(|version| format!(" at version `{version}`")).unwrap_or_default();
+    if let Some(pin) = binding.pin.as_ref().filter(|pin| pin.covers(spec, role) && detail.is_empty()) {
+        detail = if pin.is_held {
+            ": it is pinned to a call of `app.run`".to_owned()
+        } else {
+            format!(", or for `app.run` with the id `{}`", pin.root)
+        };
+    }
+    let version = binding.version_of(spec, role).map(|version| format!(" at version `{version}`")).unwrap_or_default();
     Some(format!("waiting for a worker of {kind} `{role}`{version}{detail}"))
 }
 
 pub(crate) fn absent_roles(revision: &RevisionSpec, services: &[Arc<Service>]) -> Vec<String> {
     let mut absent = BTreeSet::new();
     for spec in revision.protocols().filter(|spec| spec.is_attached()) {
-        absent.extend(spec.roles_with_code().filter(|role| !services.iter().any(|service| service.serves(spec, role))));
+        absent.extend(
+            spec.roles_with_code()
+                .filter(|role| !services.iter().any(|service| Binding::default().admits(service, spec, role))),
+        );
     }
     absent.into_iter().map(str::to_owned).collect()
 }
@@ -93,7 +113,8 @@ pub(crate) fn workers(hub: &AppHub, app: &str, revisions: &[&Revision]) -> Vec<v
     let mut rows = BTreeMap::new();
     for (host, worker) in hub.workers().into_iter().filter(|(_, worker)| worker.service.app == app) {
         let service = &worker.service;
-        let runs_a_role = |spec: &RevisionSpec| spec.roles_with_code().any(|role| service.serves(spec, role));
+        let runs_a_role =
+            |spec: &RevisionSpec| spec.roles_with_code().any(|role| Binding::default().admits(service, spec, role));
         let served = revisions.iter().filter(|revision| revision.spec.protocols().any(runs_a_role));
         let row = rows.entry((worker.name.clone(), service.manifest)).or_insert_with(|| v1::AppWorker {
             name: worker.name.clone(),

@@ -25,6 +25,10 @@ pub struct Children {
 }
 
 impl Children {
+    pub fn has_unfinished(&self) -> bool {
+        !self.unfinished.is_empty()
+    }
+
     pub(crate) fn has_unstarted(&self, id: &SessionId) -> bool {
         self.unfinished.with_key(&id.0).any(|(_, child)| child.generation.is_none())
     }

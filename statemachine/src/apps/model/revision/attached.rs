@@ -1,7 +1,7 @@
 //! Revisions without code, whose roles run in attached workers, and the rule for which worker may run which role.
 //!
-//! The *leading* service registers a revision, and its roles run only in workers of that version. Any other role runs in every worker
-//! that has the same state machine for it.
+//! The *leading* service registers a revision, and its roles run only in workers of that version. Any other role needs a worker
+//! that has the same state machine for it. A session's binding narrows the choice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,13 +12,17 @@ use serde::{Deserialize, Serialize};
 use super::outline::outline;
 use super::recovery_table::RecoveryTable;
 use super::{Attached, Policy, RevisionSpec, Workflow};
-use crate::apps::model::Hosting;
+use crate::apps::model::{Hosting, Limit};
 use crate::encoding::bytes;
 
 const DEFAULT_TAKEOVER_MS: u64 = 60_000;
 
+/// Identifies one call of `app.run`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RunId(pub u64);
+
 /// What the workers of one codebase and version can run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Service {
     pub app: String,
     pub version: String,
@@ -30,6 +34,11 @@ pub struct Service {
     pub machines: BTreeMap<u64, Policy>,
     /// The machines that another service's failure may roll back.
     pub consents: BTreeSet<u64>,
+    /// Set if its only worker is a call of `app.run`.
+    pub run: Option<RunId>,
+    pub limits: BTreeMap<String, Limit>,
+    /// In a grant: higher for a newer version of the service.
+    pub rank: u64,
 }
 
 /// Why a service cannot run a role.
@@ -56,7 +65,7 @@ impl Service {
                 consents.extend(spec.settings(role).filter(|role| role.accepts_rollback).map(|_| *machine));
             }
         }
-        Service { app: revision.app.clone(), version, roles, manifest, machines, consents }
+        Service { app: revision.app.clone(), version, roles, manifest, machines, consents, ..Service::default() }
     }
 
     pub fn has_role(&self, role: &str) -> bool {
@@ -66,15 +75,13 @@ impl Service {
     /// Whether the revision has this service's settings.
     pub fn leads(&self, revision: &RevisionSpec) -> bool {
         let is_own = |attached: &Attached| attached.manifest == self.manifest && attached.roles == self.roles;
-        revision.app == self.app && revision.attached.as_ref().is_some_and(is_own)
+        revision.app == self.app
+            && revision.is_from_run() == self.run.is_some()
+            && revision.attached.as_ref().is_some_and(is_own)
     }
 
     /// Whether it may run a role, or a member of a family, in a session that follows `spec`.
-    pub fn serves(&self, spec: &RevisionSpec, role: &str) -> bool {
-        self.check(spec, role).is_ok()
-    }
-
-    pub fn check<'a>(&self, spec: &'a RevisionSpec, role: &str) -> Result<(), Mismatch<'a>> {
+    pub(crate) fn check<'a>(&self, spec: &'a RevisionSpec, role: &str) -> Result<(), Mismatch<'a>> {
         let role = declared_name(role);
         let attached = spec.attached.as_ref().filter(|_| spec.app == self.app).ok_or(Mismatch::Role)?;
         let has_role =
@@ -109,6 +116,14 @@ impl RevisionSpec {
         self.takeover_ms.unwrap_or(DEFAULT_TAKEOVER_MS)
     }
 
+    pub fn is_from_run(&self) -> bool {
+        self.attached.as_ref().is_some_and(|attached| attached.is_from_run)
+    }
+
+    pub fn borrows_workflows(&self) -> bool {
+        self.attached.as_ref().is_some_and(|attached| !attached.borrowed.is_empty())
+    }
+
     pub fn has_several_services(&self) -> bool {
         self.attached.as_ref().is_some_and(|attached| !attached.roles.is_empty())
     }
@@ -136,9 +151,14 @@ impl RevisionSpec {
         (self.is_plain || attached.roles.is_empty() || attached.roles.contains(role)).then_some(&attached.version)
     }
 
-    /// Whether these services can run every role of a session that follows this spec.
-    pub fn is_served_by(&self, services: &[Arc<Service>]) -> bool {
-        !self.is_attached() || self.roles_with_code().all(|role| services.iter().any(|it| it.serves(self, role)))
+    /// This attached revision as a call of `app.run` registers it.
+    #[must_use]
+    pub fn into_run(mut self) -> Self {
+        self.attached.get_or_insert_default().is_from_run = true;
+        for spec in self.protocols_mut() {
+            spec.attached.get_or_insert_default().is_from_run = true;
+        }
+        self
     }
 
     /// This revision as the workers of a version register it. Empty `roles` stand for the whole app.

@@ -53,7 +53,9 @@ impl RevisionSpec {
     /// The workflow of this name. Without a name, the app's own protocol or its only workflow.
     pub(crate) fn choose(&self, name: &str) -> Result<&Arc<RevisionSpec>, Refusal> {
         let workflows = &self.workflows;
-        let only = || workflows.values().next().filter(|_| name.is_empty() && workflows.len() == 1);
+        let is_own = |name: &String| self.attached.as_ref().is_none_or(|attached| !attached.borrowed.contains(name));
+        let mut own = workflows.iter().filter(|(name, _)| is_own(name)).map(|(_, workflow)| workflow);
+        let only = || own.next().filter(|_| name.is_empty() && own.next().is_none());
         workflows.get(name).or_else(only).map(|workflow| &workflow.0).ok_or_else(|| self.unknown_workflow(name))
     }
 

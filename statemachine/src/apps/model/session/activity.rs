@@ -1,6 +1,6 @@
 //! A session's past steps, branches, recoveries and log lines.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Trigger;
@@ -18,11 +18,30 @@ pub struct Activity {
     pub(crate) branches: Vec<BranchSummary>,
     pub(crate) recoveries: Vec<Recovery>,
     pub(crate) recovered: u64,
+    pub(crate) deaths: BTreeMap<RoleId, Deaths>,
     pub log: Log,
     pub timeline: Timeline,
 }
 
+/// The deaths of attached workers in which a role was busy, since it last made progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deaths {
+    pub count: u32,
+    /// The role's highest position at the last one.
+    pub position: u64,
+    /// How many suspected sessions may run at once while this one does.
+    pub concurrency: usize,
+    /// The keys of the attempts whose worker was stopped because they outlasted their timeouts.
+    pub timed_out: Vec<String>,
+}
+
 impl Activity {
+    pub(crate) fn note_deaths(&mut self, role: RoleId, deaths: &Deaths) {
+        self.deaths.remove(&role);
+        self.deaths.extend((*deaths != Deaths::default()).then(|| (role, deaths.clone())));
+    }
+
     pub(crate) fn note_branch(&mut self, branch: BranchSummary) {
         if self.branches.len() >= limits::SUMMARY_ENTRIES {
             self.branches.remove(0);

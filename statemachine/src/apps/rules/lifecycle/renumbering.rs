@@ -48,6 +48,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         bytes: _,
         spilled_bytes: _,
         earlier: _,
+        binding: _,
     } = &mut renumbered;
     let Signals { buffered, count: _, inbox: _, successor: _ } = signals;
     for signal in buffered {
@@ -101,7 +102,8 @@ fn renumber_placement(placement: &mut Placement, successor: impl Fn(RoleId) -> O
 }
 
 fn renumber_activity(activity: &mut Activity, successor: impl Fn(RoleId) -> Option<RoleId>) {
-    let Activity { log, timeline, past_steps: _, reruns: _, branches: _, recoveries: _, recovered: _ } = activity;
+    let Activity { log, timeline, past_steps: _, reruns: _, branches: _, recoveries: _, recovered: _, deaths: _ } =
+        activity;
     log.roles_mut().for_each(|role| *role = successor(*role).unwrap_or(RoleId(0)));
     let old = std::mem::take(timeline);
     timeline.omit(old.omitted());

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::apps::model::revision::unknown_app;
-use crate::apps::model::{App, AppEffect, LastTick, Revision, RevisionId, RevisionSpec, Schedule, limits};
+use crate::apps::model::{App, AppEffect, LastTick, Revision, RevisionId, RevisionSpec, Rollout, Schedule, limits};
 use crate::apps::rules::context::ApplyContext;
 use crate::reply::{AppReply, Refusal};
 
@@ -39,7 +39,10 @@ pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
     context.state.apps.insert(spec.app.clone(), app);
     context.state.revisions.insert(id, Revision { number, deployed: context.now, spec: Arc::clone(spec) });
     if spec.is_attached() && latest.is_some() {
-        for old in idle_versions(context, Some(&spec.app)).iter().rev().skip(limits::IDLE_VERSIONS) {
+        // Edits of a script must not displace the versions of a service.
+        let mut idle = idle_versions(context, Some(&spec.app));
+        idle.retain(|old| context.state.revision(*old).is_some_and(|old| old.spec.is_from_run() == spec.is_from_run()));
+        for old in idle.iter().rev().skip(limits::IDLE_VERSIONS) {
             context.state.revisions.remove(old);
         }
         context.effects.push(AppEffect::RevisionsChanged);
@@ -55,6 +58,17 @@ pub(crate) fn promote(context: &mut ApplyContext<'_>, id: RevisionId) -> Result<
         return Err(Refusal::Stale);
     }
     make_latest(context, id, &spec);
+    Ok(AppReply::Done)
+}
+
+pub(crate) fn store_rollout(context: &mut ApplyContext<'_>, app: &str, rollout: &Rollout) -> Result<AppReply, Refusal> {
+    let state = &mut *context.state;
+    if state.rollouts.len() >= limits::REVISIONS && state.rollout(app).is_none() {
+        let unused = state.rollouts.iter().map(|(name, _)| name).find(|name| state.app(name).is_none()).cloned();
+        state.rollouts.remove(&unused.ok_or(Refusal::Stale)?);
+    }
+    state.rollouts.insert(app.to_owned(), rollout.clone());
+    context.effects.push(AppEffect::RevisionsChanged);
     Ok(AppReply::Done)
 }
 
@@ -114,5 +128,6 @@ pub(crate) fn collect(context: &mut ApplyContext<'_>, id: RevisionId) {
     context.effects.push(AppEffect::RevisionsChanged);
     if latest.is_none() && context.state.revisions.values().all(|other| other.spec.app != name) {
         context.state.apps.remove(&name);
+        context.state.rollouts.remove(&name);
     }
 }

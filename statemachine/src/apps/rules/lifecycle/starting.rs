@@ -11,7 +11,7 @@ use super::scheduling::wake;
 use super::validation;
 use crate::apps::history::{Kind, app_hash};
 use crate::apps::model::{
-    AppSession, Journal, Lifecycle, Outputs, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved, Start,
+    AppSession, Journal, Lifecycle, Outputs, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved, Start,
     effect, limits,
 };
 use crate::apps::rules::context::ApplyContext;
@@ -113,7 +113,7 @@ fn start_from(
     }
     let resolved = match accepted_for {
         Some((id, spec)) => Ok((*id, spec)),
-        None => context.state.resolve(&start.app),
+        None => context.state.resolve_for(&start.app, start.pin.as_deref()),
     };
     let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
     let is_reused = start.reuses_finished && context.state.history.in_state(&start.id).is_some();
@@ -308,6 +308,9 @@ fn new_session(
         workflow: spec.workflow.clone(),
         ..AppSession::default()
     };
+    // A workflow that the call lacks belongs to the app's service.
+    let is_foreign = |pin: &Pin| pin.is_held && pin.app == spec.app && pin.revision.is_some_and(|own| own != revision);
+    session.binding.pin = start.pin.clone().filter(|pin| !is_foreign(pin));
     session.traces.join(start.trace.as_ref());
     session.flow.join(start.flow.clone(), spec.max_concurrent_per_key, start.debounce.is_some());
     if let Some(debounce) = &start.debounce {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use rekindle_protocol::network::{Network, Participant};
 
 use super::{confinement, replication};
+use crate::apps::model::revision::attached::Service;
 use crate::apps::model::revision::resources::check_amount;
 use crate::apps::model::revision::roles::check_size;
 use crate::apps::model::revision::unknown_role;
@@ -106,6 +107,12 @@ impl RevisionSpec {
             self.choose(self.scheduled.get(&schedule.name).map_or("", String::as_str))?;
         }
         Ok(())
+    }
+}
+
+impl Service {
+    pub fn check_limits(&self) -> Result<(), Refusal> {
+        check_flow_limits(&RevisionSpec { limits: self.limits.clone(), ..RevisionSpec::default() })
     }
 }
 

@@ -35,7 +35,7 @@ fn app(arguments: &mut Arguments<'_>) -> String {
     arguments.word("app").unwrap_or_else(|| "shop".to_owned())
 }
 
-fn required(arguments: &mut Arguments<'_>, name: &str) -> String {
+pub(super) fn required(arguments: &mut Arguments<'_>, name: &str) -> String {
     arguments.word(name).unwrap_or_else(|| panic!("{name}="))
 }
 
@@ -45,7 +45,7 @@ fn compile(source: &ProtocolSource, size: Option<u64>) -> Shared<Network> {
     Shared::new(source.load().and_then(|it| it.compile_network(None, &sizes)).unwrap_or_else(|it| panic!("{it}")))
 }
 
-fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSpec {
+pub(super) fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSpec {
     let (main, text) = ("app.scr".to_owned(), if input.is_empty() { PROTOCOL } else { input }.to_owned());
     let source = ProtocolSource { files: [(main.clone(), text)].into(), main, ..<_>::default() };
     let network = compile(&source, arguments.number("size"));

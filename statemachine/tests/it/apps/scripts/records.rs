@@ -41,6 +41,7 @@ impl Script {
             ["returned", result] => Record::Finish { result: Some(Payload::json(result)) },
             ["failure", "of", role, "cuts", ref cuts @ ..] => self.cut(id, Some(role), cuts),
             ["divergence", "cuts", ref cuts @ ..] => self.cut(id, None, cuts),
+            [role, "runs", "in", version] => Record::Version { role: self.role(id, role), version: version.to_owned() },
             [role, "sends", "to", peer] => Record::Event {
                 role: self.role(id, role),
                 event: Event::Sent { to: self.role(id, peer), edge: 0, digest: 0 },
@@ -115,7 +116,7 @@ impl Script {
             ["opens", "callback", token] => {
                 note(Note::OpenCallback { name: callback_name(token), public_url: String::new() })
             }
-            ["calls", app, "as", child, ref size @ ..] => {
+            [verb @ ("calls" | "detaches"), app, "as", child, ref size @ ..] => {
                 let request = ChildRequest {
                     app: app.to_owned(),
                     id: SessionId(child.to_owned()),
@@ -123,7 +124,7 @@ impl Script {
                     timeout_ms: None,
                     on_start: None,
                     on_finish: Some(format!("call/{child}")),
-                    detached: false,
+                    detached: verb == "detaches",
                     sizes: size.iter().map(|size| ("worker".to_owned(), size.parse().expect("a size"))).collect(),
                     flow: <_>::default(),
                 };

@@ -1,0 +1,39 @@
+//! What a session stores about its attached workers, and learns from them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::Record;
+use rekindle_statemachine::apps::model::Limit;
+
+use super::Session;
+
+impl Session {
+    /// Whether its cluster stores versions and deaths, and it can still report them.
+    pub(crate) fn stores_workers(&self) -> bool {
+        self.env.has_matching && self.env.spec.is_attached() && !self.residence.is_closed()
+    }
+
+    /// The record is durable before anything that the role does in that version.
+    pub(crate) fn store_version(&mut self, role: RoleId, version: String) {
+        self.stores.reporter.push(Record::Version { role, version });
+    }
+
+    pub(crate) fn store_now(&mut self, record: Record) {
+        self.stores.reporter.push_now(record);
+    }
+
+    pub(crate) fn timed_out_steps(&mut self, role: RoleId) -> Option<&mut Vec<String>> {
+        Some(&mut self.slots.get_mut(role.index())?.role.as_mut()?.steps.timed_out)
+    }
+
+    /// Lets steps name the limits that a service declares, and the revision does not.
+    pub(crate) fn declare_limits(&mut self, limits: &BTreeMap<String, Limit>) {
+        for (name, limit) in limits {
+            if !self.env.spec.limits.contains_key(name) {
+                Arc::make_mut(&mut self.env.spec).limits.insert(name.clone(), *limit);
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Pins sessions to calls of `app.run`, and releases them when a call ends.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::command::{AppCommand, Rebind};
+use rekindle_statemachine::apps::runs::{Run, releases};
+use rekindle_statemachine::apps::session::{AppSession, Phase, Pin};
+use rekindle_statemachine::apps::waiting::Waiting;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::ids::SessionId;
+use tokio::time::{Instant, sleep};
+
+use super::claims::Registration;
+use super::registration::MAX_REGISTRATION_BYTES;
+use super::{promotion, status};
+use crate::services::authorization::{Caller, serving_refusal};
+use crate::services::cluster::ClusterService;
+use crate::state::app_hub::AppHub;
+
+/// A call has ended when it has been silent for this long, plus two leases of a worker.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const BATCH: usize = 256;
+/// A warning names at most this many sessions.
+const NAMED_SESSIONS: usize = 5;
+
+/// The pin of a session for which the call with this registration waits.
+pub(crate) fn pin(
+    cluster: &ClusterService,
+    caller: &Caller,
+    registration: &str,
+    id: &SessionId,
+) -> Result<Box<Pin>, RequestError> {
+    let invalid = || RequestError::invalid("the registration is not that of a call of `app.run`");
+    let text = Some(registration).filter(|text| text.len() <= MAX_REGISTRATION_BYTES);
+    let Registration { service, .. } = text.and_then(|text| serde_json::from_str(text).ok()).ok_or_else(invalid)?;
+    let run = service.run.ok_or_else(invalid)?;
+    if let Some(message) = serving_refusal(&caller.access()?, &service.app, &service.roles) {
+        return Err(RequestError::Forbidden { message });
+    }
+    cluster.consensus.leading()?;
+    let services = cluster.replica.apps().services();
+    let revision = promotion::revision_of_run(cluster.replica.state().apps(), &service, &services);
+    Ok(Box::new(Pin { run, root: id.clone(), app: service.app, roles: service.roles, revision, is_held: true }))
+}
+
+pub(crate) async fn attend(
+    cluster: &ClusterService,
+    caller: &Caller,
+    request: v1::AttendRunRequest,
+) -> Result<v1::AttendRunReply, RequestError> {
+    let pin = pin(cluster, caller, &request.registration, &SessionId(request.id))?;
+    let hub = cluster.replica.apps();
+    hub.rollouts.runs().entry(pin.run).and_modify(|heard| *heard = Instant::now());
+    let services = hub.services();
+    let access = caller.access()?;
+    let (changes, reply) = {
+        let state = cluster.replica.state();
+        let run = Run { apps: state.apps(), index: state.app_index(), services: &services, pin: &pin };
+        let is_visible = |session: &&AppSession| {
+            access.covers_app_session((&run.apps.spec_of(session).app, &session.workflow), &session.id.0)
+        };
+        let mut changes =
+            if request.leaving { releases(run.apps, run.index, |held| held.run == pin.run) } else { run.claims() };
+        changes.retain(|change| run.apps.session(change.session).as_ref().is_some_and(is_visible));
+        let waiting = run.awaited().into_iter().filter(is_visible).find_map(|session| waiting(hub, &run, session));
+        let mut abandoned = run.abandoned();
+        abandoned.retain(|id| run.apps.find(id).as_ref().is_some_and(is_visible));
+        (changes, v1::AttendRunReply { waiting: waiting.unwrap_or_default(), warning: warning(&pin.app, &abandoned) })
+    };
+    commit(cluster, &changes).await?;
+    Ok(reply)
+}
+
+/// `None` if the session runs, or waits only for its children.
+fn waiting(hub: &AppHub, run: &Run<'_>, session: &AppSession) -> Option<String> {
+    let id = &session.id;
+    if session.lifecycle.phase == Phase::Paused {
+        return Some(format!("session `{id}` is paused\nhint: `rekindle session show {id}` gives the reason"));
+    }
+    if session.binding.holder().is_some_and(|holder| holder.run != run.pin.run) {
+        return Some(format!("session `{id}` runs in another call of `app.run`"));
+    }
+    let (absences, _) = status::absences(hub, session, run.apps.spec_of(session), run.services);
+    if !absences.is_empty() {
+        return Some(format!("session `{id}` is {}", absences.join("; ")));
+    }
+    let is_busy = session.host().is_some() || session.children.has_unfinished();
+    if is_busy && !session.awaits_answer() {
+        return None;
+    }
+    let subjects = Waiting::of(session, run.apps, run.index).subjects;
+    (!subjects.is_empty()).then(|| format!("session `{id}` waits for {}", subjects.join(", ")))
+}
+
+fn warning(app: &str, abandoned: &[&SessionId]) -> String {
+    if abandoned.is_empty() {
+        return String::new();
+    }
+    let named: Vec<_> = abandoned.iter().take(NAMED_SESSIONS).map(|id| format!("`{id}`")).collect();
+    format!(
+        "earlier runs of app `{app}` have left unfinished sessions ({}): {}\n\
+         hint: continue one with `app.run` and its id, or end it with `rekindle session terminate ID`",
+        abandoned.len(),
+        named.join(", ")
+    )
+}
+
+/// A stale change is no error, because the next round plans again.
+async fn commit(cluster: &ClusterService, changes: &[Rebind]) -> Result<(), RequestError> {
+    for batch in changes.chunks(BATCH) {
+        let command = |change: &Rebind| (None, Command::App(AppCommand::Rebind(Box::new(change.clone()))));
+        cluster.consensus.commit_grouped(batch.iter().map(command).collect()).await?;
+    }
+    Ok(())
+}
+
+/// Releases the sessions of killed calls. Runs while this node leads, so time without a leader does not count.
+pub(crate) async fn run(cluster: &ClusterService) {
+    let rollouts = &cluster.replica.apps().rollouts;
+    let mut applied = cluster.replica.applied();
+    rollouts.runs().clear();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        applied.mark_unchanged();
+        if let Err(error) = commit(cluster, &overdue(cluster)).await {
+            tracing::debug!(%error, "cannot release the sessions of a run");
+        }
+        if rollouts.runs().is_empty() {
+            // The sender lives as long as the replica.
+            let _ = applied.changed().await;
+        }
+    }
+}
+
+fn overdue(cluster: &ClusterService) -> Vec<Rebind> {
+    let timeout = SILENCE_TIMEOUT + 2 * cluster.worker_lease();
+    let services = cluster.replica.apps().services();
+    let state = cluster.replica.state();
+    let mut heard = cluster.replica.apps().rollouts.runs();
+    let mut holders = BTreeMap::new();
+    for (binding, sessions) in state.app_index().bound() {
+        let Some(&Pin { run, .. }) = binding.holder() else { continue };
+        let last = holders.entry(run).or_insert_with(|| heard.get(&run).copied().unwrap_or_else(Instant::now));
+        // An agent keeps a session for as long as a step of the call may still run.
+        let is_hosted = |session: &AppSession| session.host().is_some();
+        if services.iter().any(|service| service.run == Some(run))
+            || sessions.iter().filter_map(|session| state.apps().session(*session)).any(is_hosted)
+        {
+            *last = Instant::now();
+        }
+    }
+    *heard = holders;
+    releases(state.apps(), state.app_index(), |pin| heard.get(&pin.run).is_some_and(|last| last.elapsed() >= timeout))
+}

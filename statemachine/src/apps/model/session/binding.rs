@@ -1,0 +1,92 @@
+//! Which attached workers may run a session, beyond what its revision requires.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rekindle_protocol::network::declared_name;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::revision::attached::{Mismatch, RunId, Service};
+use crate::apps::model::{RevisionId, RevisionSpec};
+use crate::ids::SessionId;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Binding {
+    pub pin: Option<Box<Pin>>,
+    /// For each role outside the leading service, the version in which it has last run.
+    pub versions: BTreeMap<String, String>,
+}
+
+/// Ties a session and its descendants to one call of `app.run`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Pin {
+    pub run: RunId,
+    /// The session that a call has started: this one, or an ancestor.
+    pub root: SessionId,
+    pub app: String,
+    /// The roles that the call serves; empty for all.
+    pub roles: BTreeSet<String>,
+    /// The call's own revision, if it has the leading role.
+    pub revision: Option<RevisionId>,
+    /// False once the call has ended. Any worker but another call may then run the roles.
+    pub is_held: bool,
+}
+
+impl Pin {
+    pub fn covers(&self, spec: &RevisionSpec, role: &str) -> bool {
+        let has_role = self.roles.is_empty() || self.roles.contains(role);
+        spec.is_attached() && spec.app == self.app && if spec.is_plain { self.revision.is_some() } else { has_role }
+    }
+}
+
+impl Binding {
+    /// The pin of a call that has not ended.
+    pub fn holder(&self) -> Option<&Pin> {
+        self.pin.as_deref().filter(|pin| pin.is_held)
+    }
+
+    #[must_use]
+    pub fn without_versions(&self) -> Binding {
+        Binding { pin: self.pin.clone(), versions: BTreeMap::new() }
+    }
+
+    /// The version that a role's worker must have. A session that no trial can judge is not bound to those of other services.
+    pub fn version_of<'a>(&'a self, spec: &'a RevisionSpec, role: &str) -> Option<&'a str> {
+        let bound = || self.versions.get(role).filter(|_| !spec.has_nondeterministic_role()).map(String::as_str);
+        spec.version_of(role).or_else(bound)
+    }
+
+    /// Whether a service may run a role, or a member of a family, of the session.
+    pub fn check<'a>(&self, service: &Service, spec: &'a RevisionSpec, role: &str) -> Result<(), Mismatch<'a>> {
+        let role = declared_name(role);
+        let is_allowed = match self.pin.as_ref().filter(|pin| pin.covers(spec, role)) {
+            Some(pin) => service.run == pin.is_held.then_some(pin.run),
+            None => service.run.is_none() || spec.is_from_run(),
+        };
+        if !is_allowed {
+            return Err(Mismatch::Role);
+        }
+        if self.version_of(spec, role).is_some_and(|version| version != service.version) {
+            return Err(Mismatch::Version);
+        }
+        service.check(spec, role)
+    }
+
+    pub fn admits(&self, service: &Service, spec: &RevisionSpec, role: &str) -> bool {
+        self.check(service, spec, role).is_ok()
+    }
+
+    /// Whether these services can run every role of the session.
+    pub fn is_served(&self, spec: &RevisionSpec, services: &[Arc<Service>]) -> bool {
+        let has_worker = |role| services.iter().any(|service| self.admits(service, spec, role));
+        !spec.is_attached() || spec.roles_with_code().all(has_worker)
+    }
+}
+
+impl RevisionSpec {
+    /// Whether these services can run a session that a client starts with this spec.
+    pub fn is_served_by(&self, services: &[Arc<Service>]) -> bool {
+        Binding::default().is_served(self, services)
+    }
+}

@@ -1,0 +1,56 @@
+//! Where a session continues when one of its versions has no attached workers. Each service moves by itself.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::apps::model::revision::attached::Service;
+use crate::apps::model::{AppSession, Binding, RevisionId};
+use crate::apps::state::Apps;
+use crate::ids::EntryTime;
+
+/// The revision and binding for the session's trial. `None` if it has workers, or has to wait.
+pub fn destination(
+    apps: &Apps,
+    session: &AppSession,
+    services: &[Arc<Service>],
+    now: EntryTime,
+) -> Option<(RevisionId, Binding)> {
+    let spec = apps.spec_of(session);
+    if session.binding.is_served(spec, services) {
+        return None;
+    }
+    let mut binding = session.binding.without_versions();
+    let holder = session.binding.holder().filter(|pin| pin.app == spec.app);
+    let target = match holder.and_then(|pin| pin.revision) {
+        _ if binding.is_served(spec, services) => session.revision,
+        Some(own) => own,
+        None => apps.latest(&spec.app)?.0,
+    };
+    let revision = &apps.revision(target)?.spec;
+    let Some(next) = revision.workflow(&session.workflow) else {
+        // The trial then reports the missing workflow. Scripts that share an app's name each have their own.
+        return (!revision.is_from_run()).then_some((target, binding));
+    };
+    let rollout = apps.rollout(&spec.app);
+    let may_move = |roles: &BTreeSet<String>, from: &str, to: &str| {
+        session.placement.epoch.0 == 0 || rollout.is_none_or(|rollout| rollout.allows_move(roles, (from, to), now))
+    };
+    let leaders = spec.attached.as_ref().zip(next.attached.as_ref());
+    let leaders = leaders.filter(|(from, to)| !from.is_from_run && !to.is_from_run);
+    if !binding.is_served(next, services)
+        || leaders.is_some_and(|(from, to)| !may_move(&from.roles, &from.version, &to.version))
+    {
+        return None;
+    }
+    for role in next.roles_with_code().filter(|role| next.is_attached() && next.version_of(role).is_none()) {
+        let Some(bound) = session.binding.versions.get(role) else { continue };
+        let rank = |service: &Service| rollout.map(|rollout| rollout.rank(&service.version, &service.roles));
+        let able = services.iter().filter(|service| binding.admits(service, next, role));
+        let best = able.max_by_key(|service| (service.version == *bound, rank(service)))?;
+        if best.run.is_none() && !may_move(&best.roles, bound, &best.version) {
+            return None;
+        }
+        binding.versions.insert(role.to_owned(), best.version.clone());
+    }
+    Some((target, binding))
+}

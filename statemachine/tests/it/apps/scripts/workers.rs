@@ -1,0 +1,117 @@
+//! The directives in which a script acts as the leader for attached workers. Every trial passes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rekindle_statemachine::apps::attachment::{RunId, Service};
+use rekindle_statemachine::apps::command::{Adoption, AppCommand, Rebind, Start};
+use rekindle_statemachine::apps::runs::{Run, releases};
+use rekindle_statemachine::apps::session::{AppSession, Pin};
+use rekindle_statemachine::apps::successors::destination;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
+
+use super::Script;
+use super::commands::{required, revision};
+use crate::apps::flow::cluster::start;
+use crate::arguments::Arguments;
+
+const APP: &str = "shop";
+
+fn commands(changes: Vec<Rebind>) -> Vec<AppCommand> {
+    changes.into_iter().map(|change| AppCommand::Rebind(Box::new(change))).collect()
+}
+
+impl Script {
+    /// The trace lists the workers that may run each session afterwards.
+    pub(super) fn lead_workers(&mut self, directive: &str, arguments: &mut Arguments<'_>) -> String {
+        let id = arguments.session();
+        let mut lines = Vec::new();
+        let planned = match directive {
+            "attach" => self.attach(arguments),
+            "detach" => {
+                let service = self.workers.remove(&required(arguments, "name")).expect("a worker");
+                let machine = &self.fixture.machine;
+                let mut planned =
+                    commands(releases(machine.apps(), machine.app_index(), |it| Some(it.run) == service.run));
+                planned.push(self.observe(None));
+                planned
+            }
+            "run" => {
+                let start = start(&id.0, &arguments.word("key").unwrap_or_default(), 0);
+                let pin = Some(Box::new(self.pin(id, arguments)));
+                vec![AppCommand::Start(Box::new(Start { app: APP.to_owned(), pin, ..start }))]
+            }
+            "attend" => {
+                let machine = &self.fixture.machine;
+                let run = Run {
+                    apps: machine.apps(),
+                    index: machine.app_index(),
+                    services: &self.services(),
+                    pin: &self.pin(id, arguments),
+                };
+                lines.extend(run.abandoned().iter().map(|id| format!("names {id}\n")));
+                commands(run.claims())
+            }
+            "follow" => self.follow(self.session(&id)).unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        for command in planned {
+            let trace = self.apply(Command::App(command));
+            assert!(trace.starts_with("reply"), "{trace}");
+        }
+        lines.extend(self.fixture.machine.apps().sessions_from(Generation(u64::MAX)).map(|it| self.admitted(it)));
+        if lines.is_empty() { "no sessions\n".to_owned() } else { lines.concat() }
+    }
+
+    fn services(&self) -> Vec<Arc<Service>> {
+        self.workers.values().cloned().collect()
+    }
+
+    fn attach(&mut self, arguments: &mut Arguments<'_>) -> Vec<AppCommand> {
+        let roles = BTreeSet::from_iter(arguments.word("role"));
+        let spec = revision("", arguments).into_attached(&arguments.word("as").unwrap_or_default(), &roles);
+        let run = arguments.flag("run").then_some(RunId(self.fixture.time));
+        let service = Arc::new(Service { run, ..Service::of(&spec) });
+        let spec = Arc::new(if run.is_some() { spec.into_run() } else { spec });
+        let mut planned = Vec::from_iter(service.has_role("shop").then_some(AppCommand::Deploy(spec)));
+        planned.push(self.observe(Some(&service)));
+        self.workers.insert(required(arguments, "name"), service);
+        planned
+    }
+
+    fn observe(&self, new: Option<&Arc<Service>>) -> AppCommand {
+        let mut rollout = self.fixture.machine.apps().rollout(APP).cloned().unwrap_or_default();
+        let mut services = self.services();
+        if let Some(new) = new {
+            rollout.register(new, &services, EntryTime(self.fixture.time));
+            services.push(Arc::clone(new));
+        }
+        rollout.observe(&services, EntryTime(self.fixture.time));
+        AppCommand::Rollout(APP.to_owned(), Box::new(rollout))
+    }
+
+    fn pin(&self, root: SessionId, arguments: &mut Arguments<'_>) -> Pin {
+        let service = &self.workers[&required(arguments, "name")];
+        let revision = self.fixture.machine.apps().revisions().find(|(_, it)| service.leads(&it.spec)).map(|it| it.0);
+        let run = service.run.expect("a run");
+        Pin { run, root, app: APP.to_owned(), roles: service.roles.clone(), revision, is_held: true }
+    }
+
+    fn follow(&self, session: &AppSession) -> Option<Vec<AppCommand>> {
+        let apps = self.fixture.machine.apps();
+        let (revision, to) = destination(apps, session, &self.services(), EntryTime(self.fixture.time))?;
+        let epoch = session.placement.epoch;
+        let rebind = Rebind { session: session.generation, from: session.binding.clone(), to, tried_at: Some(epoch) };
+        let network = apps.spec_of(session).network.clone();
+        let adoption = Adoption { session: session.generation, tried_at: (epoch, session.revision), revision, network };
+        Some(vec![AppCommand::Rebind(Box::new(rebind)), AppCommand::Adopt(Box::new(adoption))])
+    }
+
+    fn admitted(&self, session: &AppSession) -> String {
+        let spec = self.fixture.machine.apps().spec_of(session);
+        let runs_a_role = |service| spec.roles_with_code().any(|role| session.binding.admits(service, spec, role));
+        let names: Vec<_> = self.workers.iter().filter(|(_, it)| runs_a_role(it)).map(|(name, _)| &**name).collect();
+        format!("{}: [{}]\n", session.id, names.join(", "))
+    }
+}
