@@ -1,4 +1,4 @@
-/** A program that serves its own workflow: `node served.mjs run|OPTIONS`. Its steps leave files in the working directory. */
+/** A program that serves its own workflow: `node served.mjs run|runs|OPTIONS`. Its steps leave files in the working directory. */
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -32,6 +32,7 @@ const order = app.workflow("order", async (ctx, blockMs) => {
 async function main() {
   const [options = ""] = process.argv.slice(2);
   if (options === "run") return console.log(await app.run(order, 0, { id: "order-1", state: "embedded" }));
+  if (options === "runs") return console.log(...(await Promise.all([..."abcd"].map((state) => app.run(order, 0, { state })))));
   const { log } = console;
   const client = await app.serve(JSON.parse(options));
   assert.deepEqual([console.log, process.listenerCount("SIGTERM"), process.listenerCount("SIGINT")], [log, 0, 0]);

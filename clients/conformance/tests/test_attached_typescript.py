@@ -91,15 +91,18 @@ def workers(secured, tmp_path):
             process.kill()
 
 
-def test_a_killed_script_continues_on_its_embedded_cluster(workers):
+def test_a_killed_script_continues_on_its_embedded_cluster_only_under_its_id(workers):
     command = ("node", APPS / "served.mjs", "run")
     first = workers.launch(*command, REKINDLE=str(BINARY))
     workers.wait_for("reserved", "held")
     first.kill()
     first.wait()
     workers.finish()
+    others = workers.launch("node", APPS / "served.mjs", "runs", REKINDLE=str(BINARY))
+    assert others.communicate(timeout=TIMEOUT)[0] == "a b c d\n"
+    assert "unfinished sessions (1): `order-1`" in workers.read("log")
     assert workers.launch(*command, REKINDLE=str(BINARY)).communicate(timeout=TIMEOUT)[0] == "embedded\n"
-    assert workers.read("effects").count("reserved") == 1
+    assert workers.read("effects").count("reserved") == 5
     assert str(workers.directory / ".rekindle") in workers.read("log")
 
 

@@ -55,6 +55,8 @@ class Client:
     ) -> None:
         resolved = settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir, tls_ca)
         self._router = Router(resolved, grpc)
+        self._run_registration = ""
+        """Pins the sessions that it starts to a call of `App.run`."""
 
     @overload
     def start(
@@ -110,6 +112,7 @@ class Client:
         request = messages.start(app, input, id, sizes, timeout, delay, labels)
         messages.start_or_signal(request, signal, reuse)
         messages.set_flow(request, key, priority, debounce, has_id=id is not None)
+        request.run_registration = self._run_registration
         annotation = messages.result_type(app)
         reply = _call(Attempts(self._router), "Start", request)
         if not reply.created and not reply.debounced_id and id is not None and signal is None:

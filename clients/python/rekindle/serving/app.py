@@ -76,7 +76,7 @@ class App(Declaration):
     @overload
     def run(self, workflow: Any = None, input: Any = None, *, id: object = None, **options: Any) -> Any: ...
     def run(self, workflow: Any = None, input: Any = None, *, id: object = None, **options: Any) -> Any:
-        """Serves the app until one session has finished, and returns its result.
+        """Runs one session and its descendants in this process, and returns its result.
 
         Args:
             workflow: Its function or name. Default: the app's protocol, or its only workflow.
@@ -89,10 +89,13 @@ class App(Declaration):
         """
         target = self._target(workflow)
         serving = self.serve(**{name: options.pop(name) for name in _SERVE_OPTIONS if name in options})
-        with serving as client:
+        with serving._as_run() as client:
+            from .run import attending
+
             handle = client.start(target, input, id=id, **options)
             try:
-                return handle.result(or_paused=True)
+                with attending(client, handle.id):
+                    return handle.result(or_paused=True)
             except SessionPaused as paused:
                 if add_note := getattr(paused, "add_note", None):
                     add_note(f"hint: remove the cause, run `rekindle session resume {handle.id}`, and run this again")

@@ -15,3 +15,5 @@ class Options(NamedTuple):
     max_steps: int | None
     client: dict[str, Any]
     """The arguments of `Client`."""
+    run: int = 0
+    """The random id of a call of `App.run`."""

@@ -28,7 +28,7 @@ class Registry:
         self._client = client
         self._router = Router(settings.resolve(**client), grpc)
         self._request = pb.RegisterWorkerRequest(
-            revision=pb.DeployRequest(**revision._asdict()), version=options.version, roles=options.roles
+            revision=pb.DeployRequest(**revision._asdict()), version=options.version, roles=options.roles, run=options.run
         )
         self._reply = pb.RegisterWorkerReply()
         self._warning = ""
@@ -39,6 +39,11 @@ class Registry:
     def settings(self) -> settings.Settings:
         """The endpoints and the current credentials."""
         return self._router.settings
+
+    @property
+    def run_registration(self) -> str:
+        """Empty for `App.serve`, and below feature level 8."""
+        return self._reply.registration if self._reply.is_run else ""
 
     def register(self) -> None:
         """Makes the app known under the worker's version."""

@@ -6,6 +6,7 @@ import asyncio
 import atexit
 import contextlib
 import os
+import secrets
 import sys
 from collections.abc import Iterator
 from importlib.util import find_spec
@@ -51,11 +52,15 @@ class Serving:
         """Whether code that blocks the roles' event loop keeps the worker disconnected."""
         return self._worker is not None and self._worker.is_blocked()
 
+    def _as_run(self) -> Serving:
+        return Serving(self._app, self._options._replace(run=1 + secrets.randbits(52)))
+
     def __enter__(self) -> Client:
         with self._starting(None) as worker:
             from ..client.sync import Client
 
             self._client = Client(**worker.ready.result())
+            self._client._run_registration = worker.run_registration()
         return self._client
 
     def __exit__(self, *_exception: object) -> None:

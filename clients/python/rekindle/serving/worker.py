@@ -82,6 +82,10 @@ class Worker:
         problems = [f"not attached to agent `{name}`: {link.problem or 'no answer yet'}" for name, link in links.items()]
         return self._problem or "; ".join(problems) or "the cluster has no agent that takes sessions"
 
+    def run_registration(self) -> str:
+        """Empty unless the cluster knows this worker as a call of `App.run`."""
+        return self._registry.run_registration if self._registry else ""
+
     def is_blocked(self) -> bool:
         """Whether the roles' loop stays blocked, although an agent has stopped the worker or none waits for it."""
         links = self._links.copy().values()

@@ -75,6 +75,8 @@ export interface ListOptions {
  */
 export class Client {
   readonly #router: Router;
+  /** @internal Pins the sessions that it starts to a call of `App.run`. */
+  protected runRegistration = "";
 
   constructor(options: ClientOptions = {}) {
     this.#router = new Router(resolveSettings(options));
@@ -115,6 +117,7 @@ export class Client {
       key,
       priority: checkPriority(options.priority, InvalidRequest),
       debounceMs: milliseconds(options.debounce ?? 0),
+      runRegistration: this.runRegistration,
     });
     if (reply.debouncedId) return new Handle(this.#router, reply.debouncedId, false);
     const differs = !reply.created && signal === undefined && (await this.#hasOtherInput(id, input));

@@ -1,5 +1,7 @@
 /** `App.serve` and `App.run`. They are added here, because the worker and the client depend on `App`. */
 
+import { randomInt } from "node:crypto";
+
 import { App } from "../app.js";
 import { Client, type ClientOptions } from "../client/client.js";
 import { resolveSettings } from "../client/settings.js";
@@ -22,7 +24,7 @@ declare module "../app.js" {
     serve(options?: ServeOptions): Promise<Serving>;
 
     /**
-     * Serves the app for one session, and returns its result. With the same `id`, a later call continues that session.
+     * Runs one session and its descendants here, and returns its result. With the same `id`, a later call continues that session.
      *
      * @throws SessionError if the session has no result, or pauses.
      */
@@ -47,6 +49,12 @@ export class Serving extends Client {
     super(options);
     this.#service = service;
     this.#stop = stop;
+    this.runRegistration = service.runRegistration;
+  }
+
+  /** @internal */
+  attend<T>(id: string, wait: () => Promise<T>): Promise<T> {
+    return this.#service.attend(id, wait);
   }
 
   /** Whether an agent can give this process sessions now, for a readiness probe. */
@@ -69,8 +77,8 @@ export class Serving extends Client {
   }
 }
 
-/** @internal A command that owns the process passes `supervise`, which gets the worker before it attaches. */
-export async function serve(app: App, options: ServeOptions = {}, supervise?: (service: Service) => void): Promise<Serving> {
+/** @internal A command that owns the process passes `supervise`, which gets the worker before it attaches. `App.run` passes its id. */
+export async function serve(app: App, options: ServeOptions = {}, supervise?: (service: Service) => void, run = 0): Promise<Serving> {
   const { state, version, roles = [], grace = "25s", maxSteps, endpoints, timeout, token, tokenFile, secretFile, tlsDir, ...rest } = options;
   const [misspelt] = Object.keys(rest);
   if (misspelt !== undefined) throw new UsageError(`\`serve\` and \`run\` have no option \`${misspelt}\``);
@@ -79,7 +87,7 @@ export async function serve(app: App, options: ServeOptions = {}, supervise?: (s
   }
   const places = maxSteps === undefined ? undefined : new Places(maxSteps);
   const graceMs = milliseconds(grace);
-  const request = describe(app, version || "default", roles);
+  const request = { ...describe(app, version || "default", roles), run };
   const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded(options) : undefined;
   const access = { timeout, ...(embedded?.access ?? { endpoints, token, tokenFile, secretFile, tlsDir }) };
   let service: Service | undefined;
@@ -108,10 +116,10 @@ App.prototype.run = async function (workflow, input, options = {}) {
     throw new UsageError(`the first argument of \`run\` must be app \`${this.name}\` or one of its workflows`);
   }
   const { id, timeout, delay, sizes, key, priority, debounce, labels, signal, reuse, ...serving } = options;
-  const client = await this.serve(serving);
+  const client = await serve(this.parent ?? this, serving, undefined, randomInt(1, 2 ** 48));
   try {
     const handle = await client.start(workflow, input, { id, timeout, delay, sizes, key, priority, debounce, labels, signal, reuse });
-    return await handle.result({ orPaused: true });
+    return await client.attend(handle.id, () => handle.result({ orPaused: true }));
   } finally {
     await client.close();
   }

@@ -15,6 +15,7 @@ import type { Environment } from "../worker/steps/environment.js";
 import { Answer } from "../worker/transport/answer.js";
 import { Attachment } from "./attachment.js";
 import { AttemptTable } from "./attempts.js";
+import { attending } from "./run.js";
 import type { Closed } from "./sockets.js";
 import { SocketThread } from "./thread.js";
 
@@ -51,6 +52,7 @@ export class Service {
   /** Of the agents that the cluster lists. */
   #addresses = new Map<string, string>();
   #registration = "";
+  #isRun = false;
   #stopAtMs = Infinity;
   readonly #drains = new Set<Promise<unknown>>();
   /** Those since the last attachment, each of which is reported once. */
@@ -113,9 +115,19 @@ export class Service {
     this.#drains.add(drain);
   }
 
+  /** Empty for `App.serve`, and below feature level 8. */
+  get runRegistration(): string {
+    return this.#isRun ? this.#registration : "";
+  }
+
+  attend<T>(id: string, wait: () => Promise<T>): Promise<T> {
+    return attending(this.#router, this.runRegistration, id, wait);
+  }
+
   async #register(): Promise<void> {
-    const { registration, warnings } = await this.#router.unary("RegisterWorker", this.request, { signal: this.#stopped.signal });
+    const { registration, warnings, isRun } = await this.#router.unary("RegisterWorker", this.request, { signal: this.#stopped.signal });
     this.#registration = registration;
+    this.#isRun = isRun;
     for (const warning of warnings) process.emitWarning(warning, "RekindleWarning");
   }
 

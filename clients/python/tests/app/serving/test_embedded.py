@@ -210,6 +210,47 @@ def test_a_notebook_runs_an_edited_cell(project):
         kernel.shutdown_kernel(now=True)
 
 
+@pytest.mark.slow
+def test_an_input_that_kills_the_process_spares_other_runs_and_pauses(project):
+    project.write("""
+        @app.workflow
+        async def parse(ctx):
+            await ctx.step("parse", lambda: ctx.session == "bad" and os._exit(9), idempotent=True)
+        app.run(parse, id=sys.argv[1])
+    """)
+    for death in range(4):
+        finish(project.python("app.py", "bad"), status=9)
+        until(lambda: not project.processes())
+        if death == 0:
+            assert "unfinished sessions (1): `bad`" in finish(project.python("app.py", "good"))[1]
+    assert "SessionPaused" in finish(project.python("app.py", "bad"), status=1)[1]
+
+
+@pytest.mark.slow
+def test_a_death_is_no_failed_compensation(project):
+    project.write("""
+        def refund(_):
+            if sys.argv[1] == "refund":
+                os._exit(9)
+            print("refunded")
+
+        @rekindle.step(compensate=refund)
+        def charge(what):
+            return what
+
+        @app.workflow(deterministic=False, max_restarts=0)
+        async def pay(ctx):
+            await charge(sys.argv[1])
+            if sys.argv[1] == "charge":
+                os._exit(9)
+        if __name__ == "__main__":
+            app.run(pay, id="pay")
+    """)
+    for place in ("charge", "refund"):
+        finish(project.python("app.py", place), status=9)
+    assert finish(project.python("app.py", "nowhere"))[0] == "refunded\n"
+
+
 def test_a_directory_that_cannot_be_used_is_reported(project):
     project.write(RUN)
     _, errors = finish(project.python(REKINDLE_DIR="effects"), status=1)

@@ -68,7 +68,8 @@ pub(crate) async fn attend(
         changes.retain(|change| run.apps.session(change.session).as_ref().is_some_and(is_visible));
         let waiting = run.awaited().into_iter().filter(is_visible).find_map(|session| waiting(hub, &run, session));
         let mut abandoned = run.abandoned();
-        abandoned.retain(|id| run.apps.find(id).as_ref().is_some_and(is_visible));
+        let is_left = |session: &AppSession| changes.iter().all(|change| change.session != session.generation);
+        abandoned.retain(|id| run.apps.find(id).filter(is_visible).is_some_and(is_left));
         (changes, v1::AttendRunReply { waiting: waiting.unwrap_or_default(), warning: warning(&pin.app, &abandoned) })
     };
     commit(cluster, &changes).await?;
