@@ -19,7 +19,8 @@ use rekindle_wire::frames::{Frame, FromWorker};
 use serde_json::Value;
 
 /// Keys of a header that hold a name from the app or from the worker protocol, which a secret can equal only by chance.
-const NAME_KEYS: [&str; 9] = ["type", "to", "from", "label", "app", "content_type", "outcome", "take", "level"];
+const NAME_KEYS: [&str; 12] =
+    ["type", "role", "cause", "lookup", "to", "from", "label", "app", "content_type", "outcome", "take", "level"];
 /// Keys of a header that hold human-readable text, in which parts of a secret are masked too.
 const TEXT_KEYS: [&str; 4] = ["text", "error", "traceback", "preview"];
 /// Markers of the places where a worker may have split or truncated a secret.
@@ -186,7 +187,7 @@ impl Mask {
 /// Describes the body of a frame for a warning. `None` if no program can depend on that body.
 fn describe(header: &FromWorker) -> Option<&'static str> {
     match header {
-        FromWorker::Complete { outcome: Verdict::Ok, .. } => Some("the result of a step"),
+        FromWorker::Complete { outcome: Verdict::Ok, .. } | FromWorker::Late(_) => Some("the result of a step"),
         FromWorker::Complete { .. } | FromWorker::Step { .. } => None,
         FromWorker::Send { .. } => Some("a message"),
         FromWorker::Checkpoint { .. } => Some("a checkpoint"),

@@ -245,6 +245,7 @@ impl Adapter {
             | ToWorker::Child { .. }
             | ToWorker::Adopt { .. }
             | ToWorker::Signal { .. }
+            | ToWorker::Undo { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. } => {}

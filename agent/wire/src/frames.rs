@@ -19,6 +19,7 @@ use crate::draws::{Drawn, UuidInfo};
 use crate::grants::{Reclaimed, Tenure};
 use crate::machine::Machine;
 use crate::matching::MatchingInfo;
+use crate::outcomes::{LateSuccess, Miss};
 
 pub const VERSION: u32 = 2;
 /// The flow-control credit that an instance starts with.
@@ -197,6 +198,15 @@ pub enum ToWorker {
     Stopping {
         instance: u64,
     },
+    /// Answers `late` and a failed `undid`. Sent to instance 0, because the step's instance may be gone.
+    Undo {
+        id: u64,
+        /// The worker calls the compensation after this delay. Without one, it forgets the success.
+        #[serde(default, skip_serializing_if = "is_default")]
+        after_ms: Option<u64>,
+        /// Part of the compensation's idempotency key.
+        execution: String,
+    },
     Cancel {
         reason: String,
     },
@@ -275,6 +285,16 @@ pub enum FromWorker {
         /// Describes a result that is not JSON, for the timeline.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         preview: Option<String>,
+        /// From feature level 8 on, it takes precedence over an `outcome` other than `ok`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        failure: Option<Miss>,
+    },
+    /// The body is the result. Like `undid`, it counts even after the instance has ended.
+    Late(Box<LateSuccess>),
+    /// The compensation that `undo` has asked for has ended.
+    Undid {
+        id: u64,
+        error: Option<String>,
     },
     /// Replaces `complete` for an attempt with a grant that has ended without an outcome.
     Unfinished {
@@ -473,6 +493,7 @@ impl FromWorker {
             | FromWorker::Stream { content_type, .. }
             | FromWorker::Checkpoint { content_type, .. }
             | FromWorker::Done { content_type, .. } => content_type.as_deref(),
+            FromWorker::Late(late) => Some(&late.content_type),
             _ => None,
         }
     }
@@ -567,6 +588,9 @@ pub struct LedgerInfo {
     /// Set from feature level 8 on.
     #[serde(skip_serializing_if = "is_default")]
     pub matching: Option<MatchingInfo>,
+    /// Identifies the session in `late`, which the instance may send only if this is set.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reference: Option<u64>,
 }
 
 /// What an instance of a fork borrows from other sessions.

@@ -7,3 +7,4 @@ pub mod json_lines;
 pub mod limits;
 pub mod machine;
 pub mod matching;
+pub mod outcomes;

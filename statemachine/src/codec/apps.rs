@@ -224,7 +224,7 @@ impl Record {
         match &**change {
             Change::Call { call, .. } => call.uses_matching(),
             Change::Ledger(Decision::Claim { call, .. }) => call.uses_matching(),
-            change => matches!(change, Change::Ledger(Decision::Replay { .. })),
+            change => matches!(change, Change::Ledger(Decision::Replay { .. } | Decision::Assess { .. })),
         }
     }
 

@@ -20,6 +20,7 @@ use super::attached::{Disconnection, Stage, Worker};
 use super::handover::{Heir, Item, WorkerInfo};
 use super::host::Host;
 use super::hosted::{Copies, HostedSession, Placement};
+use super::late::Undoings;
 use super::spread::Spread;
 use super::{Effect, ProcessId, copies, handover, inheritance, leases, remote, stalls, stragglers};
 use crate::recovery::Failure;
@@ -31,6 +32,7 @@ const LAG_TOLERANCE_MS: u64 = 100;
 #[derive(Debug, Default)]
 pub struct Engine {
     host: Host,
+    undoings: Undoings,
     deadlines: BTreeSet<(EntryTime, Generation)>,
     draining: bool,
     has_blob_store: bool,
@@ -241,6 +243,12 @@ impl Engine {
         if let FromWorker::Straggling { requests } = &header {
             return stragglers::accept(&mut self.host, (process, instance), requests, now);
         }
+        if let FromWorker::Late(late) = &header {
+            return self.undoings.accept(&mut self.host, process, late, body, now);
+        }
+        if let FromWorker::Undid { id, error } = &header {
+            return self.undoings.conclude(&mut self.host, (process, *id), error.as_deref(), now);
+        }
         if matches!(header, FromWorker::Aborted) {
             self.host.remnants.note_aborted(process, instance);
         }
@@ -358,6 +366,7 @@ impl Engine {
         stalls::check_stalls(&mut self.host, now);
         leases::check(&mut self.host, now);
         stragglers::expire(&mut self.host, now);
+        self.undoings.advance(&mut self.host, now);
         let mut outputs = Vec::new();
         let maintenance = loop {
             while let Some(generation) = self.host.dirty.pop_first() {

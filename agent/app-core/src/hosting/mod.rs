@@ -8,6 +8,7 @@ pub mod handover;
 mod host;
 mod hosted;
 mod inheritance;
+mod late;
 mod leases;
 mod pools;
 mod remnants;

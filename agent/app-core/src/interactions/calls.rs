@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Record, StepOutcome};
 use rekindle_statemachine::apps::rollback::effects::{Call, Displaced};
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, ReplayNote, Withdrawn};
+use rekindle_statemachine::apps::rollback::ledger::{
+    Decision, DoubtNote, Kind, LeftoverId, ReplayNote, Standing, Withdrawn,
+};
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
 
@@ -65,6 +67,10 @@ pub(crate) struct CallLog {
     pub(crate) stale_tokens: BTreeSet<RoleId>,
     /// The members of pools that were rolled back, and whose steps are still running.
     pub(crate) busy_members: BTreeSet<RoleId>,
+    /// The late successes that their own workers are compensating.
+    pub(crate) held: BTreeSet<LeftoverId>,
+    /// The steps in doubt that were found to have had no effect. A late success may still prove that wrong.
+    pub(crate) refuted: BTreeSet<LeftoverId>,
     /// The number of step outcomes so far.
     outcomes: u64,
     /// The number of the last rewind that was requested.
@@ -105,7 +111,11 @@ impl CallLog {
                 }
             }
             Change::Call { call: Call { kind: Some(_), .. }, .. }
-            | Change::Ledger(Decision::Replay { note: ReplayNote::Memo { .. }, .. } | Decision::Draw { .. })
+            | Change::Ledger(
+                Decision::Replay { note: ReplayNote::Memo { .. }, .. }
+                | Decision::Assess { note: DoubtNote::Call { .. }, .. }
+                | Decision::Draw { .. },
+            )
             | Change::Stage
             | Change::Commit
             | Change::Stable(_) => {}
@@ -204,7 +214,7 @@ impl CallLog {
 
     /// The newest leftover that had this key in the role's journal, with its id.
     pub(crate) fn last_displaced(&self, role: RoleId, key: &str) -> Option<(&String, &Displaced)> {
-        let own = self.state.effects_of(role)?.displaced.iter();
+        let own = self.state.effects_of(role)?.displaced.iter().filter(|(_, it)| it.standing != Standing::Detached);
         own.filter(|(id, it)| it.key == key || (it.key.is_empty() && *id == key)).max_by_key(|(_, it)| it.cut)
     }
 
@@ -224,7 +234,7 @@ impl CallLog {
         let Some(effects) = self.state.effects_of(role) else { return };
         let change = match effects.calls.get(key) {
             Some(call) => {
-                let call = Call { execution: format!("{}+", call.execution), ..call.clone() };
+                let call = Call { execution: format!("{}+", call.execution), doubt: None, ..call.clone() };
                 Change::Call { role, key: key.to_owned(), attempt: String::new(), call }
             }
             None => match self.last_displaced(role, key) {

@@ -111,6 +111,8 @@ impl Request {
             && is_in_its_place
             && !can_claim
             && leftover.has_effect()
+            // Released programs continue after a timeout.
+            && !leftover.has_failed()
             && leftover.class() == Class::Irreversible
     }
 }

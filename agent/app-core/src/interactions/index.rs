@@ -17,8 +17,9 @@ pub(super) type ByRole = BTreeMap<RoleId, Ranked>;
 pub(crate) struct Index {
     /// The roles with leftovers that wait for the pivot.
     pub(crate) pending: BTreeSet<RoleId>,
-    /// The steps among those that have a compensation and no outcome.
+    /// The steps that would be compensated if their outcomes were known.
     pub(crate) unsettled: Vec<LeftoverId>,
+    pub(crate) detached: Vec<LeftoverId>,
     /// The steps to compensate, oldest first.
     pub(crate) undoing: Vec<LeftoverId>,
     /// The kept effects whose discrepancy an operator has accepted.
@@ -58,14 +59,17 @@ impl Index {
             match it.standing {
                 Standing::Unsorted | Standing::Pending => {
                     index.pending.insert(role);
-                    index.unsettled.extend((it.open.is_some() && it.call.has_compensation).then_some(id));
+                    // A role needs the same failure again to arrive at a kept effect that follows it.
+                    let is_due = it.needs_settling() && (it.is_discarded || !it.precedes(role, &foundation));
+                    index.unsettled.extend((is_due || (it.open.is_some() && it.call.has_compensation)).then_some(id));
                 }
                 Standing::Kept | Standing::Orphaned => {
                     index.has_loose_reads |=
                         it.class() == Class::ReadOnly && !it.is_loose && !it.precedes(role, &foundation);
                     index.offer(id, it);
                 }
-                Standing::Undoing => {}
+                Standing::Undoing => index.unsettled.extend((it.is_in_doubt() && it.needs_settling()).then_some(id)),
+                Standing::Detached => index.detached.push(id),
             }
         }
         index.undoing = undoing.into_iter().map(|(_, id)| id).collect();

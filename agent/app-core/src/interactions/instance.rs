@@ -233,6 +233,8 @@ pub(crate) struct Step {
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
     pub(crate) streamed: u64,
+    /// The worker has reported that nothing waits for its code.
+    pub(crate) is_straggling: bool,
     /// When its `run` frame left the agent.
     pub(crate) started: Option<EntryTime>,
 }

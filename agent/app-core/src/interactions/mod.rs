@@ -18,6 +18,7 @@ pub(crate) mod signals;
 mod steps;
 mod swaps;
 pub(crate) mod timers;
+pub(crate) mod verdicts;
 
 pub(crate) use self::calls::{CallLog, Choices, Findings};
 pub(crate) use self::instance::{Action, Cancel, Expected, FailedStep, Instance, Relocation, Sleep, StepTag};

@@ -154,6 +154,7 @@ fn queue(
                 limited,
                 granted: None,
                 streamed: 0,
+                is_straggling: false,
                 started: None,
             });
         }

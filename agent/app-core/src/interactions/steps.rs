@@ -12,12 +12,9 @@ use rekindle_wire::frames::ToWorker;
 
 use super::calls::Admission;
 use super::instance::{Grant, Step, StepTag};
+use super::verdicts::{self, Reported};
 use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, permits, pipelining};
 use crate::journal::{Env, Reporter, Ticket, Track};
-
-/// Part of the error with which a worker gives up an attempt at the end of its grace period. The frame calls that a failure, unless the
-/// step has a lookup.
-const INTERRUPTED: &str = "was interrupted because the session is stopping";
 
 /// The state of a role's steps that outlives its instances.
 #[derive(Debug, Default)]
@@ -69,11 +66,19 @@ impl StepLog {
     }
 
     /// Drops the open attempts, because the runtime has ended the round in which they began.
-    pub(crate) fn forget_open_attempts(&mut self, role: RoleId, env: &Env, reporter: &mut Reporter) {
+    pub(crate) fn forget_open_attempts(
+        &mut self,
+        role: RoleId,
+        env: &Env,
+        reporter: &mut Reporter,
+        calls: &mut CallLog,
+    ) {
         self.timed_out.clear();
-        for OpenAttempt { attempt: Attempt { name, .. }, .. } in
+        for OpenAttempt { attempt, .. } in
             std::mem::take(&mut self.begun).into_iter().filter(|begun| begun.may_have_run)
         {
+            calls.suspect(role, &attempt, env, reporter);
+            let name = attempt.name;
             let text =
                 format!("step `{name}` was interrupted, and the role does not return to it; its outcome is unknown");
             reporter.log(role, "warning", text, env);
@@ -158,6 +163,7 @@ impl StepLog {
             let role = track.role;
             let acquire =
                 |step: &mut Step, reporter: &mut Reporter| permits.acquire(role, step, &mut requests, env, reporter);
+            let was_called = calls.call(role, step.attempt.step()).is_some_and(Call::stands_for_start);
             instance.has_acted = true;
             let mut step = instance.steps.get_mut(at);
             let (execution, key, was_open) =
@@ -174,6 +180,7 @@ impl StepLog {
                 };
             let renumbered = self.renumbered(role, &step.attempt);
             let reruns = renumbered.as_ref().map_or(0, |shown| shown.number - step.attempt.number);
+            calls.note_run(role, &step.attempt, was_called && reruns == 0, env, reporter);
             reporter.timeline.step_started(
                 track,
                 renumbered.as_ref().unwrap_or(&step.attempt),
@@ -265,15 +272,18 @@ impl StepLog {
         reporter: &mut Reporter,
         calls: &mut CallLog,
         request: u64,
-        (verdict, value, error, preview): (Verdict, Payload, String, Option<String>),
+        (reported, value, error, preview): (Reported, Payload, String, Option<String>),
     ) -> Result<(), String> {
         let running = instance.steps.find(StepTag::Request(request)).filter(|at| instance.steps[*at].granted.is_some());
         let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
         value.check("the outcome of a step").map_err(|refusal| refusal.to_string())?;
-        let was_interrupted = env.has_ledger && verdict == Verdict::Error && error.contains(INTERRUPTED);
-        let verdict = if was_interrupted { Verdict::Unknown } else { verdict };
+        let verdict = verdicts::of_attempt(&step, reported, env);
+        // A report may end between two records, so a doubt precedes its outcome, and a success precedes the end of a doubt.
+        if verdict != Verdict::Ok {
+            calls.assess((track, &step), reported.1, instance.is_rolled_back, env, reporter);
+        }
         if env.has_ledger && verdict == Verdict::Unknown && !instance.is_rolled_back {
-            record_call(track, &step, reporter, calls);
+            calls.ensure_call(track, &step, reporter);
         }
         if verdict != Verdict::Ok && step.streamed > 0 {
             reporter.stream(track.role, &step.attempt.key, 0, None, env);
@@ -301,7 +311,7 @@ impl StepLog {
         if instance.is_rolled_back {
             let leftover = calls
                 .last_displaced(track.role, step.attempt.step())
-                .filter(|(_, it)| it.open.is_some() || !env.has_ledger);
+                .filter(|(_, it)| it.open.is_some() || it.is_in_doubt() || !env.has_ledger);
             if let Some(id) = leftover.map(|(id, _)| id.clone()) {
                 calls.complete(track.role, &id, outcome, reporter);
                 if Mutant::CompensationLost.is_injected() {
@@ -311,6 +321,9 @@ impl StepLog {
             return Ok(());
         }
         reporter.record(track, Event::Step(Box::new(outcome.clone())));
+        if verdict == Verdict::Ok {
+            calls.set_doubt(track.role, step.attempt.step(), None, env, reporter);
+        }
         if !(pipelining::is_seen_early(track, &step, &outcome, env) && reporter.mark_early(env.now)) {
             self.recorded = reporter.flush();
         }
@@ -348,12 +361,12 @@ impl StepLog {
                 && !track.is_exposed
                 && !self.is_open(&attempt.key)
             {
-                record_call(track, step, reporter, calls);
+                calls.ensure_call(track, step, reporter);
                 reporter.push(Record::Begin { role, attempt: attempt.clone() });
             }
             self.begun.remove_key(&attempt.key, |_| true);
             let name = &attempt.name;
-            let text = format!("step `{name}` {INTERRUPTED}; its outcome is unknown");
+            let text = format!("step `{name}` was interrupted because the session is stopping; its outcome is unknown");
             reporter.log(role, "warning", text, env);
         }
     }
@@ -385,12 +398,4 @@ fn store_request(step: &Step, env: &Env, reporter: &mut Reporter) -> Ticket {
         None => {}
     }
     reporter.flush_choices()
-}
-
-/// Records the call of an interrupted step that has needed no record so far, so that the session can report it.
-fn record_call(track: &Track, step: &Step, reporter: &mut Reporter, calls: &mut CallLog) {
-    if calls.call(track.role, step.attempt.step()).is_none() {
-        let call = describe::step(track, step, calls.execution(track.role));
-        calls.record(track.role, step.attempt.step(), call, reporter);
-    }
 }

@@ -149,7 +149,7 @@ impl Reporter {
         self.pushed
     }
 
-    pub(super) fn is_durable(&self, ticket: Ticket) -> bool {
+    pub(crate) fn is_durable(&self, ticket: Ticket) -> bool {
         ticket <= self.durable
     }
 

@@ -153,7 +153,7 @@ fn take(
         if track.has_sent_since(from) {
             stores.channels.store_sent(track.role, &track.progress, &mut stores.reporter);
         }
-        role.abandon_round(track, env, &mut stores.reporter);
+        role.abandon_round(track, env, &mut stores.reporter, &mut stores.calls);
         report_lost_compensations(track, from, env, &mut stores.reporter, &stores.calls);
     }
     track.advance_clock(time);
@@ -206,7 +206,7 @@ pub(super) fn stop_permanently(slot: &mut Slot, env: &Env, stores: &mut Stores) 
     *candidate = None;
     track.progress.down = true;
     if let Some(role) = role {
-        role.give_up_steps(track, env, &mut stores.reporter);
+        role.give_up_steps(track, env, &mut stores.reporter, &mut stores.calls);
     }
     report_lost_compensations(track, 0, env, &mut stores.reporter, &stores.calls);
     if track.describes_undo() {

@@ -15,8 +15,13 @@ use rekindle_wire::frames::{FromWorker, Restart, RestartKind, Settle, ToWorker};
 
 use super::role::{Compensation, backoff};
 use super::{Duty, Failure, Lifecycle, NEVER, Role, Slot, Stores, discrepancies, losses};
-use crate::interactions::CallLog;
+use crate::interactions::{CallLog, verdicts};
 use crate::journal::{Env, Recorder, Reporter, Track};
+
+/// A step whose attempts have ended has had its chances, so settling it takes at most this many more attempts.
+const DOUBT_ATTEMPTS: u32 = 3;
+/// The time that each of them gets beyond the step's own timeout.
+const DOUBT_TIMEOUT_MS: u64 = 30_000;
 
 /// Which instances may start.
 #[derive(Debug)]
@@ -29,7 +34,8 @@ pub(crate) enum Gate {
 
 pub(crate) fn is_pending(calls: &CallLog, env: &Env) -> bool {
     let index = calls.index();
-    !index.undoing.is_empty() || (env.has_ledger && !index.pending.is_empty())
+    let has_undecided = !(index.pending.is_empty() && index.unsettled.is_empty() && index.detached.is_empty());
+    !index.undoing.is_empty() || (env.has_ledger && has_undecided)
 }
 
 pub(crate) fn is_pending_for(role: RoleId, calls: &CallLog, env: &Env) -> bool {
@@ -60,17 +66,28 @@ pub(crate) fn gate(slots: &[Slot], calls: &CallLog) -> Gate {
     let only = |(role, id): &LeftoverId, duty, call: &Call| {
         Gate::Only(
             *role,
-            Box::new(Compensation { key: id.clone(), duty, execution: call.execution.clone(), running: None }),
+            Box::new(Compensation {
+                key: id.clone(),
+                duty,
+                execution: call.execution.clone(),
+                running: None,
+                deadline: None,
+            }),
         )
     };
     let first_key = |step: &Displaced| step.call.origin.clone().unwrap_or_else(|| step.key.clone());
     if let Some((id, step)) = next_to_settle(calls) {
-        let attempt = step.open.as_ref().and_then(|key| key.rsplit_once('/')?.1.parse().ok()).unwrap_or(1);
+        let attempt = step.open.as_ref().and_then(|key| key.rsplit_once('/')?.1.parse().ok());
+        let attempt = attempt.or(step.call.doubted_attempt()).unwrap_or(1);
         let settle =
             Settle { key: first_key(step), name: step.call.name.clone(), attempt, intent: step.call.intent.clone() };
         return only(id, Duty::Settle(settle), &step.call);
     }
     let Some((id, step, outcome)) = next_to_undo(calls) else { return Gate::Open };
+    // A late success is newer than any leftover.
+    if !calls.held.is_empty() {
+        return Gate::Closed;
+    }
     // A stopping session may have begun to compensate it under another idempotency key.
     let begun = calls.state.leftovers().map(|(.., it)| it).find(|it| it.call.compensates == Some(outcome.order));
     let mut outcome = outcome.clone();
@@ -88,14 +105,11 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
     {
         stores.calls.change(Change::Forget { role, key }, &mut stores.reporter);
     }
-    if stores.calls.pause.is_some()
-        || stores.calls.awaits_upgrade()
-        || awaits_outcome(slots, &stores.calls)
-        || next_to_settle(&stores.calls).is_some()
-    {
+    end_overdue(slots, env, stores);
+    if stores.calls.pause.is_some() || stores.calls.awaits_upgrade() || awaits_outcome(slots, &stores.calls) {
         return;
     }
-    if env.has_ledger {
+    if env.has_ledger && next_to_settle(&stores.calls).is_none() {
         if !stores.calls.index().pending.is_empty() || stores.calls.state.awaits_renewal() {
             let withdrawn = stores.calls.withdraw_by(Decision::Pivot, env, &mut stores.reporter);
             losses::note_callbacks(&withdrawn, true, env, stores);
@@ -107,6 +121,7 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
     restarts
         .retain(|id| env.stop.is_none() && slots[id.index()].role.as_ref().is_some_and(|role| !role.has_returned()));
     restarts.extend(stores.calls.index().undoing.iter().map(|id| id.0));
+    restarts.extend(next_to_settle(&stores.calls).map(|(id, _)| id.0));
     for id in restarts {
         // A role has one instance at a time.
         if let Some(role) =
@@ -118,11 +133,19 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
             role.restart_at(env.now);
         }
     }
+    if next_to_settle(&stores.calls).is_some() {
+        return;
+    }
     let Some((id, step, outcome)) = next_to_undo(&stores.calls) else {
         stores.calls.is_accepting = false;
         return;
     };
     let (name, call) = (env.network.role_name(id.0), step.call.describe());
+    if !outcome.value.describes_undo() && step.call.doubt.is_some() {
+        // It was settled after the decision to undo it.
+        stores.calls.decide(Decision::Accept(vec![id.clone()]), env, &mut stores.reporter);
+        return advance(slots, env, stores);
+    }
     let reason = if !outcome.value.describes_undo() {
         format!(
             "role `{name}` was rolled back across {call}, whose compensation could not be saved\n\
@@ -154,7 +177,10 @@ pub(crate) fn accept(
         FromWorker::Done { compensations: true, .. } => {
             role.instance.outbox.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
         }
-        FromWorker::Step { request, .. } => {
+        FromWorker::Step { request, timeout_ms, .. } => {
+            if let Some(own) = role.compensation.as_mut().filter(|_| is_doubt(track.role, &key, calls)) {
+                own.deadline = Some(EntryTime(timeout_ms.unwrap_or(0).saturating_add(env.now.0 + DOUBT_TIMEOUT_MS)));
+            }
             let run = ToWorker::Run {
                 request,
                 unknown: matches!(duty, Duty::Settle(_)),
@@ -167,7 +193,10 @@ pub(crate) fn accept(
             };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }
-        FromWorker::Complete { outcome: verdict, error, content_type, .. } => {
+        FromWorker::Complete { outcome, error, content_type, failure, .. } => {
+            let verdict = verdicts::of_settlement((outcome, failure));
+            let has_succeeded =
+                calls.state.leftover(&(track.role, key.clone())).is_some_and(|it| it.success().is_some());
             let error = truncated(error.unwrap_or_default());
             match (duty, verdict) {
                 (Duty::Undo(outcome), Verdict::Ok) => {
@@ -177,6 +206,8 @@ pub(crate) fn accept(
                     calls.change(Change::Forget { role: track.role, key }, reporter);
                     reporter.log(track.role, "info", format!("step `{}` was compensated", outcome.attempt.name), env);
                 }
+                // The worker of the original attempt has reported a late success meanwhile.
+                (Duty::Settle(_), _) if has_succeeded => {}
                 (Duty::Settle(Settle { name, attempt: number, .. }), Verdict::Ok | Verdict::Error) => {
                     let value = Payload { content_type: content_type.unwrap_or_default(), data };
                     if let Err(refusal) = value.check("the outcome of a step") {
@@ -194,6 +225,9 @@ pub(crate) fn accept(
                             reporter,
                         );
                     } else {
+                        if is_doubt(track.role, &key, calls) {
+                            calls.refuted.insert((track.role, key.clone()));
+                        }
                         calls.change(Change::Forget { role: track.role, key }, reporter);
                     }
                 }
@@ -211,6 +245,26 @@ pub(crate) fn accept(
         _ => {}
     }
     None
+}
+
+/// Whether the leftover is in doubt because of attempts that have ended.
+fn is_doubt(role: RoleId, id: &str, calls: &CallLog) -> bool {
+    calls.state.leftover(&(role, id.to_owned())).is_some_and(|it| it.is_in_doubt() && it.open.is_none())
+}
+
+/// When the role's instance has had enough time to settle a step.
+pub(crate) fn deadline(role: &Role) -> Option<EntryTime> {
+    role.compensation.as_ref()?.deadline.filter(|_| role.lifecycle == Lifecycle::Running)
+}
+
+fn end_overdue(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
+    for Slot { track, role, .. } in slots {
+        if let Some(role) = role.as_mut().filter(|role| deadline(role).is_some_and(|at| at <= env.now)) {
+            role.failed_compensations = DOUBT_ATTEMPTS;
+            role.instance.is_abandoned = true;
+            fail(role, track, env, stores, "it did not finish in time");
+        }
+    }
 }
 
 fn end(role: &mut Role, track: &Track, env: &Env) {
@@ -256,8 +310,9 @@ pub(crate) fn fail(role: &mut Role, track: &Track, env: &Env, stores: &mut Store
     stores.reporter.log(track.role, "error", cause.clone(), env);
     role.failed_compensations += 1;
     role.restart_at(backoff(role.failed_compensations, env.now));
+    let is_exhausted = role.failed_compensations >= DOUBT_ATTEMPTS && is_doubt(track.role, &key, &stores.calls);
     match duty {
-        _ if role.failed_compensations <= env.spec.max_restarts => None,
+        _ if role.failed_compensations <= env.spec.max_restarts && !is_exhausted => None,
         Duty::Undo(_) => Some(Release::Paused { reason: truncated(cause), retry: None }),
         Duty::Settle(_) => {
             stores.calls.decide(Decision::Doubt((track.role, key)), env, &mut stores.reporter);

@@ -57,7 +57,11 @@ pub(crate) fn resolve(
     is_finished: impl Fn(&[Slot], &Stores) -> bool,
 ) -> bool {
     let index = stores.calls.index();
-    if stores.calls.pause.is_some() || !index.pending.is_empty() || !index.undoing.is_empty() {
+    if stores.calls.pause.is_some()
+        || !index.pending.is_empty()
+        || !index.undoing.is_empty()
+        || !index.unsettled.is_empty()
+    {
         return false;
     }
     if index.owed().next().is_some() && is_finished(slots, stores) && !Mutant::EndsWithLeftovers.is_injected() {
@@ -118,6 +122,7 @@ fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, store
     let state = match leftover.class() {
         Class::Reversible => "on which a later effect rests",
         _ if leftover.open.is_some() => "which was interrupted",
+        _ if leftover.is_in_doubt() => "which has failed but may have taken effect",
         _ if leftover.call.has_compensation => "whose compensation could not be saved",
         _ => "which has no compensation",
     };

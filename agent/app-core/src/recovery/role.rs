@@ -32,6 +32,7 @@ const MAX_CHECKPOINT_REPLACEMENTS: u8 = 2;
 pub(crate) const NEVER: EntryTime = EntryTime(u64::MAX);
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Role {
     pub(crate) lifecycle: Lifecycle,
     pub(crate) instance: Instance,
@@ -55,6 +56,8 @@ pub(crate) struct Role {
     pub(crate) retracts_stream: bool,
     /// The number of consecutive failed attempts to compensate a step after a rollback.
     pub(super) failed_compensations: u32,
+    /// It has finished in a stopping session, and has further instances only for its steps in doubt.
+    pub(super) has_finished: bool,
     pub(crate) steps: StepLog,
     /// The timers and waits that earlier instances have registered. Some may have ended since.
     pub(crate) waits: OpenWaits,
@@ -93,6 +96,8 @@ pub(crate) struct Compensation {
     pub(super) execution: String,
     /// The running attempt and its start time.
     pub(super) running: Option<(Attempt, EntryTime)>,
+    /// When the attempt to settle a step in doubt is given up.
+    pub(super) deadline: Option<EntryTime>,
 }
 
 /// What an instance does for a leftover.
@@ -209,6 +214,7 @@ impl Role {
         self.instance.is_rolled_back = !matches!(self.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished);
         (self.instance.held, self.has_run, self.retracts_stream, self.repeats_logs) = (false, false, true, false);
         self.waited_at = None;
+        self.has_finished = false;
         self.waits.clear();
         self.steps.take_open_attempts()
     }
@@ -328,22 +334,23 @@ impl Role {
     }
 
     /// The runtime ends the role's round: the instance is aborted at once, whatever it is doing.
-    pub(super) fn abandon_round(&mut self, track: &Track, env: &Env, reporter: &mut Reporter) {
+    pub(super) fn abandon_round(&mut self, track: &Track, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
         // The role may still want the result of a child that it started in an earlier round.
         for Sleep { key, .. } in self.instance.sleeps.extract(|sleep| sleep.is_admitted && !sleep.is_child) {
             reporter.push(Record::DropTimer { role: track.role, key });
         }
         self.waits.clear();
-        self.give_up_steps(track, env, reporter);
+        self.give_up_steps(track, env, reporter, calls);
         self.instance.forget_requests();
         (self.instance.is_abandoned, self.instance.held) = (true, false);
         self.restart_at(env.now);
     }
 
     /// Abandons the open steps, which no later instance will request again.
-    pub(super) fn give_up_steps(&mut self, track: &Track, env: &Env, reporter: &mut Reporter) {
+    pub(super) fn give_up_steps(&mut self, track: &Track, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
         self.steps.abandon(track.role, &self.instance, env, reporter);
-        self.steps.forget_open_attempts(track.role, env, reporter);
+        self.steps.forget_open_attempts(track.role, env, reporter, calls);
+        calls.suspect_running((track, &self.steps.reruns), 0, env, reporter);
     }
 
     /// Replaces an instance whose steps delay the stop of its session beyond their grace period.

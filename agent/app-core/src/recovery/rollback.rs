@@ -154,8 +154,13 @@ fn roll_back(
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
         release_callbacks(&slots[cut.role.index()].track, cut, stores);
+        if let Slot { track, role: Some(role), .. } = &slots[cut.role.index()] {
+            stores.calls.suspect_running((track, &role.steps.reruns), cut.to, env, &mut stores.reporter);
+        }
         let (events, open) = cut_role(&mut slots[cut.role.index()], env, stores, cut, &rollback);
         let never_ran = open.iter().filter(|(attempt, may_have_run)| attempt.number == 1 && !may_have_run);
+        let is_doubted = |key: &str| stores.calls.call(cut.role, key).and_then(Call::doubted_attempt).is_some();
+        let never_ran = never_ran.filter(|(attempt, _)| !is_doubted(attempt.step()));
         let id = |key: &str| {
             stores
                 .calls

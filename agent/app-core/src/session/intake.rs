@@ -71,8 +71,8 @@ pub(super) fn accept(
     let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
     let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
     let action = match header {
-        FromWorker::Complete { request, outcome, error, content_type, preview } => {
-            let outcome = (outcome, payload(content_type), error.unwrap_or_default(), preview);
+        FromWorker::Complete { request, outcome, error, content_type, preview, failure } => {
+            let outcome = ((outcome, failure), payload(content_type), error.unwrap_or_default(), preview);
             return role.steps.complete((track, instance), env, reporter, calls, request, outcome);
         }
         FromWorker::Stream { step: Some(request), content_type } => {

@@ -133,6 +133,7 @@ fn ledger(
     let messages = || lineage::recorded(track, track.end(), &env.network, prompts);
     Box::new(LedgerInfo {
         extended: true,
+        reference: env.has_matching.then_some(env.generation.0),
         uuids: calls.uuid_info(track.role),
         fork: lineage::info(track, &calls.state, &env.network, prompts),
         callbacks: calls.state.effects_of(track.role).map(|it| it.callback_executions.clone()).unwrap_or_default(),

@@ -25,7 +25,7 @@ use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::directive::{Assignment, Finding, Notices};
 use rekindle_statemachine::apps::flow::permits::Grant;
 use rekindle_statemachine::apps::journal::{Event, Record, Release, Report};
-use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::Policy;
@@ -33,6 +33,7 @@ use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_wire::frames::{FromWorker, Restart, RestartKind, ToWorker};
+use rekindle_wire::outcomes::LateSuccess;
 
 use self::launch::Identity;
 pub(crate) use self::output::Output;
@@ -43,7 +44,7 @@ use crate::interactions::{CallLog, Expected, Inbox, Permits, Relocation};
 use crate::journal::{Env, Recorder, Reporter, Stamp, Track};
 use crate::recovery::{
     Checkpointer, Failure, Gate, Lifecycle, NEVER, Role, Slot, Stores, branches, coded_roles, compensation,
-    dependencies, discrepancies, failures, rollback, stability,
+    dependencies, discrepancies, doubts, failures, late, rollback, stability,
 };
 
 /// Notices repeat a fired timer until its event is reported. Beyond this many, that report is no longer delayed.
@@ -291,7 +292,26 @@ impl Session {
 
     /// Keeps the permits of a role's attempts for as long as the session has stragglers.
     pub(crate) fn hold_permits(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool, now: EntryTime) {
+        if let Some(role) = &mut self.slots[role.index()].role {
+            role.instance.steps.update_all(|step| is_running(step.request), |step| step.is_straggling = true);
+        }
         self.stores.permits.hold(role, is_running, now);
+    }
+
+    /// Records a late success. Returns it if its worker has to compensate it.
+    pub(crate) fn accept_late(&mut self, late: &LateSuccess, value: Payload, now: EntryTime) -> Option<late::Held> {
+        self.env.now = now;
+        let role = self.env.network.role(&late.role).filter(|_| self.env.has_matching)?;
+        late::accept(&self.slots[role.index()], &self.env, &mut self.stores, late, value)
+    }
+
+    pub(crate) fn has_stored(&self, held: &late::Held) -> bool {
+        self.stores.reporter.is_durable(held.ticket)
+    }
+
+    pub(crate) fn release_late(&mut self, held: late::Held, error: Option<&str>, now: EntryTime) {
+        self.env.now = now;
+        late::release(held, error, &self.env, &mut self.stores);
     }
 
     /// Whether its running steps are to be told that the session is stopping.
@@ -572,6 +592,9 @@ impl Session {
         let mut before = state(self);
         loop {
             rollback::advance(&mut self.slots, &self.env, &mut self.stores);
+            if self.trial.is_none() {
+                doubts::advance(&mut self.slots, &self.env, &mut self.stores);
+            }
             compensation::advance(&mut self.slots, &self.env, &mut self.stores);
             discrepancies::await_members(&mut self.slots, &self.env, &mut self.stores.calls);
             before.2 = self.compensation_turn();
@@ -641,6 +664,7 @@ impl Session {
         let own = restarts
             .chain(checkpoints)
             .chain(commit)
+            .chain(coded_roles(&self.slots).filter_map(compensation::deadline))
             .chain(discrepancies::deadline(&self.slots, &self.env))
             .chain(self.residence.drain_time(&self.env))
             .chain(self.residence.eviction_time(&self.slots, &self.env, &self.stores.calls))

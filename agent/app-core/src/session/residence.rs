@@ -47,7 +47,7 @@ impl Residence {
         matches!(self.stage, Stage::Running)
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         matches!(self.stage, Stage::Closed)
     }
 
@@ -84,6 +84,7 @@ impl Residence {
             self.release(reshaped);
         } else if slots.iter().all(Slot::is_blocked)
             && self.departure.is_none()
+            && stores.calls.held.is_empty()
             && coded_roles(slots).all(|role| role.instance.contests.is_empty() && role.compensation.is_none())
         {
             self.all_blocked(slots, env, stores);
@@ -183,6 +184,7 @@ impl Residence {
             }
         }
         if let Stage::Releasing(release) = &self.stage
+            && stores.calls.held.is_empty()
             && coded_roles(slots).all(|role| matches!(role.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished))
         {
             let release = release.clone();

@@ -3,7 +3,7 @@
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition, declared_name};
 use rekindle_statemachine::apps::inbox::Note;
-use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Record, Verdict};
+use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Policy;
@@ -14,7 +14,9 @@ use super::review;
 use crate::channels::{Receiver, receives, request_for};
 use crate::interactions::{Action, Cancel, Expected, Instance, StepLog, prompts, signals, timers};
 use crate::journal::{Env, Track, describe, digests};
-use crate::recovery::{Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores, branches};
+use crate::recovery::{
+    Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores, branches, doubts,
+};
 
 /// How the instance broke the protocol or differs from its journal, as the end of a sentence about the role.
 pub(super) type Violation = String;
@@ -240,7 +242,8 @@ impl Runner<'_> {
         let is_final = (self.track.is_nondeterministic() || may_diverge)
             && self.env.stop.is_none()
             && counts
-            && (!compensations || self.can_adopt_compensations());
+            && (!compensations
+                || (self.env.has_ledger && doubts::can_adopt_compensations(self.track, &self.stores.calls)));
         if is_final && state.size() <= limits::INLINE_BYTES {
             let progress = Progress { down: true, ..self.track.progress.clone() };
             self.stores.checkpointer.keep_tentative(self.track, Checkpoint { progress, state });
@@ -252,17 +255,6 @@ impl Runner<'_> {
         timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter, &self.stores.calls);
         self.instance.forget_requests();
         Ok(RunOutcome::Done { compensations: compensations && self.instance.cancel != Cancel::Confirmed })
-    }
-
-    /// Whether an instance that does not call the role's function could run all its compensations.
-    fn can_adopt_compensations(&self) -> bool {
-        let mut successes =
-            self.track.events().iter().filter_map(Event::outcome).filter(|it| it.verdict == Verdict::Ok);
-        let has_compensation =
-            |key: &str| self.stores.calls.call(self.track.role, key).is_some_and(|it| it.has_compensation);
-        self.env.has_ledger
-            && self.track.has_compensations()
-            && successes.all(|it| it.value.describes_undo() || !has_compensation(it.attempt.step()))
     }
 
     /// Performs the next action, which is not a recorded one.

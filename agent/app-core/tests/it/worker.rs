@@ -94,6 +94,7 @@ impl Instance {
             }
             ToWorker::Due { stop } => self.due = Some(stop),
             ToWorker::Credit { .. }
+            | ToWorker::Undo { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. }
@@ -297,7 +298,14 @@ impl Instance {
             _ => return outside.complaints.push(format!("{}: told to run request {request}", self.session)),
         }
         self.emit(
-            FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type: None, preview: None },
+            FromWorker::Complete {
+                request,
+                outcome: Verdict::Ok,
+                error: None,
+                content_type: None,
+                preview: None,
+                failure: None,
+            },
             value,
         );
     }

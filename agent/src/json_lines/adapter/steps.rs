@@ -156,7 +156,14 @@ impl Steps {
         }
         open.stage = Stage::Recording;
         let (request, content_type) = (open.request, Some(JSON.to_owned()));
-        let header = FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type, preview: None };
+        let header = FromWorker::Complete {
+            request,
+            outcome: Verdict::Ok,
+            error: None,
+            content_type,
+            preview: None,
+            failure: None,
+        };
         out.frame(header, to_raw_value(&std::mem::take(&mut open.inner)).ok().as_deref());
         Ok(true)
     }

@@ -75,6 +75,8 @@ pub const LOG_BYTES: usize = 128 << 10;
 pub const ROLLBACKS: usize = 16;
 /// Steps and children of a role that earlier rollbacks have displaced, and that are kept for a later request.
 pub const DISPLACED_CALLS: usize = 1_024;
+/// Reversible steps in doubt from before a role's checkpoint that are kept, so that a stop can settle them.
+pub const PASSED_DOUBTS: usize = 32;
 /// The journals that a finished session keeps for forks, and that a fork or a snapshot starts with.
 pub const SAVED_BYTES: usize = 7 << 20;
 /// Entries of a session's timeline. A step has one for the start and one for the end of each attempt.

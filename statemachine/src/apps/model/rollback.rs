@@ -193,7 +193,11 @@ impl Rollbacks {
 
     /// An estimate of its memory.
     pub(crate) fn bytes(&self) -> usize {
-        let calls = self.effects.values().flat_map(|effects| effects.calls.values()).map(Call::bytes);
+        let calls = self
+            .effects
+            .values()
+            .flat_map(|effects| effects.calls.values().chain(effects.passed_doubts.values()))
+            .map(Call::bytes);
         let replies = self.replies.iter().filter_map(|held| held.reply.as_ref().ok());
         let memos = self.effects.values().flat_map(|it| &it.replays).flat_map(|it| &it.memos);
         let memos = memos.map(|(key, memo)| key.len() + memo.value.len());

@@ -114,8 +114,8 @@ impl Custody {
         match (&frame.header, worker.transcripts.get_mut(&id)) {
             (FromWorker::Hello { .. }, _) => worker.info.is_ready = true,
             (FromWorker::Aborted | FromWorker::Failed { .. }, _) => drop(worker.transcripts.remove(&id)),
+            (FromWorker::Late(_) | FromWorker::Undid { .. }, _) | (_, None) => {}
             (header, Some(transcript)) => transcript.output(header, &frame.body),
-            (_, None) => {}
         }
     }
 

@@ -133,6 +133,8 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         FromWorker::Hello { .. }
         | FromWorker::Send { .. }
         | FromWorker::Complete { .. }
+        | FromWorker::Late(_)
+        | FromWorker::Undid { .. }
         | FromWorker::Withdraw { .. }
         | FromWorker::Publish { .. }
         | FromWorker::Label { .. }
@@ -174,6 +176,7 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Run { .. }
         | ToWorker::Due { .. }
         | ToWorker::Credit { .. }
+        | ToWorker::Undo { .. }
         | ToWorker::Stopping { .. }
         | ToWorker::Reclaim { .. }
         | ToWorker::Recorded { .. }

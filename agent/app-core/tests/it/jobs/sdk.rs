@@ -190,6 +190,7 @@ impl Ctx {
                 error: None,
                 content_type: content_type(),
                 preview: None,
+                failure: None,
             },
             &result,
         );
@@ -252,7 +253,14 @@ impl Ctx {
                     let outcome =
                         if request == first && (unknown || !succeeds()) { Verdict::Error } else { Verdict::Ok };
                     self.emit(
-                        FromWorker::Complete { request, outcome, error: None, content_type: None, preview: None },
+                        FromWorker::Complete {
+                            request,
+                            outcome,
+                            error: None,
+                            content_type: None,
+                            preview: None,
+                            failure: None,
+                        },
                         &Value::Null,
                     );
                 }
@@ -325,6 +333,7 @@ impl Instance {
                 self.body = Some(Box::pin(async { Ok(Value::Null) }));
             }
             ToWorker::Credit { .. }
+            | ToWorker::Undo { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. } => {}

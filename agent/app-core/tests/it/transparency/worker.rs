@@ -127,6 +127,7 @@ impl Instance {
             | ToWorker::Child { request, .. } => self.answer(request, 0, body, context),
             ToWorker::Due { .. }
             | ToWorker::Credit { .. }
+            | ToWorker::Undo { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. } => {}
@@ -165,7 +166,7 @@ impl Instance {
         let outcome = if value.is_some() { Verdict::Ok } else { Verdict::Error };
         let content_type = Some(content_type(has_undo));
         self.emit(
-            FromWorker::Complete { request: id, outcome, error: None, content_type, preview: None },
+            FromWorker::Complete { request: id, outcome, error: None, content_type, preview: None, failure: None },
             &value.unwrap_or(0),
         );
     }

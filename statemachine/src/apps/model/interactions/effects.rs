@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Class, Deadline, Draws, Holdings, Kind, Predecessors, Replays, Standing, interaction_id};
+use super::ledger::{Class, Deadline, Doubt, Draws, Holdings, Kind, Predecessors, Replays, Standing, interaction_id};
 use super::signature::Signature;
 use crate::apps::model::{
     Attempt, Checkpoint, Cut, Event, Origin, Payload, Signal, Status, StepOutcome, Verdict, limits,
@@ -38,6 +38,9 @@ pub struct Effects {
     pub returned: Option<Box<Checkpoint>>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) replays: Option<Box<Replays>>,
+    /// The reversible steps in doubt from before the role's checkpoint, by key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) passed_doubts: BTreeMap<String, Call>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) draws: Option<Box<Draws>>,
     /// Those of withdrawn waits, each with the last round that the role had reached.
@@ -230,6 +233,9 @@ pub struct Call {
     /// A digest of what `request` omits. A claim with another one is reported. Absent below level 8.
     #[serde(skip_serializing_if = "is_default")]
     pub hidden: Option<u64>,
+    /// Absent below level 8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub doubt: Option<Doubt>,
 }
 
 /// The numbers of a session's rollbacks and of a role's messages so far.
@@ -252,6 +258,7 @@ impl Call {
             || self.deadline.is_some()
             || self.rejected.is_some()
             || self.hidden.is_some()
+            || self.doubt.is_some()
     }
 
     pub(crate) fn signature_bytes(&self) -> usize {
@@ -345,7 +352,7 @@ impl Displaced {
         let is_due = match self.standing {
             Standing::Unsorted => self.call.has_compensation && self.consent != Consent::Given,
             Standing::Undoing => true,
-            Standing::Pending | Standing::Kept | Standing::Orphaned => false,
+            Standing::Pending | Standing::Kept | Standing::Orphaned | Standing::Detached => false,
         };
         self.success().filter(|_| is_due)
     }
@@ -355,12 +362,13 @@ impl Displaced {
     }
 
     fn may_have_run(&self) -> bool {
-        self.open.is_some() || self.outcomes.last().is_some_and(|it| it.verdict != Verdict::Error)
+        let has_acted = self.outcomes.last().is_some_and(|it| it.verdict != Verdict::Error);
+        self.open.is_some() || self.call.is_unknown() || (has_acted && self.call.doubt != Some(Doubt::Detached))
     }
 
-    /// Whether it is an interrupted step that a worker can look up or finish, so that it can be compensated.
+    /// Whether it is a step of unknown outcome that a worker can look up or finish, so that it can be compensated.
     pub fn needs_settling(&self) -> bool {
-        self.open.is_some() && self.call.has_compensation && !self.call.intent.is_empty()
+        (self.open.is_some() || self.is_in_doubt()) && self.call.can_be_settled()
     }
 
     pub fn class(&self) -> Class {
@@ -368,7 +376,9 @@ impl Displaced {
         match self.call.kind() {
             _ if self.is_final => Class::Inert,
             Kind::Step if self.call.is_readonly => Class::ReadOnly,
-            Kind::Step if self.call.compensates.is_some() || !self.may_have_run() => Class::Inert,
+            Kind::Step if self.call.compensates.is_some() || !(self.may_have_run() || self.needs_settling()) => {
+                Class::Inert
+            }
             Kind::Step if can_undo || self.needs_settling() => Class::Reversible,
             Kind::Child if self.is_discarded => Class::Inert,
             Kind::Step | Kind::Child => Class::Irreversible,

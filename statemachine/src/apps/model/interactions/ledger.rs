@@ -11,6 +11,7 @@ mod causality;
 mod deadlines;
 mod decisions;
 mod displacement;
+mod doubts;
 mod draws;
 mod replays;
 mod reports;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::causality::{Link, Predecessors};
 pub use self::deadlines::Deadline;
+pub use self::doubts::{Doubt, DoubtNote};
 pub(crate) use self::draws::Holdings;
 pub use self::draws::{Batch, Draws};
 pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
@@ -70,11 +72,13 @@ pub enum Standing {
     Undoing,
     /// It is reported, and an equal request still claims it.
     Orphaned,
+    /// No cut has displaced it. The worker that holds it compensates it, or else it waits for [`Decision::Accept`].
+    Detached,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// An interrupted step could not be settled, and counts as irreversible.
+    /// A step could not be settled, and stays in doubt.
     Doubt(LeftoverId),
     /// Every pending leftover is settled. The reversible ones are to be compensated, unless a kept effect rests on them.
     Pivot,
@@ -94,6 +98,8 @@ pub enum Decision {
     Stop,
     /// From feature level 8 on.
     Replay { role: RoleId, note: ReplayNote },
+    /// From feature level 8 on.
+    Assess { role: RoleId, note: DoubtNote },
     /// The role has drawn UUIDs. `begins_fork` is set if they are its first past the line of a fork.
     Draw { role: RoleId, batch: Batch, begins_fork: bool },
     /// Replaces [`Decision::Stop`], and covers only these roles. The cut has made the others skip their cleanup.
@@ -117,6 +123,7 @@ impl Decision {
             | Decision::Draw { role, .. }
             | Decision::Skip { role, .. }
             | Decision::Replay { role, .. }
+            | Decision::Assess { role, .. }
             | Decision::Return { role, .. } => vec![*role],
         }
     }
@@ -131,6 +138,7 @@ impl Decision {
             Decision::Skip { key, .. } => key.len(),
             Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
             Decision::Replay { note, .. } => note.bytes(),
+            Decision::Assess { note, .. } => note.bytes(),
             Decision::Return { checkpoint, .. } => checkpoint.state.size(),
             Decision::Doubt(_) | Decision::Pivot | Decision::Stop | Decision::Overtake(_) | Decision::Cancel { .. } => {
                 0

@@ -1,19 +1,19 @@
 //! Reports the effects that the end of a session leaves unaccounted for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 
 use crate::apps::history::summary::{Details, Summary};
+use crate::apps::model::interactions::ledger::Doubt;
 use crate::apps::model::{
-    AffectedStep, AppEffect, AppSession, Attempt, Event, Fate, Journal, Measurement, Status, Verdict, limits,
+    AffectedStep, AppEffect, AppSession, Attempt, Call, Event, Fate, Journal, Measurement, Status, Verdict, limits,
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::grants;
 use crate::cluster::features::Feature;
 
-/// Adds the leftovers that are neither claimed nor compensated to the records of a finishing session. If the session was stopped, its
-/// effects with an unknown outcome are added too.
+/// Adds the leftovers that are neither claimed nor compensated to the records of a finishing session, and its steps in doubt.
 pub(super) fn report(
     context: &mut ApplyContext<'_>,
     session: &AppSession,
@@ -25,7 +25,7 @@ pub(super) fn report(
         return;
     }
     let leftovers = session.rollbacks.iter().flat_map(|rollbacks| rollbacks.unresolved());
-    let interrupted = (summary.status != Status::Completed).then(|| in_doubt(session)).into_iter().flatten();
+    let interrupted = in_doubt(session, summary.status != Status::Completed);
     let mut added: Vec<AffectedStep> = leftovers.chain(interrupted).take(limits::DISPLACED_CALLS).collect();
     grants::list_takeovers(session, &mut added);
     if !added.is_empty() {
@@ -36,21 +36,36 @@ pub(super) fn report(
     summary.orphans = details.orphaned.len() as u64;
 }
 
-fn in_doubt(session: &AppSession) -> Vec<AffectedStep> {
+fn in_doubt(session: &AppSession, was_stopped: bool) -> Vec<AffectedStep> {
     let mut steps = Vec::new();
     for (role, state) in (0..).map(RoleId).zip(&session.roles) {
         let effects = session.rollbacks.as_ref().and_then(|rollbacks| rollbacks.effects_of(role));
-        for (key, attempt) in unknown_attempts(&state.journal) {
+        let doubted = effects.into_iter().flat_map(|effects| effects.doubted());
+        let doubted = doubted.filter(|(_, call)| (was_stopped || call.is_unknown()) && !call.is_reported);
+        let running = was_stopped.then(|| running_calls(session, role)).into_iter().flatten();
+        let mut own: BTreeMap<&str, AffectedStep> =
+            doubted.chain(running).map(|(key, call)| (key.as_str(), call.as_uncompensated(role, key))).collect();
+        for (key, attempt) in was_stopped.then(|| unknown_attempts(&state.journal)).into_iter().flatten() {
             let arguments = match effects.and_then(|effects| effects.calls.get(key)) {
-                Some(call) if !call.is_effect() => continue,
+                Some(call) if !call.is_effect() || call.doubt == Some(Doubt::Detached) => continue,
                 Some(call) => call.shown.clone(),
                 None => String::new(),
             };
             let name = attempt.name.clone();
-            steps.push(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
+            own.insert(key, AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
         }
+        steps.extend(own.into_values());
     }
     steps
+}
+
+/// The steps that record no start, and have never had an outcome.
+fn running_calls(session: &AppSession, role: RoleId) -> impl Iterator<Item = (&String, &Call)> {
+    let outcomes = session.roles[role.index()].journal.events.iter().filter_map(Event::outcome);
+    let ended: BTreeSet<&str> = outcomes.map(|outcome| outcome.attempt.step()).collect();
+    let reruns = session.activity.reruns.of_role(role);
+    let calls = session.rollbacks.iter().filter_map(move |it| it.effects_of(role)).flat_map(|effects| &effects.calls);
+    calls.filter(move |(key, call)| call.stands_for_start() && !ended.contains(key.as_str()) && !reruns.has_step(key))
 }
 
 /// The last attempt of each step, by the step's key, if it has no outcome or an unknown one.

@@ -43,6 +43,7 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
                 .and_then(|it| it.effects.get_mut(&id)?.calls.get_mut(outcome.attempt.step()));
             if let Some(call) = call.filter(|_| outcome.verdict == Verdict::Ok) {
                 call.intent = String::new();
+                call.doubt = None;
             }
         }
         Event::Fired(fired) => session.timers.remove_key(id, &fired.key),

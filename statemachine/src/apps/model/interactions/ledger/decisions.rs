@@ -39,10 +39,9 @@ impl Rollbacks {
 
     pub(crate) fn decide(&mut self, decision: &Decision) -> Vec<Withdrawn> {
         let void = match decision {
-            Decision::Doubt(id) => {
-                if let Some(leftover) = self.leftover_mut(id) {
-                    leftover.call.intent.clear();
-                }
+            Decision::Doubt(id) => self.give_up(id).into_iter().collect(),
+            Decision::Assess { role, note } => {
+                self.note_doubt(*role, note);
                 Vec::new()
             }
             Decision::Pivot => self.pivot(),
@@ -53,10 +52,11 @@ impl Rollbacks {
                 let claimed = self.of(leftover.0).displaced.remove(&leftover.1);
                 // The agent may not know it.
                 let started_as = claimed.as_ref().and_then(|it| it.call.started_as.clone());
+                let doubt = claimed.as_ref().filter(|it| it.success().is_none()).and_then(|it| it.call.doubt);
                 if let Some(claimed) = claimed.filter(|it| it.is_disturbed || *is_unverified || call.is_reported) {
                     self.report(leftover.0, &claimed);
                 }
-                self.of(*role).calls.insert(key.clone(), Call { started_as, ..(**call).clone() });
+                self.of(*role).calls.insert(key.clone(), Call { started_as, doubt, ..(**call).clone() });
                 Vec::new()
             }
             Decision::Accept(leftovers) => self.accept(leftovers),
@@ -129,14 +129,16 @@ impl Rollbacks {
         if let Some(replays) = &mut effects.replays {
             replays.memos.retain(|_, memo| memo.position.is_none_or(|at| at >= checkpoint.progress.position));
         }
-        let passed = effects.calls.extract_if(.., |_, call| call.position < checkpoint.progress.position);
-        let round = passed.map(|(key, _)| round_of(&key)).max().unwrap_or(0);
+        let passed: Vec<_> =
+            effects.calls.extract_if(.., |_, call| call.position < checkpoint.progress.position).collect();
+        let round = passed.iter().map(|(key, _)| round_of(key)).max().unwrap_or(0);
         effects.callback_executions.retain(|key, _| round_of(key) >= round);
         effects.deadlines.retain(|(its, _)| *its >= round);
         effects.draws.iter_mut().for_each(|draws| draws.pass_checkpoint(checkpoint.progress.position, round));
         let expired =
             effects.displaced.iter().filter(|(_, it)| it.has_expired(round) && it.call.kind() != Kind::Callback);
         let expired: Vec<LeftoverId> = expired.map(|(id, _)| (role, id.clone())).collect();
+        self.pass_doubts(role, passed);
         expired.iter().filter_map(|id| self.withdraw(id)).collect()
     }
 
@@ -254,7 +256,10 @@ impl Rollbacks {
         if leftover.call.kind() == Kind::Callback {
             effects.callback_executions.insert(leftover.key.clone(), effects.execution.clone());
         }
-        if leftover.standing == Standing::Orphaned {
+        // A rewind has named a step without a compensation in its plan.
+        let is_abandoned = leftover.is_in_doubt() && (!leftover.is_discarded || leftover.call.has_compensation);
+        self.discrepancies += u64::from(is_abandoned && leftover.standing != Standing::Orphaned);
+        if leftover.standing == Standing::Orphaned || is_abandoned {
             self.report(*role, &leftover);
         }
         self.hold_draws(&leftover);

@@ -31,9 +31,11 @@ impl Rollbacks {
         };
         let mut withdrawn = Vec::new();
         if origin == Origin::Rewind {
-            // The effects that earlier rollbacks have left are in no journal, so the rewind's preview does not show them.
+            // The effects that earlier rollbacks have left are in no journal, so the rewind's record does not show them.
+            let stays =
+                |it: &Displaced| it.class() == Class::Irreversible || (it.is_in_doubt() && !it.needs_settling());
             let earlier = self.select(|role, it| {
-                is_past(role, it) && it.call.kind() == Kind::Step && it.class() == Class::Irreversible
+                is_past(role, it) && it.call.kind() == Kind::Step && it.standing != Standing::Detached && stays(it)
             });
             for id in &earlier {
                 self.orphan(id);
@@ -54,7 +56,11 @@ impl Rollbacks {
             self.originals.iter_mut().for_each(|original| original.cut(cut.role, cut.to));
             let (number, inherited, unrecorded) = (self.count, self.inherited, self.unrecorded);
             let effects = self.of(cut.role);
-            let fresh = effects.take_past(cut, (&removed, &open), unrecorded);
+            let mut fresh = effects.take_past(cut, (&removed, &open), unrecorded);
+            for (key, step) in fresh.iter_mut().filter(|(_, it)| origin == Origin::Rewind && it.call.stands_for_start())
+            {
+                step.open = step.open.take().or_else(|| step.outcomes.is_empty().then(|| format!("{key}/1")));
+            }
             points.insert(cut.role, effects.admit(fresh, cut, &removed, number));
             effects.reconsider(origin, inherited);
             effects.keep_deadlines(number, origin, &removed);
@@ -67,6 +73,7 @@ impl Rollbacks {
         if origin == Origin::Fork {
             for role in (0..=u16::MAX).map(RoleId).take(roles) {
                 execution.clone_into(&mut self.of(role).execution);
+                self.of(role).disown_doubts();
             }
         }
         let void = self.select(|_, it| origin == Origin::Fork || it.is_void());
@@ -84,7 +91,9 @@ impl Rollbacks {
         let mut steps: Vec<_> =
             self.leftovers().filter(|(.., it)| it.cut == self.count || (it.call.is_child && it.is_discarded)).collect();
         // A rewind reports no child as an orphan, so its plan names them.
-        steps.retain(|(.., it)| it.open.is_some() || !it.outcomes.is_empty() || (it.call.is_child && it.is_discarded));
+        steps.retain(|(.., it)| {
+            it.open.is_some() || it.is_in_doubt() || !it.outcomes.is_empty() || (it.call.is_child && it.is_discarded)
+        });
         steps.sort_by_key(|(role, _, it)| (*role, it.call.rank.unwrap_or(u64::MAX)));
         let affected = |(role, _, it): (RoleId, &String, &Displaced)| {
             let fate = match it.class() {
@@ -93,6 +102,9 @@ impl Rollbacks {
                 Class::Reversible if it.is_discarded || !it.precedes(role, &foundation) => Fate::Compensated,
                 _ if !it.is_discarded && it.call.arguments.is_some() && it.success().is_some() => Fate::Kept,
                 Class::Irreversible if it.has_effect() => Fate::Uncompensated,
+                Class::Inert if it.is_in_doubt() && (!it.call.is_idempotent || it.call.has_compensation) => {
+                    Fate::Uncompensated
+                }
                 _ => Fate::Repeated,
             };
             AffectedStep {
@@ -114,6 +126,7 @@ impl Displaced {
             Kind::Wait => true,
             Kind::Timer | Kind::Callback => self.is_discarded,
             Kind::Child => self.is_discarded && self.child_status.is_some_and(|status| status != Status::Completed),
+            Kind::Step if self.standing == Standing::Detached => false,
             Kind::Step => {
                 let may_yet_succeed =
                     self.standing == Standing::Pending && self.open.is_some() && self.call.has_compensation;

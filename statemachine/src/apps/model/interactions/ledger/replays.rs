@@ -86,7 +86,9 @@ impl Rollbacks {
     pub(crate) fn uses_matching(&self) -> bool {
         let calls = self.effects.values().flat_map(|it| it.calls.values());
         calls.chain(self.leftovers().map(|(.., it)| &it.call)).any(Call::uses_matching)
-            || self.effects.values().any(|it| it.replays.is_some() || it.draws.is_some() || !it.deadlines.is_empty())
+            || self.effects.values().any(|it| {
+                it.replays.is_some() || !it.passed_doubts.is_empty() || it.draws.is_some() || !it.deadlines.is_empty()
+            })
             || self.reports.iter().any(|it| it.fate == Fate::Changed)
     }
 

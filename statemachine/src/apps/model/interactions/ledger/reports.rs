@@ -72,11 +72,11 @@ impl Rollbacks {
 }
 
 fn is_unlisted(leftover: &Displaced) -> bool {
-    leftover.class().is_effect() && !leftover.call.is_reported
+    (leftover.class().is_effect() || leftover.is_in_doubt()) && !leftover.call.is_reported
 }
 
 fn entry(role: RoleId, it: &Displaced) -> AffectedStep {
-    let fate = if it.has_effect() { Fate::Uncompensated } else { Fate::Kept };
+    let fate = if it.has_effect() || it.is_in_doubt() { Fate::Uncompensated } else { Fate::Kept };
     AffectedStep {
         role,
         key: it.key.clone(),

@@ -1,0 +1,64 @@
+//! The facts that a worker reports about an attempt that has not simply succeeded. The agent draws the conclusions.
+
+use serde::{Deserialize, Serialize};
+
+/// How an attempt has ended without a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Miss {
+    pub cause: Cause,
+    /// Absent if the step has no lookup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lookup: Option<Lookup>,
+    /// The step's policy allows another attempt.
+    #[serde(default)]
+    pub retry: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    Raised,
+    /// The code has raised `TerminalError`.
+    Terminal,
+    /// The code has raised `OutcomeUnknown`.
+    Unsure,
+    TimedOut,
+    /// The code has returned a value that cannot be stored.
+    Unstorable,
+    /// A crash or a stop has cut the code short.
+    Interrupted,
+}
+
+/// The part of the step's lookup in an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Lookup {
+    Unused,
+    /// The cause is the lookup's, and the step's function has not run.
+    Failed,
+    /// It has raised `NotExecuted`.
+    Empty,
+}
+
+/// An attempt with a compensation has succeeded, and its role does not get the result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LateSuccess {
+    /// Unique within the worker.
+    pub id: u64,
+    /// From `start.ledger`, because the instance may be gone.
+    pub reference: u64,
+    pub role: String,
+    /// The key of the step, without the attempt's number.
+    pub key: String,
+    pub name: String,
+    pub attempt: u32,
+    /// The `key` of its `run`.
+    pub origin: Option<String>,
+    pub execution: String,
+    pub idempotent: bool,
+    pub has_lookup: bool,
+    /// The runtime has ended its round. Otherwise it was reported as timed out.
+    pub abandoned: bool,
+    pub content_type: String,
+}

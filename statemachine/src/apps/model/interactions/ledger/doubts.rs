@@ -1,0 +1,150 @@
+//! Steps that have not succeeded, and may have acted all the same. From feature level 8 on.
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::{Kind, LeftoverId, Standing};
+use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::{AffectedStep, Call, Effects, Fate, Rollbacks, Verdict, limits};
+
+/// The agent's conclusion about the attempts of a step. A number is that of the last attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Doubt {
+    /// It has only raised errors, and waits for a retry. That counts only if a cut or a stop abandons the step.
+    Raised(u32),
+    /// An attempt has timed out, was interrupted, or has returned something that cannot be stored.
+    Unknown(u32),
+    /// A [detached](Standing::Detached) leftover stands for whatever it has done.
+    Detached,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DoubtNote {
+    /// About the call with this key.
+    Call { key: String, doubt: Option<Doubt> },
+    /// About the leftover with this id.
+    Leftover { id: String, doubt: Option<Doubt> },
+    /// The effect of a step is to be undone although no cut has displaced it, so it becomes the leftover with this id. The step itself
+    /// gets a new idempotency key: under the old one, a provider would answer with the effect that no longer exists.
+    Detach { key: String, id: String, call: Box<Call> },
+}
+
+impl DoubtNote {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            DoubtNote::Call { key, .. } | DoubtNote::Leftover { id: key, .. } => key.len(),
+            DoubtNote::Detach { key, id, call } => key.len() + id.len() + call.bytes(),
+        }
+    }
+}
+
+impl Call {
+    /// The number of its last attempt, if it is in doubt.
+    pub fn doubted_attempt(&self) -> Option<u32> {
+        match self.doubt? {
+            Doubt::Raised(number) | Doubt::Unknown(number) => Some(number),
+            Doubt::Detached => None,
+        }
+    }
+
+    pub fn is_unknown(&self) -> bool {
+        matches!(self.doubt, Some(Doubt::Unknown(_)))
+    }
+
+    /// Whether a worker can establish its outcome without the role, and then compensate it.
+    pub fn can_be_settled(&self) -> bool {
+        self.has_compensation && !self.intent.is_empty()
+    }
+
+    /// Whether it is an effect whose attempts record no start, so that this call is the only sign that it runs.
+    pub fn stands_for_start(&self) -> bool {
+        let is_plain = self.kind() == Kind::Step && self.is_idempotent && !self.has_compensation;
+        is_plain && self.is_effect() && self.signature.is_some() && self.moment.is_none()
+    }
+
+    pub(crate) fn as_uncompensated(&self, role: RoleId, key: &str) -> AffectedStep {
+        let (name, arguments) = (self.name.clone(), self.shown.clone());
+        AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments }
+    }
+}
+
+impl Displaced {
+    /// Whether its ended attempts may have acted, although none has succeeded.
+    pub fn is_in_doubt(&self) -> bool {
+        self.call.doubted_attempt().is_some() && self.success().is_none()
+    }
+
+    /// Whether its last attempt has ended with an error that its role could handle.
+    pub fn has_failed(&self) -> bool {
+        self.open.is_none() && self.outcomes.last().is_some_and(|it| it.verdict == Verdict::Error)
+    }
+}
+
+impl Effects {
+    /// The role's steps in doubt that no cut has displaced, by key.
+    pub fn doubted(&self) -> impl Iterator<Item = (&String, &Call)> {
+        self.passed_doubts.iter().chain(&self.calls).filter(|(_, call)| call.doubted_attempt().is_some())
+    }
+
+    /// A fork leaves the effects in doubt to its original.
+    pub(super) fn disown_doubts(&mut self) {
+        self.passed_doubts.clear();
+        for call in self.calls.values_mut() {
+            call.doubt = call.doubt.and(Some(Doubt::Detached));
+        }
+    }
+}
+
+impl Rollbacks {
+    pub(super) fn note_doubt(&mut self, role: RoleId, note: &DoubtNote) {
+        let effects = self.of(role);
+        match note {
+            DoubtNote::Call { key, doubt } => {
+                effects.passed_doubts.remove(key);
+                effects.calls.get_mut(key).into_iter().for_each(|call| call.doubt = *doubt);
+            }
+            DoubtNote::Leftover { id, doubt } => {
+                effects.displaced.get_mut(id).into_iter().for_each(|leftover| leftover.call.doubt = *doubt);
+            }
+            DoubtNote::Detach { key, id, call } => {
+                effects.passed_doubts.retain(|its, own| its != key || own.execution != call.execution);
+                if let Some(own) = effects.calls.get_mut(key).filter(|own| own.execution == call.execution) {
+                    own.doubt = Some(Doubt::Detached);
+                    own.execution.push('+');
+                }
+                let leftover = Displaced {
+                    call: Call { rank: None, after: None, ..(**call).clone() },
+                    key: key.clone(),
+                    standing: Standing::Detached,
+                    is_discarded: true,
+                    ..Displaced::default()
+                };
+                effects.displaced.insert(id.clone(), leftover);
+            }
+        }
+    }
+
+    /// Keeps the steps in doubt among the calls that a checkpoint deletes. One that can never be compensated is reported at once.
+    pub(super) fn pass_doubts(&mut self, role: RoleId, passed: Vec<(String, Call)>) {
+        for (key, call) in passed.into_iter().filter(|(_, call)| call.is_unknown() && !call.is_reported) {
+            let kept = &mut self.of(role).passed_doubts;
+            if call.has_compensation && kept.len() < limits::PASSED_DOUBTS {
+                kept.insert(key, call);
+            } else {
+                self.list(call.as_uncompensated(role, &key));
+            }
+        }
+    }
+
+    /// Ends the attempts to settle a leftover. Returns it if nothing may claim it.
+    pub(super) fn give_up(&mut self, id: &LeftoverId) -> Option<LeftoverId> {
+        let leftover = self.leftover_mut(id)?;
+        leftover.call.intent.clear();
+        if leftover.standing != Standing::Undoing || !leftover.is_in_doubt() {
+            return None;
+        }
+        let is_void = leftover.is_discarded;
+        self.orphan(id);
+        is_void.then(|| id.clone())
+    }
+}
