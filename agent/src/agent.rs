@@ -44,7 +44,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::{Apps, Inventory};
+use crate::apps::{Apps, Inventory, WaitingSteps};
 use crate::dispatch::{Engines, Uplink};
 use crate::error::{AgentError, StartError};
 use crate::link::{ClusterIdentity, Link, LinkSetup};
@@ -349,6 +349,12 @@ impl RunningAgent {
         if let Some(engines) = engines {
             engines.apps.workers_gone().await;
         }
+    }
+
+    /// The steps that wait for a place in an attached worker.
+    pub fn waiting_steps(&self) -> WaitingSteps {
+        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner);
+        engines.as_ref().map(|engines| engines.apps.waiting_steps()).unwrap_or_default()
     }
 
     /// Moves every role that can move without losing work to another agent. Returns when no more can, or after

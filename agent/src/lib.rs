@@ -19,6 +19,7 @@ pub mod json_lines;
 mod link;
 
 pub use agent::{Agent, AgentConfig, RunningAgent};
+pub use apps::WaitingSteps;
 pub use error::{AgentError, StartError};
 pub use rekindle_blobs::{BlobError, BlobOwner, BlobStore};
 pub use rekindle_deployment::AgentStats;

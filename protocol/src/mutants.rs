@@ -76,6 +76,18 @@ pub enum Mutant {
     CallbackSurvives,
     /// A nondeterministic role leaves its process although it has shown something since its checkpoint.
     EvictedAfterShowing,
+    /// A step is granted in a worker with `max_steps` that has lent no place.
+    StepWithoutPlace,
+    /// A place counts as free while the start of its step is being recorded.
+    PlaceTakenTwice,
+    /// An agent keeps the places for which it has no step.
+    SparePlaceKept,
+    /// A session keeps its position in the queue for places, however many steps it runs.
+    EndlessTurn,
+    /// A role waits in a full worker although another has free places.
+    WaitingRoleStays,
+    /// A nondeterministic role leaves a full worker.
+    NondeterministicRoleMoves,
     /// The instances of an attached worker restart as soon as its connection closes.
     ClosedSocketIsDeath,
     /// The sessions of a lost agent restart while its attached workers still have leases.

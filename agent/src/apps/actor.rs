@@ -15,7 +15,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Frame, FromWorker, ToWorker};
 use tokio::sync::{mpsc, watch};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::task::TaskTracker;
 
 use super::attached::{Bridge, Roster};
@@ -32,6 +32,7 @@ use super::{Environment, echo, memory};
 const INPUT_QUEUE_CAPACITY: usize = 256;
 /// Deadlines further away are reached in several sleeps.
 const MAX_SLEEP_MS: u64 = 3_600_000;
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An input from the stream between this agent and the leader.
 pub(super) enum Input {
@@ -119,6 +120,8 @@ impl Actor {
         draining.mark_changed();
         let mut timer = std::pin::pin!(sleep(Duration::ZERO));
         let mut armed: Option<EntryTime> = None;
+        let mut backlog = interval(BACKLOG_INTERVAL);
+        backlog.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 Some(input) = self.inputs.recv() => self.input(input),
@@ -131,6 +134,7 @@ impl Actor {
                 Some(handover) = self.remote.next_handover() => self.inherit(handover),
                 Some(exit) = self.delegations.next() => self.confirm(exit),
                 Ok(()) = draining.changed() => self.set_draining(*draining.borrow()),
+                _ = backlog.tick(), if !self.attached.runs_trials() => self.environment.backlog.update(&self.engine),
                 () = &mut timer, if armed.is_some() => armed = None,
             }
             for _ in 0..INPUT_QUEUE_CAPACITY {
@@ -297,6 +301,9 @@ impl Actor {
         for effect in effects {
             match effect {
                 Effect::Write(process, frame) => {
+                    if matches!(frame.header, ToWorker::Abort { .. }) {
+                        self.engine.refund_places(process, self.values.held_runs(frame.instance));
+                    }
                     writes.entry(process).or_default().extend(self.values.frame(process, frame));
                 }
                 Effect::Spawn { process, role: Some(role), remote: Some(remote), .. } => {

@@ -4,6 +4,7 @@
 
 mod actor;
 mod attached;
+mod backlog;
 mod code;
 mod delegated;
 pub(crate) mod echo;
@@ -42,6 +43,8 @@ use tonic::transport::server::Connected;
 
 use self::actor::Actor;
 use self::attached::Roster;
+use self::backlog::Backlog;
+pub use self::backlog::WaitingSteps;
 use self::code::CodeStore;
 use self::delegated::Grants;
 pub(crate) use self::delegated::WorkerService;
@@ -64,6 +67,7 @@ struct Environment {
     grants: Grants,
     /// The number of replicas of roles that were outvoted.
     disagreements: AtomicU64,
+    backlog: Backlog,
 }
 
 /// The connection to the leader that granted the lease.
@@ -99,8 +103,9 @@ impl Apps {
     ) -> Self {
         let code =
             CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log), launcher.watch_lease());
-        let (grants, disagreements) = Default::default();
-        let environment = Environment { launcher, log, limits, code, inventory, dialer, grants, disagreements };
+        let (grants, disagreements, backlog) = Default::default();
+        let environment =
+            Environment { launcher, log, limits, code, inventory, dialer, grants, disagreements, backlog };
         let (draining, occupancy) = (watch::Sender::default(), watch::Sender::default());
         Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, occupancy }
     }
@@ -181,6 +186,7 @@ impl Apps {
         if tokio::time::timeout(EXIT_TIMEOUT, tasks.wait()).await.is_err() {
             tracing::error!("a killed application worker has not exited");
         }
+        self.environment.backlog.steps().clear();
         self.occupancy.send_replace(<_>::default());
     }
 
@@ -190,6 +196,10 @@ impl Apps {
 
     pub(crate) fn disagreements(&self) -> u64 {
         self.environment.disagreements.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn waiting_steps(&self) -> WaitingSteps {
+        self.environment.backlog.steps().clone()
     }
 
     pub(crate) fn session_count(&self) -> usize {

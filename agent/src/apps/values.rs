@@ -109,6 +109,12 @@ impl Values {
         None
     }
 
+    /// The number of an instance's `run` frames that wait behind a value, and that an `abort` drops.
+    pub(super) fn held_runs(&self, instance: InstanceId) -> usize {
+        let frames = self.held.get(&instance).into_iter().flat_map(|(_, queue)| queue);
+        frames.filter(|frame| matches!(frame.header, ToWorker::Run { .. })).count()
+    }
+
     /// Returns the frame if it can be written now.
     pub(super) fn frame(&mut self, process: ProcessId, mut frame: Frame<ToWorker>) -> Option<Frame<ToWorker>> {
         let instance = frame.instance;

@@ -246,6 +246,8 @@ impl Adapter {
             | ToWorker::Adopt { .. }
             | ToWorker::Signal { .. }
             | ToWorker::Undo { .. }
+            | ToWorker::Reserve { .. }
+            | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. } => {}

@@ -194,6 +194,14 @@ pub enum ToWorker {
     Credit {
         bytes: u64,
     },
+    /// Asks a worker with `max_steps` for this many more places. Sent to instance 0.
+    Reserve {
+        count: usize,
+    },
+    /// Returns places that no `run` has used. Sent to instance 0.
+    Unreserve {
+        count: usize,
+    },
     /// The session of an instance is stopping, and waits for its running steps. Sent to instance 0, so that it counts as no answer.
     Stopping {
         instance: u64,
@@ -419,6 +427,10 @@ pub enum FromWorker {
         /// It is stored only if an operator accepts the difference with which the instance fails next.
         #[serde(default, skip_serializing_if = "is_default")]
         disputed: bool,
+    },
+    /// Answers `reserve`, wholly or in part.
+    Reserved {
+        count: usize,
     },
     /// The attempts whose code runs on although nothing waits for them. It counts even after the instance has ended.
     Straggling {

@@ -1,6 +1,7 @@
 //! `worker` and `embedded`
 
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,6 +24,9 @@ pub(crate) struct Worker {
     /// How long running steps may take to finish after SIGTERM or SIGINT
     #[arg(long, default_value = "25s", value_parser = rekindle_files::parse_duration_or_seconds)]
     pub(crate) grace: Duration,
+    /// The maximum number of steps that run at once in this process; by default unlimited
+    #[arg(long, env = "REKINDLE_MAX_STEPS", value_name = "N")]
+    pub(crate) max_steps: Option<NonZeroU32>,
     /// Replay the app's unfinished sessions against this code, and exit with status 1 if one cannot move to it. Nothing is
     /// registered, and no step runs
     #[arg(long)]

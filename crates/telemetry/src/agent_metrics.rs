@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use rekindle_agent::{LocalEvent, RunningAgent};
+use rekindle_agent::{LocalEvent, RunningAgent, WaitingSteps};
 
 use crate::monitoring::Monitored;
 
@@ -35,6 +36,7 @@ struct Inner {
     kept_bytes: Level,
     fenced: Counter,
     disagreements: Counter,
+    steps_waiting: Family<[(&'static str, String); 2], Level>,
     has_seen_leader: AtomicBool,
 }
 
@@ -56,6 +58,8 @@ impl Default for Counters {
         registry.register("messages_fenced", help, inner.fenced.clone());
         let help = "Copies of replicated roles that were outvoted";
         registry.register("disagreements", help, inner.disagreements.clone());
+        let help = "Steps that wait for a place in an attached worker";
+        registry.register("steps_waiting", help, inner.steps_waiting.clone());
         Counters(Arc::new(inner))
     }
 }
@@ -63,13 +67,26 @@ impl Default for Counters {
 impl Counters {
     /// Polls the agent's session statistics forever, and updates the metrics.
     pub async fn follow(&self, agent: &RunningAgent) -> Infallible {
+        let mut waiting = WaitingSteps::new();
         loop {
+            let earlier = std::mem::replace(&mut waiting, agent.waiting_steps());
+            self.show_waiting(&earlier, &waiting);
             let stats = agent.stats().await;
             self.0.roles.set(stats.roles);
             self.0.kept_bytes.set(stats.kept_bytes);
             self.0.fenced.inc_by(stats.fenced.saturating_sub(self.0.fenced.get()));
             self.0.disagreements.inc_by(stats.disagreements.saturating_sub(self.0.disagreements.get()));
             tokio::time::sleep(REFRESH_INTERVAL).await;
+        }
+    }
+
+    fn show_waiting(&self, earlier: &WaitingSteps, waiting: &WaitingSteps) {
+        let labels = |(app, roles): &(String, String)| [("app", app.clone()), ("roles", roles.clone())];
+        for service in earlier.keys().filter(|service| !waiting.contains_key(service)) {
+            self.0.steps_waiting.remove(&labels(service));
+        }
+        for (service, count) in waiting {
+            self.0.steps_waiting.get_or_create(&labels(service)).set(*count as u64);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
@@ -35,6 +36,7 @@ pub struct Attach {
     pub name: String,
     /// Identifies the process across its connections. Empty if its attempts end with each connection.
     pub process: String,
+    pub max_steps: Option<NonZeroUsize>,
     authorization: Option<String>,
     secrets: Vec<String>,
     /// The worker has connected over TLS without a certificate, to this process or to a node that relays for it.

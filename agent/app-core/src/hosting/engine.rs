@@ -1,12 +1,13 @@
 //! The entry point: routes directives and frames to the sessions of one agent, and carries out what the sessions request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
-use rekindle_statemachine::apps::attachment::WorkerGrant;
+use rekindle_statemachine::apps::attachment::{Service, WorkerGrant};
 use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::{Release, Report};
 use rekindle_statemachine::apps::relocation::Relocations;
@@ -17,12 +18,13 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId};
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId};
 
 use super::attached::{Disconnection, Stage, Worker};
+use super::capacity::Lender;
 use super::handover::{Heir, Item, WorkerInfo};
 use super::host::Host;
 use super::hosted::{Copies, HostedSession, Placement};
 use super::late::Undoings;
 use super::spread::Spread;
-use super::{Effect, ProcessId, copies, handover, inheritance, leases, remote, stalls, stragglers};
+use super::{Effect, ProcessId, copies, handover, inheritance, leases, places, remote, stalls, stragglers};
 use crate::recovery::Failure;
 use crate::session::{Output, Session};
 
@@ -205,6 +207,7 @@ impl Engine {
     fn remove(&mut self, generation: Generation, now: EntryTime) {
         let Some(hosted) = self.host.sessions.remove(&generation) else { return };
         self.host.attached.suspects.leave(generation);
+        self.host.capacity.forget_session(generation);
         if let Some(deadline) = hosted.deadline {
             self.deadlines.remove(&(deadline, generation));
         }
@@ -236,6 +239,10 @@ impl Engine {
         }
         if matches!(header, FromWorker::Hello { .. }) {
             return self.host.pools.mark_ready(process);
+        }
+        if let FromWorker::Reserved { count } = header {
+            self.host.capacity.lenders.entry(process).and_modify(|lender| lender.receive(count));
+            return;
         }
         if self.host.stalls.accept(process, instance, &header) {
             return;
@@ -305,6 +312,22 @@ impl Engine {
         self.host.attached.check_soon();
     }
 
+    /// Makes each step of a worker that has just attached wait for one of its places.
+    pub fn bound_worker(&mut self, process: ProcessId, max_steps: NonZeroUsize) {
+        self.host.capacity.lenders.insert(process, Lender::new(max_steps.get()));
+    }
+
+    /// Frees the places of `run` frames that the owner has dropped instead of writing them.
+    pub fn refund_places(&mut self, process: ProcessId, count: usize) {
+        self.host.capacity.lenders.entry(process).and_modify(|lender| lender.refund(count));
+    }
+
+    /// The service of each attached worker, with the number of steps that wait for a place in that worker.
+    pub fn waiting_steps(&self) -> impl Iterator<Item = (&Service, usize)> {
+        let workers = self.host.attached.workers.iter();
+        workers.map(|(process, worker)| (&worker.grant.service, self.host.capacity.waiting(*process)))
+    }
+
     /// Moves the instances off an attached worker, and then requests [`Effect::Kill`]. They may use half of the grace period to reach a
     /// checkpoint, which leaves the other half for their last steps.
     pub fn drain_worker(&mut self, process: ProcessId, grace_ms: u64, now: EntryTime) {
@@ -371,7 +394,9 @@ impl Engine {
         let maintenance = loop {
             while let Some(generation) = self.host.dirty.pop_first() {
                 self.advance(generation, &mut outputs, now);
+                places::observe(&mut self.host, generation, now);
             }
+            places::distribute(&mut self.host, now);
             let maintenance = self.host.pools.maintain(now);
             self.host.change_pools(now);
             if self.host.dirty.is_empty() {
@@ -388,6 +413,7 @@ impl Engine {
             .chain(self.host.stalls.next_check(now))
             .chain(leases::next_check(&mut self.host, now))
             .chain(self.host.remnants.deadline())
+            .chain(self.host.capacity.deadline())
             .min();
         (std::mem::take(&mut self.host.effects), next)
     }

@@ -12,6 +12,7 @@ use rekindle_statemachine::ids::{EntryTime, Generation};
 use rekindle_wire::frames::{Frame, InstanceId, Restart, RestartKind, ToWorker};
 
 use super::attached::{Attached, Stage};
+use super::capacity::Capacity;
 use super::hosted::{Copies, HostedSession, PlacedInstance};
 use super::pools::{Change, Group, Pools};
 use super::remnants::Remnants;
@@ -40,6 +41,7 @@ pub(super) struct Host {
     pub(super) last_instance: u64,
     pub(super) pools: Pools,
     pub(super) attached: Attached,
+    pub(super) capacity: Capacity,
     pub(super) stalls: Stalls,
     pub(super) remnants: Remnants,
     /// Sessions that may be able to advance.
@@ -60,6 +62,7 @@ impl Host {
         }
         let deadline = EntryTime(now.0.saturating_add(timeout_ms));
         placed.abort_deadline = Some(deadline);
+        self.capacity.forget_instance(placed.process, id);
         self.abort_deadlines.insert((deadline, id));
         self.write(id, abort, Bytes::new());
     }
@@ -71,6 +74,9 @@ impl Host {
             survivor.write(header, body);
         } else if placed.process != NO_PROCESS {
             self.stalls.watch(placed.process);
+            if let (ToWorker::Run { .. }, Some(lender)) = (&header, self.capacity.lenders.get_mut(&placed.process)) {
+                lender.spend();
+            }
             self.effects.push(Effect::Write(placed.process, Frame { instance, header, body }));
         } else if let Some(hosted) = self.sessions.get_mut(&placed.session) {
             hosted.spread.hold(instance, header, body);
@@ -82,6 +88,7 @@ impl Host {
         let placed = self.instances.remove(&id)?;
         self.pools.remove(id, placed.process);
         self.stalls.forget_instance(id);
+        self.capacity.forget_instance(placed.process, id);
         self.remnants.warned.remove(&id);
         if let Some(deadline) = placed.abort_deadline {
             self.abort_deadlines.remove(&(deadline, id));
@@ -172,16 +179,24 @@ impl Host {
         Some((id, process))
     }
 
-    /// The least loaded of the attached workers that serve an instance. A stalled one is the last choice.
+    /// Whether an attached worker takes new instances of this one's role.
+    pub(super) fn may_run(&self, process: ProcessId, id: InstanceId) -> bool {
+        let Some((worker, placed)) = self.attached.workers.get(&process).zip(self.instances.get(&id)) else {
+            return false;
+        };
+        let Some(hosted) = self.sessions.get(&placed.session) else { return false };
+        matches!(worker.stage, Stage::Serving) && hosted.admits(&worker.grant, placed.role)
+    }
+
+    /// The least loaded of the attached workers that serve an instance. Full and stalled ones are the last choices.
     pub(super) fn attached_worker_for(&self, id: InstanceId) -> Option<ProcessId> {
         let placed = self.instances.get(&id)?;
-        let hosted = self.sessions.get(&placed.session)?;
-        let serving =
-            self.attached.workers.iter().filter(|(_, worker)| {
-                matches!(worker.stage, Stage::Serving) && hosted.admits(&worker.grant, placed.role)
-            });
-        let rank = |process| Some((!self.stalls.is_responsive(process), self.pools.attached_load(process)?, process));
-        serving.filter_map(|(process, _)| rank(*process)).min().map(|(.., process)| process)
+        let serving = self.attached.workers.keys().copied().filter(|process| self.may_run(*process, id));
+        let rank = |process| {
+            let by_places = self.capacity.rank((placed.session, placed.role), process);
+            Some((!self.stalls.is_responsive(process), by_places, self.pools.attached_load(process)?, process))
+        };
+        serving.filter_map(rank).min().map(|(.., process)| process)
     }
 
     fn find_attached_worker(&mut self, id: InstanceId, now: EntryTime) -> Option<ProcessId> {
@@ -201,6 +216,9 @@ impl Host {
         placed.process = process;
         self.attached.waiting.remove(&id);
         self.pools.place_in(id, process);
+        if self.capacity.lenders.contains_key(&process) {
+            self.sessions.get_mut(&placed.session)?.session.require_places(placed.role);
+        }
         Some(process)
     }
 

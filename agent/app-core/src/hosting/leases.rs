@@ -131,7 +131,7 @@ fn blame(host: &mut Host, app: &str, instances: &BTreeSet<InstanceId>) -> BTreeS
         let Some(session) = host.sessions.get(&placed.session).map(|hosted| &hosted.session) else { continue };
         // A role that only waits may not have said so yet, and would never make progress. A step of its session is the likelier cause.
         let is_bystander = in_step.contains(&placed.session) && !session.runs_a_step(placed.role);
-        if is_bystander || session.is_blocked(placed.role) {
+        if is_bystander || session.is_blocked(placed.role) || session.awaits_place(placed.role) {
             continue;
         }
         if host.attached.suspects.is_suspect(placed.session, session, placed.role) {

@@ -1,6 +1,7 @@
 //! Runs the sessions of one agent in worker processes: pools, attached workers, replicated roles, and instances on other agents.
 
 mod attached;
+mod capacity;
 mod copies;
 mod effect;
 mod engine;
@@ -10,6 +11,7 @@ mod hosted;
 mod inheritance;
 mod late;
 mod leases;
+mod places;
 mod pools;
 mod remnants;
 mod remote;

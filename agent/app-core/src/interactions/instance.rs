@@ -15,6 +15,7 @@ use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 use super::claims::Contests;
 use super::matching::Matcher;
 use super::permits::Limited;
+use super::places::Places;
 use super::swaps::Swaps;
 use crate::channels::Receive;
 use crate::journal::{Marks, Outbox};
@@ -30,6 +31,7 @@ pub(crate) struct Instance {
     pub(crate) receives: Vec<Receive>,
     pub(crate) sleeps: Listing<Sleep>,
     pub(crate) steps: Listing<Step>,
+    pub(crate) places: Places,
     pub(crate) contests: Contests,
     pub(crate) matcher: Matcher,
     pub(super) swaps: Swaps,
@@ -342,6 +344,7 @@ impl Instance {
         self.receives.clear();
         self.sleeps.clear();
         self.steps.clear();
+        self.places.wanted = 0;
         self.contests.clear();
         self.matcher.forget_requests();
     }
@@ -360,8 +363,16 @@ impl Instance {
         }
     }
 
-    /// Whether the instance can make no progress until the agent sends it a frame.
+    /// Whether the instance can make no progress until the agent sends it a frame. A step that lacks only a place counts as running.
     pub(crate) fn is_idle(&self) -> bool {
+        self.is_quiet() && self.places.wanted == 0
+    }
+
+    pub(crate) fn only_awaits_places(&self) -> bool {
+        self.is_quiet() && self.places.wanted > 0
+    }
+
+    fn is_quiet(&self) -> bool {
         self.outbox.idle && !self.held && !self.has_stopped() && !self.runs_a_step()
     }
 }

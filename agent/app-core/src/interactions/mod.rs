@@ -12,6 +12,7 @@ mod level6;
 pub(crate) mod matching;
 mod permits;
 mod pipelining;
+mod places;
 pub(crate) mod prompts;
 pub(crate) mod requests;
 pub(crate) mod signals;

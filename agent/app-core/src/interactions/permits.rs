@@ -91,6 +91,11 @@ impl Permits {
         self.unused.is_empty() && step.limited.as_ref().is_some_and(is_full)
     }
 
+    /// Whether [`Permits::acquire`] would succeed.
+    pub(super) fn is_ready(&self, role: RoleId, step: &Step) -> bool {
+        step.limited.is_none() || self.unused.iter().any(|it| it.role == role && it.attempt == step.attempt.key)
+    }
+
     /// Whether a step has the permit that it needs, if any. If not, the permit is requested.
     pub(super) fn acquire(
         &mut self,

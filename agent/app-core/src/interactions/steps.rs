@@ -152,6 +152,11 @@ impl StepLog {
         let may_claim = track.is_exposed || calls.state.leftovers().next().is_some();
         while let Some(at) = instance.steps.next_tagged(StepTag::Waiting, &mut cursor) {
             let step = &instance.steps[at];
+            // A wide fan-out is not scanned again for each place.
+            if !may_claim && instance.places.wanted > 0 && step.limited.is_none() {
+                instance.places.wanted = instance.steps.len() - instance.steps.tagged(StepTag::Granted).count();
+                return;
+            }
             if !may_claim && permits.is_out_of_reach(step, &requests) {
                 continue;
             }
@@ -161,8 +166,11 @@ impl StepLog {
                 continue;
             }
             let role = track.role;
-            let acquire =
-                |step: &mut Step, reporter: &mut Reporter| permits.acquire(role, step, &mut requests, env, reporter);
+            // The permit comes first, so that no place is held by a step that waits.
+            let acquire = |step: &mut Step, reporter: &mut Reporter| {
+                (!permits.is_ready(role, step) || instance.places.take())
+                    && permits.acquire(role, step, &mut requests, env, reporter)
+            };
             let was_called = calls.call(role, step.attempt.step()).is_some_and(Call::stands_for_start);
             instance.has_acted = true;
             let mut step = instance.steps.get_mut(at);

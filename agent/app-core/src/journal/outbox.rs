@@ -50,6 +50,10 @@ impl Outbox {
         self.frames.iter().any(|(_, header, _)| matches!(header, ToWorker::Run { request, .. } if *request == step))
     }
 
+    pub(crate) fn withheld_runs(&self) -> usize {
+        self.frames.iter().filter(|(_, header, _)| matches!(header, ToWorker::Run { .. })).count()
+    }
+
     /// Updates the idle flag. `seen` is the frame count of an `idle` frame, or `None` for any other frame.
     pub(crate) fn set_idle(&mut self, seen: Option<u64>) {
         self.idle = self.frames.is_empty() && seen == Some(self.written);

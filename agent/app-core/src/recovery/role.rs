@@ -181,6 +181,9 @@ impl Role {
     pub(crate) fn start(&mut self, track: &Track, start: ToWorker, input: Bytes) {
         self.replace_instance();
         (self.lifecycle, self.has_run) = (Lifecycle::Running, true);
+        if let ToWorker::Start { recovery, .. } = &start {
+            self.instance.places.recovery.clone_from(recovery);
+        }
         self.instance.retracts_stream = std::mem::take(&mut self.retracts_stream);
         if let Some(Payload { content_type, data }) = track.saved().cloned() {
             self.instance.outbox.write_after(<_>::default(), ToWorker::Restore { content_type }, data);

@@ -10,6 +10,7 @@ mod intake;
 mod launch;
 mod lineage;
 mod output;
+mod places;
 mod relocation;
 mod reshaping;
 mod residence;
@@ -37,6 +38,7 @@ use rekindle_wire::outcomes::LateSuccess;
 
 use self::launch::Identity;
 pub(crate) use self::output::Output;
+pub(crate) use self::places::Demand;
 use self::residence::{Residence, Stage};
 use self::trial::Trial;
 use crate::channels::{Channels, Drain};
@@ -314,6 +316,44 @@ impl Session {
         late::release(held, error, &self.env, &mut self.stores);
     }
 
+    /// Makes each step of the role's instance wait for a place.
+    pub(crate) fn require_places(&mut self, id: RoleId) {
+        if let Some(role) = &mut self.slots[id.index()].role {
+            role.instance.places.are_needed = true;
+        }
+    }
+
+    /// Lets this many steps start, until the next call of [`Session::demand`].
+    pub(crate) fn offer_places(&mut self, id: RoleId, count: usize, now: EntryTime) {
+        self.env.now = now;
+        let Some(role) = &mut self.slots[id.index()].role else { return };
+        role.instance.places.offered = count;
+        if let Some(step) = role.instance.places.deferred.take() {
+            role.instance.places.wanted = 0;
+            self.forward(id, *step, Bytes::new());
+        }
+    }
+
+    pub(crate) fn demand(&mut self, id: RoleId) -> Demand {
+        self.slots[id.index()].role.as_mut().map(places::demand).unwrap_or_default()
+    }
+
+    /// Whether the role has steps, of which none has a place yet.
+    pub(crate) fn awaits_place(&self, id: RoleId) -> bool {
+        !self.runs_a_step(id) && self.slots[id.index()].role.as_ref().is_some_and(|it| it.instance.places.wanted > 0)
+    }
+
+    /// See [`places::cost_of_move`].
+    pub(crate) fn cost_of_move(&self, id: RoleId) -> Option<usize> {
+        places::cost_of_move(&self.slots, id).filter(|_| !self.residence.has_stragglers)
+    }
+
+    pub(crate) fn leave_full_worker(&mut self, id: RoleId, now: EntryTime) {
+        if let Some(role) = &mut self.slots[id.index()].role {
+            places::leave(role, now);
+        }
+    }
+
     /// Whether its running steps are to be told that the session is stopping.
     pub(crate) fn announces_stop(&self) -> bool {
         self.env.has_ledger && self.env.stop.is_some()
@@ -375,6 +415,7 @@ impl Session {
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         let Stores { reporter, calls, .. } = &mut self.stores;
         if role.compensation.is_some() {
+            let Some(header) = role.instance.places.admit(header) else { return };
             if let Some(failure) = compensation::accept(role, track, &self.env, reporter, calls, (header, body)) {
                 self.fail(id, failure);
             }

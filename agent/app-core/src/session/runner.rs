@@ -112,17 +112,22 @@ impl Runner<'_> {
             || self.instance.awaits_provider
             || self.instance.has_stopped()
             || (self.track.was_ended() && self.env.stop.is_none());
+        let has_awaited_places = std::mem::take(&mut self.instance.places.wanted) > 0;
         if self.track.recorded().is_none() && !is_muted {
             if self.instance.evacuation_deadline().is_none() {
                 let Stores { reporter, calls, permits, .. } = &mut *self.stores;
                 self.steps.grant((self.track, self.instance), self.env, reporter, calls, permits, turn);
                 *self.repeats_logs &= !self.instance.runs_a_step();
+                if self.instance.places.wanted == 0 && self.instance.runs_a_step() {
+                    self.instance.places.recovery = None;
+                }
             }
             timers::register(self.track, self.instance, self.env, &mut self.stores.reporter, &self.stores.calls);
             timers::sweep(self.track, self.instance, self.env, &mut self.stores.reporter, &mut self.stores.calls);
             self.check_claims()?;
         }
-        Ok(RunOutcome::Blocked)
+        // The loop above has taken it for busy.
+        if has_awaited_places && self.instance.is_idle() { self.run(turn) } else { Ok(RunOutcome::Blocked) }
     }
 
     fn is_admitted(&mut self) -> Result<bool, Violation> {

@@ -95,6 +95,8 @@ impl Instance {
             ToWorker::Due { stop } => self.due = Some(stop),
             ToWorker::Credit { .. }
             | ToWorker::Undo { .. }
+            | ToWorker::Reserve { .. }
+            | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. }

@@ -27,7 +27,7 @@ impl Bridge {
         Bridge { lane, notices, processes: HashMap::new(), peers: HashMap::new() }
     }
 
-    fn runs_trials(&self) -> bool {
+    pub(in crate::apps) fn runs_trials(&self) -> bool {
         self.lane > 0
     }
 
@@ -44,6 +44,9 @@ impl Bridge {
         let Some(&process) = self.processes.get(&id) else {
             if let Change::Granted(peer, grant) = change {
                 let process = engine.attach_worker(grant);
+                if let Some(max_steps) = peer.max_steps.filter(|_| !self.runs_trials()) {
+                    engine.bound_worker(process, max_steps);
+                }
                 self.processes.insert(id, process);
                 self.peers.insert(process, peer);
             }

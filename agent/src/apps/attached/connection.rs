@@ -3,6 +3,7 @@
 //! Invariant: the lease ends here no earlier than on the worker, which counts from when it sent its request.
 
 use std::convert::Infallible;
+use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +38,9 @@ pub(in crate::apps) async fn serve(
 ) {
     let (frames, outgoing) = mpsc::unbounded_channel();
     let opened = Attach::read(&mut socket, info.is_uncertified).await.and_then(|attach| {
+        let max_steps = attach.max_steps;
         let claim = claim(attach, &roster, &guard)?;
-        Connection::new(roster, claim, frames)
+        Connection::new(roster, claim, max_steps, frames)
     });
     let mut connection = match opened {
         Ok(connection) => connection,
@@ -101,11 +103,13 @@ impl Connection {
     fn new(
         roster: Arc<Roster>,
         claim: WorkerClaim,
+        max_steps: Option<NonZeroUsize>,
         frames: mpsc::UnboundedSender<Vec<Frame<ToWorker>>>,
     ) -> Result<Self, Close> {
         let secret = format!("{:032x}", rand::random::<u128>());
         let standing = watch::Sender::new(Standing::Pending);
-        let peer = Arc::new(Peer { name: claim.name.clone(), secret, frames, standing, ended: <_>::default() });
+        let peer =
+            Arc::new(Peer { name: claim.name.clone(), max_steps, secret, frames, standing, ended: <_>::default() });
         let id = roster.add(Arc::clone(&peer), claim)?;
         Ok(Connection { id, peer, roster, lease: Duration::ZERO, lease_ends: Instant::now(), is_draining: false })
     }
@@ -142,7 +146,9 @@ impl Connection {
         tracing::info!(worker = self.peer.name, "a worker has attached");
         let (input, output) = tokio::io::split(socket);
         let (renewed, renewals) = watch::channel(0);
-        let mut writing = pin!(Writer::new(output, &self.peer.secret, lease_ms).run(outgoing, renewals));
+        let mut writing = pin!(
+            Writer::new(output, &self.peer.secret, lease_ms, self.peer.max_steps.is_some()).run(outgoing, renewals)
+        );
         let (close, is_writing) = tokio::select! {
             biased;
             Err(close) = self.read(input, renewed) => (close, true),
@@ -201,6 +207,10 @@ impl Connection {
                 Incoming::Instance(frame) => frames.push(frame),
                 Incoming::Log { level, text } => {
                     let header = FromWorker::Log { level, text, undone: None };
+                    frames.push(Frame { instance: InstanceId(0), header, body: Bytes::new() });
+                }
+                Incoming::Reserved { count } => {
+                    let header = FromWorker::Reserved { count };
                     frames.push(Frame { instance: InstanceId(0), header, body: Bytes::new() });
                 }
                 Incoming::Renew { number } => {

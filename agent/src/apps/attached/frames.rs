@@ -25,6 +25,9 @@ pub(super) enum Incoming {
     Renew {
         number: u64,
     },
+    Reserved {
+        count: usize,
+    },
     Drain {
         grace_ms: u64,
     },
@@ -42,7 +45,7 @@ pub(super) enum Incoming {
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Outgoing<'a> {
-    Attached { connection: &'a str, lease_ms: u64 },
+    Attached { connection: &'a str, lease_ms: u64, reserves: bool },
     Renewed { number: u64 },
 }
 
@@ -72,8 +75,8 @@ pub(super) struct Writer<W> {
 }
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
-    pub(super) fn new(socket: W, connection: &str, lease_ms: u64) -> Self {
-        let buffer = BytesMut::from(&encode(&Outgoing::Attached { connection, lease_ms })[..]);
+    pub(super) fn new(socket: W, connection: &str, lease_ms: u64, reserves: bool) -> Self {
+        let buffer = BytesMut::from(&encode(&Outgoing::Attached { connection, lease_ms, reserves })[..]);
         Writer { socket, buffer, timeout: if lease_ms == 0 { Duration::MAX } else { WRITE_TIMEOUT } }
     }
 

@@ -3,6 +3,7 @@
 //! The engine of real sessions and those of trials share the connections. Each has a *lane*: the high bits of its instance ids.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rekindle_keeper::messages::since_boot;
@@ -27,6 +28,7 @@ const TRIAL_LANES: u64 = (1 << 13) - 1;
 /// A handle on one connection.
 pub(super) struct Peer {
     pub(super) name: String,
+    pub(super) max_steps: Option<NonZeroUsize>,
     /// Only the worker knows it, so no other can confirm the end of its instances.
     pub(super) secret: String,
     /// Holds only instance starts and replies. A worker that does not read them is disconnected.

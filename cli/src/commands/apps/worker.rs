@@ -30,6 +30,7 @@ pub(crate) fn run(args: &Worker, global: &Global, output: &Output) -> Result<Exi
     command.args(args.version.iter().map(|version| format!("--version={version}")));
     command.args(args.role.iter().map(|role| format!("--role={role}")));
     command.arg(format!("--grace={}ms", args.grace.as_millis()));
+    command.args(args.max_steps.map(|count| format!("--max-steps={count}")));
     command.envs(args.health.map(|address| ("REKINDLE_HEALTH", address.to_string())));
     global.export(command.as_std_mut());
     if global.has_default_endpoints {

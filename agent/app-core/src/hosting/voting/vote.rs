@@ -145,6 +145,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Unread { .. }
         | FromWorker::Memo { .. }
         | FromWorker::Drawn(_)
+        | FromWorker::Reserved { .. }
         | FromWorker::Straggling { .. }
         | FromWorker::Unfinished { .. }
         | FromWorker::Repeating { .. }
@@ -177,6 +178,8 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Due { .. }
         | ToWorker::Credit { .. }
         | ToWorker::Undo { .. }
+        | ToWorker::Reserve { .. }
+        | ToWorker::Unreserve { .. }
         | ToWorker::Stopping { .. }
         | ToWorker::Reclaim { .. }
         | ToWorker::Recorded { .. }

@@ -334,6 +334,8 @@ impl Instance {
             }
             ToWorker::Credit { .. }
             | ToWorker::Undo { .. }
+            | ToWorker::Reserve { .. }
+            | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. } => {}

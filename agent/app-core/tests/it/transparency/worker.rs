@@ -128,6 +128,8 @@ impl Instance {
             ToWorker::Due { .. }
             | ToWorker::Credit { .. }
             | ToWorker::Undo { .. }
+            | ToWorker::Reserve { .. }
+            | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. } => {}
