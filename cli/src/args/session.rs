@@ -183,6 +183,9 @@ pub(crate) enum Session {
         /// For an app session: changed requests take their recorded outcomes. A stranded session first moves to the latest revision
         #[arg(long, conflicts_with = "rollback")]
         accept_changes: bool,
+        /// For an app session: you have undone this call, so an equal one runs again. Give its name, or its `ROLE:ID` from the pause
+        #[arg(long, value_name = "CALL", conflicts_with_all = ["rollback", "accept_changes", "SessionFilter", "all"])]
+        undone: Vec<String>,
         /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER", conflicts_with_all = ["SessionFilter", "all"])]
         generation: Option<u64>,

@@ -14,7 +14,7 @@ mod signals;
 mod timeline;
 
 use self::context::{ApplyContext, unfinished};
-use self::lifecycle::{control, reshaping, revisions, schedules, scheduling, starting};
+use self::lifecycle::{control, reshaping, revisions, schedules, scheduling, starting, undone};
 use self::placement::{bindings, relocation};
 use self::recovery::rewind;
 use crate::apps::model::{AppCommand, AppEffect};
@@ -44,6 +44,7 @@ impl ApplyContext<'_> {
             AppCommand::Signal(signal) => signals::signal(self, signal),
             AppCommand::Send { id, delivery } => signals::send(self, id, delivery),
             AppCommand::Callback { id, name, payload } => signals::call_back(self, id, name, payload),
+            AppCommand::ResumeUndone { id, undone } => undone::resume(self, id, undone),
             AppCommand::Control { id, action, reason } => control::control(self, id, *action, reason),
             AppCommand::Reshape { id, revision, network } => {
                 let generation = unfinished(self, id)?.generation;

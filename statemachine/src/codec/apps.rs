@@ -130,6 +130,7 @@ impl AppCommand {
         let needs_matching = match self {
             AppCommand::Restore(restore) => restore.saved.uses_matching(),
             AppCommand::Report(report) => report.records.iter().any(Record::uses_matching),
+            AppCommand::ResumeUndone { .. } => true,
             command => matches!(command, AppCommand::Control { action: Action::ResumeWithChanges, .. }),
         };
         if needs_matching {
@@ -224,6 +225,7 @@ impl Record {
         match &**change {
             Change::Call { call, .. } => call.uses_matching(),
             Change::Ledger(Decision::Claim { call, .. }) => call.uses_matching(),
+            Change::Ledger(Decision::Draw { .. } | Decision::StopRoles(_) | Decision::Skip { .. }) => true,
             change => matches!(change, Change::Ledger(Decision::Replay { .. } | Decision::Assess { .. })),
         }
     }

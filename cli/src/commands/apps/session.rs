@@ -194,7 +194,7 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
             output.value(&sent, |_| text::signalled(role.as_deref(), label, buffered))?;
         }
         Session::Query { role, .. } => signals::query(client, id, role.as_deref(), output).await?,
-        Session::Resume { from, role, generation, rollback, accept_changes, .. } => {
+        Session::Resume { from, role, generation, rollback, accept_changes, undone, .. } => {
             let from_stable = *from == ResumeFrom::Stable;
             refuse(&[("--from", from_stable), ("--role", role.is_some()), ("--generation", generation.is_some())])?;
             let (action, rollback) = (AppAction::Resume.into(), *rollback);
@@ -204,6 +204,7 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
                     action,
                     rollback,
                     accept_changes: *accept_changes,
+                    undone: undone.clone(),
                     ..Default::default()
                 })
                 .await?;

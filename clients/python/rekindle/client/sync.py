@@ -310,16 +310,18 @@ class Handle(Generic[Result]):
         """Stops running the session until `resume`."""
         self._control("PAUSE", reason)
 
-    def resume(self, *, rollback: bool = False, accept_changes: bool = False) -> None:
+    def resume(self, *, rollback: bool = False, accept_changes: bool = False, undone: str | Iterable[str] = ()) -> None:
         """Continues a paused session.
 
         With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
         With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
-        latest revision.
+        latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
+        an equal call then runs again.
         """
         request = messages.control(self.id, "RESUME")
         request.rollback = rollback
         request.accept_changes = accept_changes
+        request.undone.extend([undone] if isinstance(undone, str) else undone)
         _call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     def rewind(

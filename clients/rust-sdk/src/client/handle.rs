@@ -124,6 +124,13 @@ impl Handle {
         self.act(AppAction::Resume, v1::AppControlRequest { rollback: true, ..Default::default() }).await
     }
 
+    /// Like [`resume`](Self::resume), after you have undone these calls yourself. Give each by its name, or as the pause shows it.
+    /// An equal call then runs again.
+    pub async fn resume_with_undone(&self, calls: &[&str]) -> Result<(), Error> {
+        let undone = calls.iter().map(|call| (*call).to_owned()).collect();
+        self.act(AppAction::Resume, v1::AppControlRequest { undone, ..Default::default() }).await
+    }
+
     /// Like [`resume`](Self::resume), but changed requests take their recorded outcomes. A stranded session first moves to the
     /// latest revision.
     pub async fn resume_with_changes(&self) -> Result<(), Error> {

@@ -159,6 +159,7 @@ export const MESSAGES = {
     rollback: [100, "bool"],
     force: [160, "bool"],
     acceptChanges: [161, "bool"],
+    undone: [162, "string", "repeated"],
   },
   AppControlReply: {
     unchecked: [1, "string"],

@@ -241,10 +241,11 @@ export class Handle<Result = unknown> {
 
   /**
    * Continues a paused session. With `rollback`, a role whose replay differs keeps what it now does. With `acceptChanges`,
-   * changed requests take their recorded outcomes, and a stranded session first moves to the latest revision.
+   * changed requests take their recorded outcomes, and a stranded session first moves to the latest revision. `undone` has
+   * the calls that you have undone yourself, each by its name or as the pause shows it; an equal call then runs again.
    */
-  async resume({ rollback, acceptChanges }: { rollback?: boolean; acceptChanges?: boolean } = {}): Promise<void> {
-    await this.#control("resume", { rollback, acceptChanges });
+  async resume({ rollback, acceptChanges, undone }: { rollback?: boolean; acceptChanges?: boolean; undone?: string[] } = {}): Promise<void> {
+    await this.#control("resume", { rollback, acceptChanges, undone });
   }
 
   /**

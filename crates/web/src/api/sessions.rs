@@ -232,6 +232,8 @@ pub(super) struct Control {
     rollback: bool,
     #[serde(default)]
     accept_changes: bool,
+    #[serde(default)]
+    undone: Vec<String>,
     sizes: Option<BTreeMap<String, u32>>,
 }
 
@@ -253,8 +255,9 @@ pub(super) async fn control(
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
     let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
-    let accept_changes = control.accept_changes;
-    let request = v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force, accept_changes };
+    let (accept_changes, undone) = (control.accept_changes, control.undone);
+    let request =
+        v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force, accept_changes, undone };
     let reply = client.control_app_session(request).await?;
     Ok(with_findings(no_content(), &reply.unchecked, &reply.warning))
 }

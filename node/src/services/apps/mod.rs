@@ -325,7 +325,13 @@ impl v1::applications_server::Applications for AppsService {
             return Ok(Response::new(v1::AppControlReply::default()));
         }
         let (id, upgrades) = (SessionId(request.id), action == v1::AppAction::Upgrade);
-        let command = if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
+        let command = if !request.undone.is_empty() {
+            if action != v1::AppAction::Resume || request.rollback || request.accept_changes {
+                let text = "`undone` applies only to `resume`, without `accept_changes` or `rollback`";
+                return Err(RequestError::invalid(text).into());
+            }
+            AppCommand::ResumeUndone { id, undone: request.undone }
+        } else if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
             sizes::reshape(&self.cluster, id, &request.sizes, upgrades).await?
         } else if request.accept_changes && action == v1::AppAction::Resume {
             if request.rollback {

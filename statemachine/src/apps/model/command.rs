@@ -83,6 +83,11 @@ pub enum AppCommand {
     Rebind(#[serde(with = "crate::encoding::named")] Box<Rebind>),
     /// From the leader: replaces what is known about the versions of this app.
     Rollout(String, #[serde(with = "crate::encoding::named")] Box<Rollout>),
+    /// From clients: resumes a session, in which no request claims these leftovers any more.
+    ResumeUndone {
+        id: SessionId,
+        undone: Vec<String>,
+    },
 }
 
 impl AppCommand {
@@ -95,7 +100,10 @@ impl AppCommand {
             AppCommand::Signal(signal) => Some(&signal.id),
             AppCommand::Rewind(request) => Some(&request.id),
             AppCommand::Relocate(request) => Some(&request.id),
-            AppCommand::Control { id, .. } | AppCommand::Reshape { id, .. } | AppCommand::Send { id, .. } => Some(id),
+            AppCommand::Control { id, .. }
+            | AppCommand::ResumeUndone { id, .. }
+            | AppCommand::Reshape { id, .. }
+            | AppCommand::Send { id, .. } => Some(id),
             AppCommand::Schedule(control) => match &control.action {
                 ScheduleAction::Start { id, .. } => Some(id),
                 ScheduleAction::Pause | ScheduleAction::Resume => None,

@@ -16,4 +16,5 @@ pub(crate) mod schedules;
 pub(crate) mod scheduling;
 pub(crate) mod starting;
 pub(crate) mod succession;
+pub(crate) mod undone;
 pub(crate) mod validation;

@@ -117,6 +117,7 @@ impl Rollbacks {
         }
         self.list_undone(id);
         if let Some(leftover) = self.leftover_mut(id) {
+            leftover.call.is_reported = true;
             leftover.standing = Standing::Undoing;
         }
         self.follow_undoing().iter().chain([id]).filter_map(|id| self.withdraw(id)).collect()

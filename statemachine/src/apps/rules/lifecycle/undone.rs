@@ -1,0 +1,64 @@
+//! Resumes a session whose operator has undone some of its leftovers.
+
+use rekindle_protocol::network::Network;
+
+use super::control::control;
+use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::interactions::ledger::{Class, LeftoverId, Standing};
+use crate::apps::model::{Action, AppSession, Consent, limits, truncated};
+use crate::apps::rules::context::{ApplyContext, unfinished};
+use crate::apps::rules::flow::remnants;
+use crate::apps::rules::recovery::withdrawals;
+use crate::ids::SessionId;
+use crate::printable::excerpt;
+use crate::reply::{AppReply, Refusal};
+
+pub(crate) fn resume(context: &mut ApplyContext<'_>, id: &SessionId, undone: &[String]) -> Result<AppReply, Refusal> {
+    let session = unfinished(context, id)?;
+    // An agent that still has the session could let a request claim them.
+    if session.lifecycle.pause.is_none() || session.host().is_some() {
+        return Err(Refusal::NotPaused(id.clone()));
+    }
+    remnants::check_vacated(context, session)?;
+    let network = session.network(context.state.spec_of(session));
+    let leftovers = undone.iter().map(|name| find(session, network, name)).collect::<Result<Vec<_>, _>>()?;
+    let now = context.now;
+    context.change(session.generation, |session, _, _| {
+        for id in &leftovers {
+            let Some(call) = session.rollbacks_mut().leftover(id).map(|it| it.call.describe()) else { continue };
+            session.log_line(id.0, "info", format!("an operator has undone {call}"), now);
+            let withdrawn = session.rollbacks_mut().note_undone(id);
+            withdrawals::withdraw(session, withdrawn);
+        }
+    })?;
+    control(context, id, Action::Resume, "")
+}
+
+/// The leftover with this name, or with this `ROLE:ID`.
+fn find(session: &AppSession, network: &Network, name: &str) -> Result<LeftoverId, Refusal> {
+    let is_shown = |it: &Displaced| {
+        it.class() == Class::Irreversible && (it.consent == Consent::Asked || it.standing == Standing::Orphaned)
+    };
+    let shown = || session.rollbacks.iter().flat_map(|it| it.leftovers()).filter(|(.., it)| is_shown(it));
+    let address = |role, id: &String| format!("{}:{id}", network.role_name(role));
+    let mut named = shown().filter(|(role, id, it)| it.call.listed_name() == name || address(*role, id) == name);
+    let problem = match (named.next(), named.next()) {
+        (Some((.., it)), None) if it.call.is_child && it.child_status.is_none() && it.is_owed() => {
+            let text =
+                format!("{} may still be running\nhint: resume without it, which cancels it", it.call.describe());
+            return Err(Refusal::Invalid(text));
+        }
+        (Some((role, id, _)), None) => return Ok((role, id.clone())),
+        (Some(_), Some(_)) => "several calls",
+        (None, _) => "no call",
+    };
+    let choices: Vec<String> = shown()
+        .take(limits::SUMMARY_ENTRIES)
+        .map(|(role, id, it)| format!("`{}` for {}", address(role, id), it.call.describe()))
+        .collect();
+    let hint = if choices.is_empty() { "resume without it".to_owned() } else { format!("use {}", choices.join(", ")) };
+    let name = excerpt(name, limits::NAME_BYTES);
+    Err(Refusal::Invalid(truncated(format!(
+        "`{name}` names {problem} that a rollback has left in place\nhint: {hint}"
+    ))))
+}
