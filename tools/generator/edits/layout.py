@@ -11,10 +11,11 @@ SET_MEMBERS = ("ann", "bob", "cy", "dee")
 
 
 class Settings(NamedTuple):
-    """The options of an app. `on_change` is None for release 0.4.0, which lacks it."""
+    """The options of an app. `on_change` and `takeover` are None for release 0.4.0, which lacks them."""
 
     on_change: str | None
     claim_timeout: str
+    takeover: str | None = None
 
 
 def indent(lines: list[str]) -> list[str]:

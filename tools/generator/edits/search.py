@@ -22,6 +22,7 @@ from .sessions import Session
 
 _ROTATIONS = {"--hosting": list(HOSTS), "--on-change": ["report", "pause"], "--build": ["plain", "minified"]}
 _CONTEXT_LINES = 1000
+_TAKEOVER = "15s"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -69,7 +70,7 @@ def _setup(options: argparse.Namespace, binary: Path, number: int) -> Setup:
     """With the default flags, twelve consecutive batches have all combinations."""
     hosting = options.hosting[number % len(options.hosting)]
     on_change = None if options.basic else options.on_change[number % len(options.on_change)]
-    settings = Settings(on_change, options.claim_timeout)
+    settings = Settings(on_change, options.claim_timeout, None if options.basic else _TAKEOVER)
     build = options.build[number // 2 % len(options.build)]
     return Setup(binary, options.python_sdk.absolute(), options.timeout, options.language, hosting, settings, build)
 

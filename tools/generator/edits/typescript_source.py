@@ -38,6 +38,7 @@ def module(sources: list[Source], settings: Settings) -> str:
     names = ", ".join(model.name for model, _ in errors)
     options = f'onChange: "{settings.on_change}", errors: {{ {names} }}' if settings.on_change else f"errors: [{names}]"
     options += f', claimTimeout: "{settings.claim_timeout}"'
+    options += f', takeover: "{settings.takeover}"' if settings.takeover else ""
     app = f'export const app = new App("{APP}", {{ evictAfter: 50, maxRestarts: 2, processes: 1, {options} }});\n'
     return _IMPORTS + classes + app + _SHARED + "".join(map(program, sources))
 
