@@ -87,6 +87,8 @@ pub(crate) struct Ledger {
     nondeterministic: bool,
     /// Set from feature level 8 on.
     matching: Option<Matching>,
+    /// Identifies the session in `late`.
+    pub(crate) reference: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -336,6 +338,7 @@ pub(crate) enum FromAgent {
     Cancel {
         reason: String,
     },
+    Undo(UndoOrder),
     Stopping {
         instance: u64,
     },
@@ -408,6 +411,13 @@ pub(crate) enum ToAgent {
         request: u64,
         outcome: Outcome,
         error: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        failure: Option<Facts>,
+    },
+    Late(Box<LateSuccess>),
+    Undid {
+        id: u64,
+        error: Option<String>,
     },
     Sleep {
         request: u64,
@@ -471,13 +481,9 @@ pub(crate) enum ToAgent {
     Log {
         level: String,
         text: String,
-        /// Replaces `Undone` below feature level 7.
+        /// The key of a step whose late success is compensated. Only below feature level 8.
         #[serde(skip_serializing_if = "Option::is_none")]
         undone: Option<String>,
-    },
-    /// The late success of this step is compensated.
-    Undone {
-        key: String,
     },
     Drawn {
         number: u64,
@@ -504,6 +510,56 @@ pub(crate) enum ToAgent {
     },
     Cancelled,
     Aborted,
+}
+
+/// How an attempt has ended without a result. The agent concludes from it whether the step has failed or is in doubt.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Facts {
+    pub(crate) cause: Cause,
+    pub(crate) lookup: Option<Lookup>,
+    pub(crate) retry: bool,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cause {
+    Raised,
+    Terminal,
+    Unsure,
+    TimedOut,
+    Unstorable,
+    Interrupted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Lookup {
+    Unused,
+    Failed,
+    Empty,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct LateSuccess {
+    pub(crate) id: u64,
+    pub(crate) reference: u64,
+    pub(crate) role: String,
+    pub(crate) key: String,
+    pub(crate) name: String,
+    pub(crate) attempt: u32,
+    pub(crate) origin: Option<String>,
+    pub(crate) execution: String,
+    pub(crate) idempotent: bool,
+    pub(crate) has_lookup: bool,
+    pub(crate) abandoned: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct UndoOrder {
+    pub(crate) id: u64,
+    /// Absent if the worker has to forget the success.
+    pub(crate) after_ms: Option<u64>,
+    pub(crate) execution: String,
 }
 
 /// A header with the keys that many types share.

@@ -79,6 +79,7 @@ impl Host {
             return;
         }
         match frame.kind {
+            FromAgent::Undo(order) => crate::instance::late::direct(order),
             FromAgent::Restore => routes.pasts.entry(id).or_default().checkpoint = Some(frame.payload),
             FromAgent::Adopt(step) => routes.pasts.entry(id).or_default().adopted.push((step, frame.payload)),
             FromAgent::Start(start) => {

@@ -10,6 +10,7 @@ pub(crate) mod compensations;
 mod credit;
 pub(crate) mod functions;
 pub(crate) mod inbox;
+pub(crate) mod late;
 pub(crate) mod ledger;
 pub(crate) mod lineage;
 pub(crate) mod mailbox;
@@ -57,7 +58,7 @@ tokio::task_local! {
 }
 
 pub(crate) struct Instance {
-    pub(crate) start: Start,
+    pub(crate) start: Arc<Start>,
     pub(crate) port: Port,
     pub(crate) registry: Arc<Registry>,
     /// Shared by the attempts that have timed out and may yet have to be compensated. A restart waits for them.
@@ -144,7 +145,15 @@ impl Instance {
         };
         let is_extended = start.ledger.as_ref().is_some_and(|ledger| ledger.extended);
         let threads = Arc::new(Threads::new(is_extended.then(|| port.clone())));
-        Instance { start, port, registry, threads, is_extended, stragglers: Arc::default(), state: Mutex::new(state) }
+        Instance {
+            start: Arc::new(start),
+            port,
+            registry,
+            threads,
+            is_extended,
+            stragglers: Arc::default(),
+            state: Mutex::new(state),
+        }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -332,6 +341,7 @@ impl Instance {
             | FromAgent::Start(_)
             | FromAgent::Abort { .. }
             | FromAgent::Stopping { .. }
+            | FromAgent::Undo(_)
             | FromAgent::Unknown => {}
         }
         None

@@ -1,5 +1,6 @@
 //! Workflows without a protocol. ../../README.md describes each.
 
+mod doubts;
 mod edits;
 #[expect(dead_code, reason = "other apps use the rest")]
 mod job;
@@ -26,7 +27,7 @@ async fn main() -> ExitCode {
             counter,
             RoleSettings::default().checkpoint_every(1),
         ));
-    edits::declare(keys::declare(ledger::declare(app))).run().await
+    edits::declare(keys::declare(ledger::declare(doubts::declare(app)))).run().await
 }
 
 async fn crash_once(marker: PathBuf) -> Result {

@@ -14,8 +14,9 @@ use tokio::time::timeout;
 use super::cancellation::{GivesUp, Threads};
 use super::compensations::Undo;
 use super::functions::{Action, Returned};
+use super::{late, progress};
 use crate::error::{BoxError, Error, ErrorKind, Result, is_marked, is_terminal, summary};
-use crate::frames::{LedgerCall, Outcome, Port, ToAgent};
+use crate::frames::{Cause, Facts, LateSuccess, LedgerCall, Lookup, Outcome, Port, Start, ToAgent};
 use crate::panics;
 use crate::payload::{Encode, Payload};
 use crate::retry::Retry;
@@ -105,17 +106,23 @@ pub(crate) struct Attempt {
     /// Succeeds if the role will never get the outcome, and fails once it has.
     pub(crate) abandoned: Shared<oneshot::Receiver<()>>,
     pub(crate) stragglers: Arc<RwLock<()>>,
-    pub(crate) undo_keys: UndoKeys,
+    pub(crate) identity: Identity,
     pub(crate) threads: Arc<Threads>,
     pub(crate) is_given_up: Arc<AtomicBool>,
 }
 
-/// The idempotency keys for the compensation of a success that the role does not get.
-#[derive(Clone, Default)]
-pub(crate) struct UndoKeys {
-    /// That of an ordinary compensation, which follows if the agent has recorded the outcome.
-    pub(crate) after_round: String,
-    pub(crate) after_timeout: String,
+/// What the idempotency keys of a step and of its late compensation derive from.
+#[derive(Clone)]
+pub(crate) struct Identity {
+    pub(crate) start: Arc<Start>,
+    pub(crate) origin: Option<String>,
+    pub(crate) execution: String,
+}
+
+impl Identity {
+    pub(crate) fn derive(&self, key: &str, execution: &str) -> String {
+        progress::step_uuid(&self.start, key, execution)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -151,29 +158,32 @@ impl Attempt {
         let this = Arc::new(self);
         let _gives_up = GivesUp(Arc::clone(&this.is_given_up));
         let mut success = None;
-        let (outcome, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
-            (Outcome::Unknown, Some(this.plan.unknown_outcome().to_string()), Payload::default())
+        let interrupted = Some(Facts { cause: Cause::Interrupted, lookup: None, retry: false });
+        let (failure, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
+            (interrupted, Some(this.plan.unknown_outcome().to_string()), Payload::default())
         } else {
             tokio::select! {
                 biased;
                 returned = CURRENT.scope(Arc::clone(&this), this.perform()) => match returned {
                     Ok(result) => {
                         success = Some(result.clone());
-                        (Outcome::Ok, None, Payload { content_type: result.content_type + &this.undo_description, ..result })
+                        (None, None, Payload { content_type: result.content_type + &this.undo_description, ..result })
                     }
-                    Err((outcome, failure)) => {
-                        (outcome, Some(failure.message.clone()), failure.encode().unwrap_or_default())
+                    Err((facts, failure)) => {
+                        (Some(facts), Some(failure.message.clone()), failure.encode().unwrap_or_default())
                     }
                 },
-                reason = this.interruption() => (Outcome::Unknown, Some(reason), Payload::default()),
+                reason = this.interruption() => (interrupted, Some(reason), Payload::default()),
                 () = this.abandonment() => return,
             }
         };
-        this.port.write_with(ToAgent::Complete { request: this.request, outcome, error }, payload);
-        if let Some(result) = success.filter(|_| this.plan.options.undo.is_some())
+        let outcome = failure.map_or(Outcome::Ok, |facts| this.released_outcome(facts));
+        this.port.write_with(ToAgent::Complete { request: this.request, outcome, error, failure }, payload);
+        if let Some(result) =
+            success.filter(|_| this.plan.options.undo.is_some() && this.plan.options.settles.is_none())
             && this.abandoned.clone().await.is_ok()
         {
-            this.undo(result, "round", &this.undo_keys.after_round).await;
+            this.succeed_late(result, true).await;
         }
     }
 
@@ -196,16 +206,17 @@ impl Attempt {
         format!("step `{}` was interrupted because the session is stopping", self.plan.name)
     }
 
-    async fn perform(self: &Arc<Self>) -> Result<Payload, (Outcome, Failure)> {
+    async fn perform(self: &Arc<Self>) -> Result<Payload, (Facts, Failure)> {
         let Plan { action, options, .. } = &*self.plan;
         if options.settles.is_some() {
             return self.settle().await;
         }
-        if let Some(lookup) = options.unknown.as_ref().filter(|_| self.beginning == Beginning::InDoubt) {
-            match self.call(lookup, true).await {
+        let mut lookup = options.unknown.as_ref().map(|_| Lookup::Unused);
+        if let Some(function) = options.unknown.as_ref().filter(|_| self.beginning == Beginning::InDoubt) {
+            match self.call(function, true).await {
                 Ok(result) => return Ok(result),
-                Err(Miss::Error(error)) if is_marked(&*error, ErrorKind::NotExecuted) => {}
-                Err(miss) => return Err((Outcome::Unknown, self.failure(miss, true).await)),
+                Err(Miss::Error(error)) if is_marked(&*error, ErrorKind::NotExecuted) => lookup = Some(Lookup::Empty),
+                Err(miss) => return Err(self.conclude(miss, Some(Lookup::Failed)).await),
             }
         }
         let miss = match self.beginning {
@@ -218,24 +229,41 @@ impl Attempt {
         if matches!(miss, Miss::Timeout { .. }) && options.limit.is_some() {
             self.threads.report_where(|request| *request == self.request);
         }
-        // After a timeout the effect may have happened, so a retry asks the lookup first.
-        let is_in_doubt = matches!(miss, Miss::Timeout { .. }) && options.unknown.is_some() && !options.idempotent;
-        Err((if is_in_doubt { Outcome::Unknown } else { Outcome::Error }, self.failure(miss, false).await))
+        Err(self.conclude(miss, lookup).await)
     }
 
-    /// Reports an error only if the interrupted attempt has certainly had no effect.
-    async fn settle(self: &Arc<Self>) -> Result<Payload, (Outcome, Failure)> {
-        let is_lookup = !self.plan.options.idempotent;
+    async fn settle(self: &Arc<Self>) -> Result<Payload, (Facts, Failure)> {
         let miss = match self.call(&self.plan.action, true).await {
             Ok(result) => return Ok(result),
             Err(miss) => miss,
         };
-        let had_no_effect = match &miss {
-            Miss::Error(error) if is_lookup => is_marked(&**error, ErrorKind::NotExecuted),
-            Miss::Error(error) => is_terminal(&**error),
-            Miss::Unsaved(_) | Miss::Timeout { .. } => false,
+        let is_empty = matches!(&miss, Miss::Error(error) if is_marked(&**error, ErrorKind::NotExecuted));
+        let lookup = if is_empty { Lookup::Empty } else { Lookup::Failed };
+        Err(self.conclude(miss, (!self.plan.options.idempotent).then_some(lookup)).await)
+    }
+
+    async fn conclude(&self, miss: Miss, lookup: Option<Lookup>) -> (Facts, Failure) {
+        let cause = match &miss {
+            Miss::Error(error) if is_marked(&**error, ErrorKind::OutcomeUnknown) => Cause::Unsure,
+            Miss::Error(error) if is_terminal(&**error) => Cause::Terminal,
+            Miss::Error(_) => Cause::Raised,
+            Miss::Unsaved(_) => Cause::Unstorable,
+            Miss::Timeout { .. } => Cause::TimedOut,
         };
-        Err((if had_no_effect { Outcome::Error } else { Outcome::Unknown }, self.failure(miss, false).await))
+        let failure = self.failure(miss, lookup == Some(Lookup::Failed)).await;
+        (Facts { cause, lookup, retry: failure.retry }, failure)
+    }
+
+    /// The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`.
+    fn released_outcome(&self, facts: Facts) -> Outcome {
+        let options = &self.plan.options;
+        let is_unknown = match (facts.cause, facts.lookup) {
+            (Cause::Interrupted, _) | (_, Some(Lookup::Failed)) => true,
+            (Cause::Terminal, _) => false,
+            (_, lookup) if options.settles.is_some() => lookup.is_none(),
+            (cause, lookup) => matches!(cause, Cause::TimedOut) && lookup.is_some() && !options.idempotent,
+        };
+        if is_unknown { Outcome::Unknown } else { Outcome::Error }
     }
 
     async fn call(self: &Arc<Self>, action: &Action, ignores_late_success: bool) -> Result<Payload, Miss> {
@@ -280,32 +308,61 @@ impl Attempt {
 
     async fn undo_late_success(self: Arc<Self>, mut task: Owned) {
         let Ok(Ok(Ok(result))) = (&mut task.0).await else { return };
-        self.undo(result, "timeout", &self.undo_keys.after_timeout).await;
+        self.succeed_late(result, false).await;
     }
 
-    /// Compensates a success that came after the end of its `limit`.
-    async fn undo(&self, result: Payload, limit: &str, idempotency_key: &str) {
-        let Some(undo) = &self.plan.options.undo else {
-            return self.warn(&format!("still ran after its {limit}, and has succeeded; its effect stays"));
+    /// Handles a success that came after the end of its round if it is `abandoned`, and otherwise after its timeout.
+    async fn succeed_late(&self, result: Payload, abandoned: bool) {
+        let Plan { key, name, options, .. } = &*self.plan;
+        let Identity { start, origin, execution } = &self.identity;
+        let text = format!("still ran after its {}, and has succeeded", if abandoned { "round" } else { "timeout" });
+        if options.undo.is_none() {
+            return self.warn(&format!("{text}; its effect stays"));
+        }
+        self.warn(&text);
+        let Some(reference) = start.ledger.as_ref().and_then(|ledger| ledger.reference) else {
+            return self.undo_alone(result, abandoned).await;
         };
-        self.warn(&format!("still ran after its {limit}, and has succeeded; it is compensated now"));
-        let identity = Arc::new(Attempt {
-            idempotency_key: idempotency_key.to_owned(),
+        let success = LateSuccess {
+            id: late::next_id(),
+            reference,
+            role: start.role.clone(),
+            key: key.clone(),
+            name: name.clone(),
+            attempt: self.number,
+            origin: origin.clone(),
+            execution: execution.clone(),
+            idempotent: options.idempotent,
+            has_lookup: options.unknown.is_some(),
+            abandoned,
+        };
+        let described =
+            Payload { content_type: result.content_type.clone() + &self.undo_description, ..result.clone() };
+        late::report(&self.port, success, described, |execution| self.undo(result.clone(), "", execution)).await;
+    }
+
+    /// Below feature level 8, the agent only learns that the step needs a new idempotency key.
+    async fn undo_alone(&self, result: Payload, abandoned: bool) {
+        let suffix = if abandoned { "" } else { "/late" };
+        if let Some(error) = self.undo(result, suffix, self.identity.execution.clone()).await {
+            return self.warn(&format!("could not be compensated: {error}"));
+        }
+        let text = format!("step `{}` was compensated", self.plan.name);
+        self.port.write(ToAgent::Log { level: "info".to_owned(), text, undone: Some(self.plan.key.clone()) });
+    }
+
+    /// Returns the error of the compensation.
+    async fn undo(&self, result: Payload, suffix: &str, execution: String) -> Option<String> {
+        let undo = self.plan.options.undo.as_ref()?;
+        let key = self.identity.origin.as_ref().unwrap_or(&self.plan.key);
+        let attempt = Arc::new(Attempt {
+            idempotency_key: self.identity.derive(&format!("undo/{key}{suffix}"), &execution),
             is_given_up: Arc::default(),
             threads: Arc::new(Threads::new(None)),
             ..self.clone()
         });
-        match CURRENT.scope(identity, panics::catch(async move { (undo.function)(result).await })).await {
-            Ok(()) => {
-                let mut undone = Some(self.plan.key.clone());
-                if let Some(key) = undone.take_if(|_| self.plan.options.ledger.is_some()) {
-                    self.port.write(ToAgent::Undone { key });
-                }
-                let text = format!("step `{}` was compensated", self.plan.name);
-                self.port.write(ToAgent::Log { level: "info".to_owned(), text, undone });
-            }
-            Err(error) => self.warn(&format!("could not be compensated after its {limit}: {}", summary(&*error))),
-        }
+        let outcome = CURRENT.scope(attempt, panics::catch(async move { (undo.function)(result).await })).await;
+        outcome.err().map(|error| summary(&*error))
     }
 
     fn warn(&self, what: &str) {

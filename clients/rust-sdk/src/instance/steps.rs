@@ -10,10 +10,10 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use tokio::sync::Notify;
 
-use super::attempt::{Attempt, Beginning, Failure, Plan, UndoKeys};
+use super::Instance;
+use super::attempt::{Attempt, Beginning, Failure, Identity, Plan};
 use super::compensations::{Compensation, Completed, take_undo};
 use super::requests::Requests;
-use super::{Instance, progress};
 use crate::error::Error;
 use crate::frames::{CallInfo, Outcome, Run, ToAgent, UndoMode};
 use crate::payload::{Payload, milliseconds};
@@ -75,17 +75,8 @@ impl Steps {
         let Run { request, unknown: interrupted, timed_out, reruns, execution, key, .. } = run;
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
-        let derive = |prefix: &str, suffix: &str| {
-            let key = format!("{prefix}{}{suffix}", key.as_ref().unwrap_or(&step.plan.key));
-            progress::step_uuid(&instance.start, &key, &execution)
-        };
-        let idempotency_key = derive("", "");
-        let undo_keys = step
-            .plan
-            .options
-            .undo
-            .as_ref()
-            .map(|_| UndoKeys { after_round: derive("undo/", ""), after_timeout: derive("undo/", "/late") });
+        let identity = Identity { start: Arc::clone(&instance.start), origin: key, execution };
+        let idempotency_key = identity.derive(identity.origin.as_ref().unwrap_or(&step.plan.key), &identity.execution);
         let (abandon, abandoned) = oneshot::channel();
         step.abandon = Some(abandon);
         let (plan, port) = (Arc::clone(&step.plan), instance.port.clone());
@@ -113,7 +104,7 @@ impl Steps {
             idempotency_key,
             beginning,
             undo_description,
-            undo_keys: undo_keys.unwrap_or_default(),
+            identity,
             role_failed,
             threads: Arc::clone(&instance.threads),
             is_given_up: Arc::default(),

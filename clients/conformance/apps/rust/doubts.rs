@@ -1,0 +1,96 @@
+//! Steps that act and do not succeed. ../../README.md describes the scripts.
+
+use std::collections::BTreeMap;
+use std::future::{Ready, ready};
+use std::time::Duration;
+
+use rekindle_sdk::{App, Context, Error, ErrorKind, Result, Retry, RoleSettings, Step, idempotency_key};
+
+use crate::job::Job;
+
+/// JSON has no form for an entry of the map.
+type Receipt = (Job, String, BTreeMap<(u8, u8), u8>);
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) fn declare(app: App) -> App {
+    let workflow = |name: &str, settings| App::without_protocol(name).role_with(name, play, settings);
+    app.step("act", act)
+        .step("search", search)
+        .compensation("revoke", revoke)
+        .add_workflow(workflow("doubting", RoleSettings::default().checkpoint_every(1)))
+        .add_workflow(workflow("wavering", RoleSettings::default().nondeterministic()))
+}
+
+fn run_number(job: &Job, name: &str) -> Result<usize> {
+    job.record(&format!("{name} {}", idempotency_key()?))?;
+    Ok((0..100).find(|number| job.first_time(&format!("{name}-{number}"))).ok_or("too many runs")?)
+}
+
+async fn act((job, word): (Job, String)) -> Result<Receipt> {
+    let (name, endings) = word.split_once(':').unwrap_or((&word, ""));
+    let ending = endings.split(',').nth(run_number(&job, name)?);
+    match ending {
+        Some("raise") => return Err("reset".into()),
+        Some("refuse") => return Err(Error::terminal("refused").into()),
+        Some("hang") => job.clone().wait_for("finish").await?,
+        Some("late") => tokio::task::block_in_place(|| {
+            while !job.directory.join("caught").exists() {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }),
+        _ => {}
+    }
+    Ok((job, name.to_owned(), (ending == Some("object")).then_some(((0, 0), 0)).into_iter().collect()))
+}
+
+fn revoke((job, name, _): Receipt) -> Ready<Result> {
+    ready(run_number(&job, &format!("undo-{name}")).and_then(|number| {
+        if job.crash == "kill" {
+            job.crash_point("undo")?;
+        }
+        if Some(number as u64) < job.value[2].as_u64() { Err("reset".into()) } else { Ok(()) }
+    }))
+}
+
+fn search((job, word): (Job, String)) -> Ready<Result<Receipt>> {
+    let found = run_number(&job, "find").map(|_| (job, "order".to_owned(), BTreeMap::new()));
+    ready(if word.contains("lost") { Err(Error::not_executed().into()) } else { found })
+}
+
+fn step(ctx: &Context, job: &Job, word: &str) -> Step<Receipt> {
+    let name = word.split_once(':').map_or(word, |(name, _)| name);
+    let step = ctx.step_with(name, act, (job.clone(), word.to_owned()));
+    let soon = Retry::default().attempts(2).initial(Duration::from_millis(10));
+    let never = Retry::default().initial(Duration::from_hours(1)).max(Duration::from_hours(1));
+    match name {
+        "debit" => step.idempotent(),
+        "post" => step.idempotent().timeout(TIMEOUT),
+        "lock" => step.idempotent().compensate(revoke),
+        "hold" => step.idempotent().compensate(revoke).timeout(TIMEOUT),
+        "order" => step.lookup(search).compensate(revoke).timeout(TIMEOUT),
+        "insist" => step.idempotent().compensate(revoke).timeout(TIMEOUT).retry(soon),
+        "linger" => step.idempotent().compensate(revoke).retry(never),
+        _ => step.retry(never),
+    }
+}
+
+async fn play(ctx: Context, job: Job) -> Result {
+    let script: Vec<String> = match ctx.restored()? {
+        Some(script) => script,
+        None => serde_json::from_value(job.value[usize::from(!job.first_time("started"))].clone())?,
+    };
+    for (at, word) in script.iter().enumerate() {
+        match word.as_str() {
+            "crash" => job.crash_point("role")?,
+            "save" => ctx.checkpoint(&script[at..]).await?,
+            "fail" => return Err(Error::terminal("failed").into()),
+            _ => match step(&ctx, &job, word).await {
+                Err(error) if error.kind() == ErrorKind::Cancelled => return Err(error.into()),
+                Err(_) => _ = job.first_time("caught"),
+                Ok(_) => {}
+            },
+        }
+    }
+    Ok(())
+}
