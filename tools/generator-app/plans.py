@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import inspect
 import os
+import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from calls import TIMEOUT, Call, halt, undo
 from world import Op, World
 
 import rekindle
@@ -17,102 +18,21 @@ from rekindle import Context
 
 # Release 0.3.0 has neither these options nor read-only steps.
 _HAS_LEDGER = "on_orphan" in inspect.signature(rekindle.App).parameters
-_LATE_DELAY = 0.5
-_RELEASE_POLL_INTERVAL = 0.05
+_FAILURES: dict[type[Exception], str] = {
+    rekindle.OutcomeUnknown: "unknown",
+    rekindle.StepTimeout: "timeout",
+    rekindle.PayloadError: "unstorable",
+    rekindle.TerminalError: "error",
+    ConnectionError: "error",
+}
 _MODES: dict[str, dict[str, Any]] = {
     "replay": {},
     "replay-pipelined": {"commit": "pipelined"},
     "patient": {"claim_timeout": "1h"},
     "report": {"claim_timeout": "200ms"},
     "pause": {"claim_timeout": "200ms", "on_orphan": "pause"},
+    "divergent": {"claim_timeout": "200ms"},
 }
-
-
-async def _crash_once(world: World, id: int) -> None:
-    if world.is_among_first(1, "crash", id):
-        life = world.request_kill(asyncio.get_running_loop())
-        try:
-            await asyncio.Event().wait()
-        except asyncio.CancelledError:
-            if life.fault != "cut":
-                raise
-            # Like a request that is already on its way, the step continues after the worker has reconnected.
-            delay = asyncio.ensure_future(asyncio.sleep(_LATE_DELAY))
-            while not delay.done():
-                with contextlib.suppress(asyncio.CancelledError):
-                    await asyncio.shield(delay)
-            world.note("late step", id)
-
-
-async def _halt(world: World, id: int, moment: str) -> None:
-    """Waits for the kill of the agent or, at `seen`, until the agent can commit nothing more."""
-    marker = f"{world.path}.struck"
-    if os.path.exists(marker):
-        return
-    world.note("halt", id)
-    try:
-        if moment != "seen":
-            await asyncio.get_running_loop().create_future()
-        while not os.path.exists(marker):
-            await asyncio.sleep(_RELEASE_POLL_INTERVAL)
-    finally:
-        world.note("leave", id)
-
-
-@dataclass(frozen=True)
-class Call:
-    """A request to the external system. Its methods are the functions of steps."""
-
-    request: str
-    world: World
-    id: int
-    crash: str | None
-    halt: str | None
-    is_traced: bool
-    is_read: bool
-
-    async def buy(self) -> str:
-        """Has an effect."""
-        return await self._perform("buy")
-
-    async def sell(self) -> str:
-        """Has another effect with the same arguments."""
-        return await self._perform("sell")
-
-    async def look_up(self) -> str:
-        """Finds an effect by its idempotency key."""
-        if self.is_traced:
-            self.world.note("lookup", self.id)
-        for receipt in self.world.values("effect", self.id):
-            if receipt.endswith(rekindle.idempotency_key()):
-                return str(receipt)
-        raise rekindle.NotExecuted
-
-    async def _perform(self, function: str) -> str:
-        receipt = f"{self.request}|{function}|{rekindle.idempotency_key()}"
-        if self.is_traced and self.is_read:
-            receipt += f"-{os.getpid()}"
-        await self._reach("before")
-        self.world.note("effect", self.id, receipt)
-        await self._reach("after")
-        await self._reach("seen")
-        return receipt
-
-    async def undo(self, receipt: str) -> None:
-        """Compensates an effect."""
-        self.world.note("undo", self.id, receipt)
-        await self._reach("undo")
-
-    async def _reach(self, moment: str) -> None:
-        if self.crash == moment:
-            await _crash_once(self.world, self.id)
-        if self.halt == moment:
-            await _halt(self.world, self.id, moment)
-
-
-async def undo(receipt: str, call: Call) -> None:
-    """The compensation of a step that has its call as an argument."""
-    await call.undo(receipt)
 
 
 @dataclass
@@ -130,15 +50,16 @@ class Task:
             values.append(await self._run(action))
             # A child has a copy of its parent's action.
             if action.get("halt") == "done" and not self.world.session:
-                await _halt(self.world, action["id"], "done")
+                await halt(self.world, action["id"], "done")
         return values
 
     async def _run(self, action: Op) -> Any:
         ctx, world, id = self.ctx, self.world, action["id"]
         subject = f"{id}|{action['argument']}"
+        timeout = action.get("timeout_ms", 0) / 1000 or None
         match action["kind"]:
             case "step" | "read":
-                return await self._step(action, "")
+                return await self._step(action, ctx.uuid().urn if action.get("drawn") else "")
             case "child":
                 job = {"path": world.path, "action": action | {"kind": "step"}, "basis": self._basis_of(action)}
                 return await ctx.call("generated-python.errand", job, key=action["name"])
@@ -147,7 +68,10 @@ class Task:
                 return [await self._step(action, callback.url), await callback]
             case "question":
                 world.note("wait", id)
-                return await ctx.signal("answer", about=subject)
+                return await ctx.signal("answer", about=subject, timeout=timeout)
+            case "expiry":
+                world.note("expiry", id)
+                return await ctx.signal("silence", timeout=timeout)
             case "approval":
                 await ctx.publish(subject)
                 world.note("wait", id)
@@ -163,15 +87,30 @@ class Task:
             case "gather":
                 return await asyncio.gather(*(replace(self).run_all(branch) for branch in action["branches"]))
             case "exchange":
-                await ctx.send("helper[*]", "work", [action["branches"][0], self.basis])
+                await ctx.send("helper[*]", "work", [action["branches"][0], self.basis, id, action.get("detour", [])])
                 own = await replace(self).run_all(action["branches"][1])
                 return [(await ctx.gather("helper"))[0].payload, own]
+            case "pool":
+                items = [[branch, self.basis, id, []] for branch in action["branches"]]
+                return [reply.payload for reply in await ctx.dispatch("helper", items)]
+            case "try":
+                return await self._try(id, *action["branches"])
             case "raise" if world.is_among_first(1, "raise", id):
                 raise RuntimeError("a planned failure")
         return None
 
     def _basis_of(self, action: Op) -> str:
         return self.basis if action.get("dependent") else ""
+
+    async def _try(self, id: int, body: list[Op], cleanup: list[Op]) -> list[Any]:
+        self.world.note("try", id)
+        try:
+            values = await replace(self).run_all(body)
+        finally:
+            if not isinstance(sys.exc_info()[1], rekindle.Aborted | GeneratorExit):
+                self.world.note("finally", id)
+            cleaned = await replace(self).run_all(cleanup)
+        return [values, cleaned]
 
     async def _race(self, durations: list[int]) -> int:
         tasks = [asyncio.ensure_future(self.ctx.sleep(ms / 1000) if ms else self.ctx.signal("never")) for ms in durations]
@@ -186,7 +125,9 @@ class Task:
         id, recovery, is_bound = action["id"], action["recovery"], action.get("bound")
         request = f"{id}|{action['argument']}|{self._basis_of(action)}|{url}"
         is_read = action["kind"] == "read"
-        call = Call(request, self.world, id, action.get("crash"), action.get("halt"), "traced" in action, is_read)
+        trouble, retries = action.get("trouble"), action.get("retries", 0)
+        script = trouble, action.get("troubles", 0), retries, action.get("undo_errors", 0)
+        call = Call(request, self.world, id, action.get("crash"), action.get("halt"), "traced" in action, is_read, *script)
         owner = call if is_bound else Call
         function: Callable[..., Awaitable[str]] = getattr(owner, action["function"])
         arguments = [] if is_bound else [call]
@@ -195,16 +136,22 @@ class Task:
             options["unknown"] = owner.look_up
         if action.get("reversible"):
             options["compensate"] = call.undo if is_bound else undo
+        if retries:
+            options["retry"] = rekindle.Retry(attempts=retries + 1, initial=action.get("backoff_ms", 0) / 1000, factor=1)
+        if trouble in ("hang", "late"):
+            options["timeout"] = TIMEOUT
+        if action.get("limited"):
+            options |= {"limit": "slot", "limit_key": os.path.basename(self.world.path)}
         try:
             if is_read and _HAS_LEDGER:
-                receipt: str = await rekindle.step(name=action["name"], readonly=True)(function)(*arguments)
+                receipt: str = await rekindle.step(name=action["name"], readonly=True, **options)(function)(*arguments)
             else:
                 receipt = await self.ctx.step(action["name"], function, *arguments, **options)
-        except rekindle.OutcomeUnknown:
-            self.world.note("unknown", id, f"{call.request}|{action['function']}|")
-            return "unknown"
-        if call.is_traced:
-            self.world.note("seen", id)
+        except tuple(_FAILURES) as error:
+            failure = _FAILURES[type(error)]
+            self.world.note(failure, id, f"{request}|{action['function']}|")
+            return failure
+        self.world.note("seen", id, receipt)
         self.basis = receipt.rpartition("|")[2]
         return receipt
 
@@ -219,25 +166,33 @@ async def lead(ctx: Context, job: dict[str, Any]) -> list[Any]:
         if round["saves"] != "nothing":
             await ctx.checkpoint([values, choice])
         variant = min(choice or world.noise(len(values)), len(round["variants"])) - 1
+        world.note("variant", len(values), variant)
         values = [*values, [variant, await Task(ctx, world).run_all(round["variants"][variant])]]
         choice = 0
     if plan["ending"] == "fail" and not world.values("fork", 0):
+        world.note("ending", 0, values)
         raise rekindle.TerminalError("the planned ending")
-    if plan["shape"] == "pair":
+    if plan["shape"] in ("pair", "duo"):
         await ctx.send("helper[*]", "stop")
     return list(values)
 
 
 async def assist(ctx: Context, job: dict[str, Any]) -> None:
-    """The first member runs the actions that it receives."""
+    """Runs the actions that it receives. Outside a pool, only the first member does."""
     world = World(job["path"], "", "helper")
     while True:
         await ctx.checkpoint()
         message = await ctx.receive("main")
         if message.label == "stop":
             return
-        actions, basis = message.payload
-        await ctx.send("main", "done", await Task(ctx, world, basis).run_all(actions if ctx.index == 1 else []))
+        actions, basis, id, detour = message.payload
+        task = Task(ctx, world, basis)
+        if ctx.index != 1 and job["plan"]["shape"] != "pool":
+            actions = []
+        elif detour and world.is_among_first(1, "detour", id):
+            await task.run_all(detour)
+            raise RuntimeError("a planned failure")
+        await ctx.send("main", "done", await task.run_all(actions))
 
 
 async def errand(ctx: Context, job: dict[str, Any]) -> Any:
@@ -251,7 +206,11 @@ def add_workflows(app: rekindle.App) -> None:
     for mode, settings in _MODES.items():
         options: dict[str, Any] = {"max_restarts": 1000, "processes": 1, "abort_timeout": "5s"}
         options |= settings if _HAS_LEDGER else {}
-        app.workflow(f"solo-{mode}", deterministic=mode.startswith("replay"), **options)(lead)
-        pair = app.add_protocol(f"pair-{mode}", "pair.scr", **options)
-        pair.role("main", deterministic=mode.startswith("replay"))(lead)
-        pair.role("helper", count=1)(assist)
+        main: dict[str, Any] = {"deterministic": mode.startswith("replay")}
+        if mode == "divergent":
+            main = {"on_divergence": "rollback"}
+        app.workflow(f"solo-{mode}", **main, **options)(lead)
+        for shape, protocol, count in (("pair", "pair.scr", 1), ("duo", "pair.scr", 1), ("pool", "pool.scr", 2)):
+            workflow = app.add_protocol(f"{shape}-{mode}", protocol, **options)
+            workflow.role("main", **main)(lead)
+            workflow.role("helper", count=count, deterministic=shape != "duo")(assist)

@@ -1,8 +1,9 @@
 /** Runs the oracle's plans with the TypeScript SDK, as `plans.py` does with the Python SDK. */
 
-import { type App, type Context, NotExecuted, OutcomeUnknown, TerminalError, idempotencyKey, step } from "rekindle";
+import { type App, type Context, OutcomeUnknown, PayloadError, StepTimeout, TerminalError } from "rekindle";
 
-import { type World, isAmongFirst, noise, note, requestKill, values } from "./world.js";
+import { reverse, steps } from "./calls.js";
+import { Refused, type World, isAmongFirst, noise, note, values } from "./world.js";
 
 /** An action has only the fields of its kind. */
 interface Action {
@@ -17,6 +18,15 @@ interface Action {
   crash?: string;
   durations: number[];
   branches: [Action[], Action[]];
+  trouble?: string;
+  troubles?: number;
+  retries?: number;
+  backoff_ms?: number;
+  undo_errors?: number;
+  drawn?: boolean;
+  limited?: boolean;
+  timeout_ms?: number;
+  detour?: Action[];
 }
 
 interface Job {
@@ -28,18 +38,6 @@ interface Errand {
   path: string;
   action: Action;
   basis: string;
-}
-
-interface Call {
-  request: string;
-  world: World;
-  id: number;
-  crash: string | null;
-}
-
-interface Done {
-  call: Call;
-  receipt: string;
 }
 
 interface Task {
@@ -54,63 +52,62 @@ const MODES = {
   patient: { claimTimeout: "1h" },
   report: { claimTimeout: 200 },
   pause: { claimTimeout: 200, onOrphan: "pause" },
+  divergent: { claimTimeout: 200 },
 } as const;
 
-async function crashOnce({ world, id, crash }: Call, place: string): Promise<void> {
-  if (crash !== place || !isAmongFirst(world, 1, "crash", id)) return;
-  requestKill(world);
-  await new Promise(() => undefined);
-}
+const SHAPES = [
+  ["pair", "pair.scr", 1],
+  ["duo", "pair.scr", 1],
+  ["pool", "pool.scr", 2],
+] as const;
 
-async function perform(call: Call, verb: string): Promise<Done> {
-  const receipt = [call.request, verb, idempotencyKey()].join("|");
-  await crashOnce(call, "before");
-  note(call.world, "effect", call.id, receipt);
-  await crashOnce(call, "after");
-  return { call, receipt };
-}
+const FAILURES = [
+  [OutcomeUnknown, "unknown"],
+  [StepTimeout, "timeout"],
+  [PayloadError, "unstorable"],
+  [TerminalError, "error"],
+  [Refused, "error"],
+] as const;
 
-function lookUp(call: Call): Done {
-  const receipt = (values(call.world, "effect", call.id) as string[]).find((it) => it.split("|")[5] === idempotencyKey());
-  if (receipt === undefined) throw new NotExecuted();
-  return { call, receipt };
-}
-
-async function reverse({ call, receipt }: Done): Promise<void> {
-  note(call.world, "undo", call.id, receipt);
-  await crashOnce(call, "undo");
-}
-
-/** A rollback finds only the steps that are declared while the app loads, so each combination is. */
-const steps = new Map<string, (call: Call) => Promise<Done>>();
-const verbs = { buy: (call: Call) => perform(call, "buy"), sell: (call: Call) => perform(call, "sell") };
-const classes = { read: { readonly: true }, reversible: { compensate: reverse }, irreversible: {} };
-const recoveries = { idempotent: { idempotent: true }, lookup: { lookup: lookUp }, none: {} };
-for (const [verb, act] of Object.entries(verbs)) {
-  for (const [kind, ofClass] of Object.entries(classes)) {
-    for (const [recovery, ofRecovery] of Object.entries(recoveries)) {
-      for (const name of ["a", "b"]) {
-        steps.set([name, verb, kind, recovery].join(), step(name, act, { ...ofClass, ...ofRecovery }));
-      }
-    }
-  }
+function aspectsOf({ kind, reversible, recovery, retries, backoff_ms, trouble, limited }: Action): unknown[] {
+  return [
+    kind === "read" ? "read" : reversible ? "reversible" : "irreversible",
+    recovery,
+    retries ? (backoff_ms ?? 0) : "once",
+    trouble === "hang" || trouble === "late" ? "timed" : "untimed",
+    limited ? "limited" : "free",
+  ];
 }
 
 async function runStep(task: Task, action: Action, url: string): Promise<string> {
-  const { id, argument, dependent, reversible, crash = null } = action;
+  const { id, argument, dependent, crash = null, trouble = null, troubles = 0, retries = 0 } = action;
   const request = [id, argument, dependent ? task.basis : "", url].join("|");
-  const kind = action.kind === "read" ? "read" : reversible ? "reversible" : "irreversible";
-  const declared = steps.get([action.name, action.function, kind, action.recovery].join());
+  const declared = steps.get([action.name, action.function, ...aspectsOf(action)].join());
   if (declared === undefined) throw new TerminalError(`step ${id} is not declared`);
   try {
-    const { receipt } = await declared({ request, world: task.world, id, crash });
+    const undoErrors = action.undo_errors ?? 0;
+    const { receipt } = await declared({ request, world: task.world, id, crash, trouble, troubles, retries, undoErrors });
+    note(task.world, "seen", id, receipt);
     task.basis = receipt.slice(receipt.lastIndexOf("|") + 1);
     return receipt;
   } catch (error) {
-    if (!(error instanceof OutcomeUnknown)) throw error;
-    note(task.world, "unknown", id, `${request}|${action.function}|`);
-    return "unknown";
+    const failure = FAILURES.find(([type]) => error instanceof type)?.[1];
+    if (failure === undefined) throw error;
+    note(task.world, failure, id, `${request}|${action.function}|`);
+    return failure;
   }
+}
+
+async function runWithCleanup(task: Task, { id, branches: [body, cleanup] }: Action): Promise<unknown[]> {
+  const results = [];
+  note(task.world, "try", id);
+  try {
+    results.push(await runAll({ ...task }, body));
+  } finally {
+    note(task.world, "finally", id);
+    results.push(await runAll({ ...task }, cleanup));
+  }
+  return results;
 }
 
 async function race(ctx: Context, durations: number[]): Promise<number> {
@@ -136,7 +133,10 @@ async function run(task: Task, action: Action): Promise<unknown> {
     }
     case "question":
       note(world, "wait", action.id);
-      return ctx.signal("answer", { about: subject });
+      return ctx.signal("answer", { about: subject, timeout: action.timeout_ms });
+    case "expiry":
+      note(world, "expiry", action.id);
+      return ctx.signal("silence", { timeout: action.timeout_ms });
     case "approval":
       await ctx.publish(subject);
       note(world, "wait", action.id);
@@ -153,15 +153,21 @@ async function run(task: Task, action: Action): Promise<unknown> {
     case "gather":
       return Promise.all(action.branches.map((branch) => runAll({ ...task }, branch)));
     case "exchange": {
-      await ctx.send("helper[*]", "work", [action.branches[0], basis]);
+      await ctx.send("helper[*]", "work", [action.branches[0], basis, action.id, action.detour ?? []]);
       const own = await runAll({ ...task }, action.branches[1]);
       return [(await ctx.gather("helper"))[0]?.payload, own];
     }
+    case "pool": {
+      const items = action.branches.map((branch) => [branch, basis, action.id, []]);
+      return (await ctx.dispatch("helper", items)).map((reply) => reply.payload);
+    }
+    case "try":
+      return runWithCleanup(task, action);
     case "raise":
       if (isAmongFirst(world, 1, "raise", action.id)) throw new Error("a planned failure");
       return null;
     default:
-      return runStep(task, action, "");
+      return runStep(task, action, action.drawn ? `urn:uuid:${ctx.uuid()}` : "");
   }
 }
 
@@ -178,22 +184,31 @@ async function lead(ctx: Context, { path, plan }: Job): Promise<unknown[]> {
     if (saves === "choice") choice ||= noise(world, results.length);
     if (saves !== "nothing") await ctx.checkpoint([results, choice]);
     const variant = Math.min(choice || noise(world, results.length), variants.length) - 1;
+    note(world, "variant", results.length, variant);
     results = [...results, [variant, await runAll({ ctx, world, basis: "" }, variants[variant] ?? [])]];
     choice = 0;
   }
-  if (plan.ending === "fail" && values(world, "fork", 0).length === 0) throw new TerminalError("the planned ending");
-  if (plan.shape === "pair") await ctx.send("helper[*]", "stop");
+  if (plan.ending === "fail" && values(world, "fork", 0).length === 0) {
+    note(world, "ending", 0, results);
+    throw new TerminalError("the planned ending");
+  }
+  if (plan.shape === "pair" || plan.shape === "duo") await ctx.send("helper[*]", "stop");
   return results;
 }
 
-async function assist(ctx: Context, { path }: Job): Promise<void> {
+async function assist(ctx: Context, { path, plan }: Job): Promise<void> {
   const world = { path, session: "", role: "helper" };
   for (;;) {
     await ctx.checkpoint();
-    const { label, payload } = await ctx.receive<[Action[], string]>("main");
+    const { label, payload } = await ctx.receive<[Action[], string, number, Action[]]>("main");
     if (label === "stop") return;
-    const [actions, basis] = payload;
-    await ctx.send("main", "done", await runAll({ ctx, world, basis }, ctx.index === 1 ? actions : []));
+    const [actions, basis, id, detour] = payload;
+    const isActive = ctx.index === 1 || plan.shape === "pool";
+    if (isActive && detour.length > 0 && isAmongFirst(world, 1, "detour", id)) {
+      await runAll({ ctx, world, basis }, detour);
+      throw new Error("a planned failure");
+    }
+    await ctx.send("main", "done", await runAll({ ctx, world, basis }, isActive ? actions : []));
   }
 }
 
@@ -204,11 +219,14 @@ function errand(ctx: Context, { path, action, basis }: Errand): Promise<string> 
 export function addWorkflows(app: App): void {
   const common = { maxRestarts: 1000, processes: 1, abortTimeout: 5000 };
   app.compensation("reverse", reverse);
+  app.limit("crowd", { concurrent: 20 });
   app.workflow("errand", errand, common);
   for (const [mode, settings] of Object.entries(MODES)) {
-    const deterministic = mode.startsWith("replay");
-    app.workflow(`solo-${mode}`, lead, { ...common, ...settings, deterministic });
-    const pair = app.addProtocol(`pair-${mode}`, { protocol: "pair.scr", ...common, ...settings });
-    pair.role("main", lead, { deterministic }).role("helper", assist, { count: 1 });
+    const main = mode === "divergent" ? { onDivergence: "rollback" as const } : { deterministic: mode.startsWith("replay") };
+    app.workflow(`solo-${mode}`, lead, { ...common, ...settings, ...main });
+    for (const [shape, protocol, count] of SHAPES) {
+      const workflow = app.addProtocol(`${shape}-${mode}`, { protocol, ...common, ...settings });
+      workflow.role("main", lead, main).role("helper", assist, { count, deterministic: shape !== "duo" });
+    }
   }
 }

@@ -25,10 +25,13 @@ from . import interpreters, programs
 from .driver import Run
 from .edits import search
 from .kills import FAULTS, Killer
-from .oracle import plans, points
+from .oracle import points
 from .oracle.blackouts import Blackouts
 from .oracle.client import Trial
+from .oracle.coverage import Coverage
 from .oracle.outages import Outages
+from .oracle.plans.complications import complicate
+from .oracle.plans.outlines import outline
 from .oracle.sweeps import LOSSES, Sweep
 
 _PROGRESS_INTERVAL = 30
@@ -44,14 +47,15 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--programs", type=int, default=1000, help="how many consecutive seeds to run")
     parser.add_argument("--seeds", type=int, nargs="+", help="run these seeds in turn instead, until `--programs` have run")
     parser.add_argument("--seconds", type=float, default=math.inf, help="start no program after this time")
-    parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 100 plans, 10 sweeps or 2 batches)")
+    parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 10 sweeps or 2 batches)")
     parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
     parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
+    parser.add_argument("--every-pair", action="store_true", help="fail unless each feature of plans has met each fault")
     parser.add_argument("--nodes", type=int, default=3, help="the size of the oracle's cluster")
     parser.add_argument("--timeout", type=float, default=300, help="seconds after which a program counts as hanging")
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
-    parser.add_argument("--basic", action="store_true", help="use only the features of release 0.2.0, or with --edits of 0.4.0")
+    parser.add_argument("--basic", action="store_true", help="use only what release 0.2.0 has; with --oracle 0.3.0, with --edits 0.4.0")
     parser.add_argument("--attached", action="store_true", help="run the Python interpreter as an attached worker")
     parser.add_argument("--lease", type=int, choices=range(2, 21), default=6, metavar="SECONDS", help="of that worker")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="what the oracle does to that worker")
@@ -63,13 +67,15 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
         search.check_arguments(parser, options)
     if options.attached and options.language != "python":
         parser.error("--attached needs --language python")
+    if options.every_pair and not options.oracle:
+        parser.error("--every-pair needs --oracle")
     if options.every_point:
         if not options.oracle or options.attached or options.language != "python":
             parser.error("--every-point needs --oracle and --language python, and excludes --attached")
         options.seeds = options.seeds or list(itertools.islice(points.pipelined_seeds(options.seed), options.programs))
-        if others := [seed for seed in options.seeds if not plans.generate(seed).is_pipelined]:
+        if others := [seed for seed in options.seeds if not outline(seed).is_pipelined]:
             parser.error(f"--every-point needs pipelined plans, which the seeds {others} do not give")
-        options.concurrency = options.concurrency or 10
+        options.concurrency, options.basic = options.concurrency or 10, True
     return options
 
 
@@ -106,7 +112,7 @@ async def _search(
 
     async with rekindle.AsyncClient(endpoints, timeout=options.timeout) as client:
         kills = asyncio.create_task((blackouts or killer).run())
-        lanes = asyncio.gather(*(lane(client) for _ in range(options.concurrency or (100 if options.oracle else 400))))
+        lanes = asyncio.gather(*(lane(client) for _ in range(options.concurrency or 400)))
         while (await asyncio.wait([lanes], timeout=_PROGRESS_INTERVAL))[1]:
             print(progress(), flush=True)
             if kills.done():
@@ -140,9 +146,6 @@ def _run_programs(options: argparse.Namespace, binary: Path, app: Path, director
     else:
         with interpreters.serve(binary, app, directory, sdk) as endpoints:
             has_passed = asyncio.run(_search(options, endpoints, killer, prepare))
-    times = os.times()
-    client, children = times.user + times.system, times.children_user + times.children_system
-    print(f"CPU: {client:.0f} s for the clients and the model, {children:.0f} s for the cluster and its workers")
     return has_passed
 
 
@@ -151,17 +154,20 @@ def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: 
     logging.getLogger("rekindle").setLevel(logging.ERROR)
     sdk, lease = options.python_sdk.absolute(), options.lease if options.attached else None
     with interpreters.serve_killable(binary, app, directory, sdk, options.nodes, lease) as (cluster, deploy):
-        killer = Killer(directory, max_wait=20, faults=options.faults if options.attached else [])
-        outages = Outages(cluster, deploy, killer)
+        killer = Killer(directory, max_wait=60, faults=options.faults if options.attached else [])
+        outages, coverage = Outages(cluster, deploy, killer), Coverage()
         blackouts = Blackouts(cluster, killer) if options.every_point else None
 
         def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Trial | Sweep:
-            trial, plan = functools.partial(Trial, client, outages), plans.generate(seed)
+            trial = functools.partial(Trial, client, outages, coverage)
+            plan = outline(seed) if options.basic else complicate(outline(seed))
             return Sweep(trial, blackouts, plan, path) if blackouts else trial(plan, path)
 
         has_passed = asyncio.run(_search(options, cluster.endpoints, killer, prepare, blackouts))
     _print_counts(Counter({"agent kills": blackouts.count}) if blackouts else outages.counts)
-    return has_passed
+    if not options.basic:
+        print(coverage.table())
+    return has_passed and not (options.every_pair and coverage.missing())
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -173,6 +179,9 @@ def main(arguments: list[str] | None = None) -> int:
         has_passed = search.run(options, binary, directory)
     else:
         has_passed = (_run_plans if options.oracle else _run_programs)(options, binary, app, directory)
+        times = os.times()
+        client, children = times.user + times.system, times.children_user + times.children_system
+        print(f"CPU: {client:.0f} s for the clients and the checks, {children:.0f} s for the processes that were reaped")
     if has_passed:
         shutil.rmtree(directory)
     return 0 if has_passed else 1

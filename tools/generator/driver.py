@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import time
 from collections import Counter
 from dataclasses import asdict
@@ -14,7 +13,7 @@ from typing import Any
 import rekindle
 
 from . import model
-from .history import History, Violation, read_events
+from .history import History, Violation, note, read_events
 from .kills import Killer
 from .programs import Child, Op, Program, walk
 from .steps import PENDING
@@ -128,8 +127,7 @@ class Run:
         self._resumes += 1
         if self._resumes > _MAX_RESUMES:
             return False
-        with self._path.open("a") as file:
-            file.write(json.dumps(["resume", 0, handle.id, "", reason, "", time.time()]) + "\n")
+        note(self._path, "resume", reason, session=handle.id)
         with contextlib.suppress(rekindle.NotPaused, rekindle.SessionEnded):
             await handle.resume()
         return True

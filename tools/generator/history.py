@@ -17,6 +17,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections import defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -40,6 +41,12 @@ def read_events(path: Path) -> list[Event]:
     """Reads the complete lines of a program's file."""
     lines = path.read_text().split("\n")[:-1]
     return [Event(at, *fields) for at, fields in enumerate(json.loads(f"[{','.join(lines)}]"))]
+
+
+def note(path: Path, event: str, value: Any = None, id: int = 0, session: str = "") -> None:
+    """Appends an event of the client."""
+    with path.open("a") as file:
+        file.write(json.dumps([event, id, session, "", value, "", time.time()], separators=(",", ":")) + "\n")
 
 
 @dataclass

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from random import Random
-from typing import Any, Literal
+from typing import Literal
+
+from .dice import Dice
 
 Ending = Literal["return", "fail", "cancel"]
 Rollback = Literal["nondeterministic", "divergent"]
@@ -135,13 +136,11 @@ def walk(ops: list[Op]) -> Iterator[Op]:
             yield from walk(nested)
 
 
-class _Generator:
+class _Generator(Dice):
     def __init__(self, seed: int, basic: bool) -> None:
-        self._random = Random(seed)
+        super().__init__(seed)
         self._basic = basic
-        self._ids = 0
-        # Each program omits some kinds, so that the others meet more often (swarm testing).
-        self._omitted = set(self._random.sample(sorted(_MAIN.keys() - {"step"}), self._random.randrange(9)))
+        self._omit_some(_MAIN)
         self._kills = self._random.choice([0, 0, 1, 2])
         self._rollback: Rollback | None = None if basic else self._pick(*[None] * 7, *_ROLLBACKS)
         if basic:
@@ -184,8 +183,7 @@ class _Generator:
                     op.noisy &= self._chance(0.8 if isinstance(op, Round) else 0.5)
 
     def _ops(self, weights: dict[str, int], least: int, most: int) -> list[Op]:
-        kinds = [kind for kind in weights if kind not in self._omitted]
-        chosen = self._random.choices(kinds, [weights[kind] for kind in kinds], k=self._random.randint(least, most))
+        chosen = self._kinds(weights, least, most)
         while chosen.count("raise") > _MAX_RAISES:
             chosen.remove("raise")
         return [self._op(kind) for kind in chosen]
@@ -220,16 +218,6 @@ class _Generator:
         elif self._chance(0.3):
             step.errors = self._pick(1, 2, 100)
         return step
-
-    def _id(self) -> int:
-        self._ids += 1
-        return self._ids
-
-    def _chance(self, probability: float) -> bool:
-        return self._random.random() < probability
-
-    def _pick(self, *choices: Any) -> Any:
-        return self._random.choice(choices)
 
 
 _ROLLBACKS = ("nondeterministic", "nondeterministic", "divergent")

@@ -1,5 +1,6 @@
 //! Runs a generated program with the Rust SDK, as `../interpreter.py` does with the Python SDK.
 
+mod calls;
 mod plans;
 mod program;
 mod world;

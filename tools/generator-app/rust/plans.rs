@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, select_all, try_join_all};
-use rekindle_sdk::{App, Context, Error, ErrorKind, OnOrphan, Result, RoleSettings, idempotency_key};
+use rekindle_sdk::{App, Context, Error, ErrorKind, Message, OnOrphan, Result, Retry, RoleSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::calls::{Call, Done, Script, TIMEOUT, buy, look_up, reverse, sell};
 use crate::world::World;
 
-const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/generator-app/pair.scr");
+const PAIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/generator-app/pair.scr");
+const POOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/generator-app/pool.scr");
 const MAX_RESTARTS: u32 = 1000;
 
 #[derive(Deserialize)]
@@ -35,6 +37,7 @@ struct Round {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
 struct Action {
     kind: String,
     id: u32,
@@ -44,62 +47,15 @@ struct Action {
     recovery: String,
     reversible: bool,
     dependent: bool,
-    crash: String,
+    drawn: bool,
+    limited: bool,
+    #[serde(flatten)]
+    script: Script,
+    backoff_ms: u64,
+    timeout_ms: u64,
+    detour: Vec<Action>,
     durations: Vec<u64>,
     branches: Vec<Vec<Action>>,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-struct Call {
-    request: String,
-    world: World,
-    id: u32,
-    crash: String,
-}
-
-/// A call with its receipt.
-type Done = (Call, String);
-
-impl Call {
-    async fn crash_once(&self, place: &str) -> Result {
-        if self.crash == place && self.world.is_among_first(1, "crash", self.id)? {
-            self.world.request_kill()?;
-            std::future::pending::<()>().await;
-        }
-        Ok(())
-    }
-
-    async fn perform(self, function: &str) -> Result<Done> {
-        let receipt = format!("{}|{function}|{}", self.request, idempotency_key()?);
-        self.crash_once("before").await?;
-        self.world.note("effect", self.id, &receipt)?;
-        self.crash_once("after").await?;
-        Ok((self, receipt))
-    }
-
-    fn find(self) -> Result<Done> {
-        let key = idempotency_key()?;
-        let effects = self.world.values("effect", self.id)?;
-        let receipt = effects.iter().filter_map(Value::as_str).find(|receipt| receipt.ends_with(&key));
-        Ok((self, receipt.ok_or_else(Error::not_executed)?.to_owned()))
-    }
-}
-
-async fn buy(call: Call) -> Result<Done> {
-    call.perform("buy").await
-}
-
-async fn sell(call: Call) -> Result<Done> {
-    call.perform("sell").await
-}
-
-fn look_up(call: Call) -> impl Future<Output = Result<Done>> {
-    std::future::ready(call.find())
-}
-
-async fn reverse((call, receipt): Done) -> Result {
-    call.world.note("undo", call.id, receipt)?;
-    call.crash_once("undo").await
 }
 
 #[derive(Clone)]
@@ -124,6 +80,7 @@ impl<'a> Task<'a> {
     async fn run(&mut self, action: &'a Action) -> Result<Value> {
         let Task { ctx, world, .. } = *self;
         let subject = format!("{}|{}", action.id, action.argument);
+        let timeout = Duration::from_millis(action.timeout_ms);
         Ok(match action.kind.as_str() {
             "child" => {
                 let job = json!([world.path, action, self.basis_of(action)]);
@@ -138,7 +95,16 @@ impl<'a> Task<'a> {
             }
             "question" => {
                 world.note("wait", action.id, ())?;
-                ctx.signal("answer").about(&subject).receive().await?
+                let question = ctx.signal("answer").about(&subject);
+                if timeout.is_zero() {
+                    question.receive().await?
+                } else {
+                    question.receive_within::<Value>(timeout).await?.into()
+                }
+            }
+            "expiry" => {
+                world.note("expiry", action.id, ())?;
+                ctx.signal("silence").receive_within::<Value>(timeout).await?.into()
             }
             "approval" => {
                 ctx.publish(&subject).await?;
@@ -158,14 +124,28 @@ impl<'a> Task<'a> {
                 try_join_all(branches).await?.into()
             }
             "exchange" => {
-                let work = json!([action.branches[0], self.basis]);
+                let work = json!([action.branches[0], self.basis, action.id, action.detour]);
                 ctx.family("helper")?.send("work", &work).await?;
                 let own = self.clone().run_all(&action.branches[1]).await?;
                 let replies = ctx.family("helper")?.gather().await?;
                 json!([replies[0].decode::<Value>()?, own])
             }
+            "pool" => {
+                let items: Vec<_> =
+                    action.branches.iter().map(|branch| json!([branch, self.basis, action.id, []])).collect();
+                let replies = ctx.family("helper")?.dispatch(items).await?;
+                replies.iter().map(Message::decode::<Value>).collect::<Result<_, _>>()?
+            }
+            "try" => {
+                world.note("try", action.id, ())?;
+                let values = self.clone().run_all(&action.branches[0]).await;
+                world.note("finally", action.id, ())?;
+                let cleaned = self.clone().run_all(&action.branches[1]).await?;
+                json!([values?, cleaned])
+            }
             "raise" if world.is_among_first(1, "raise", action.id)? => return Err("a planned failure".into()),
             "raise" => Value::Null,
+            _ if action.drawn => self.step(action, &format!("urn:uuid:{}", ctx.uuid())).await?.into(),
             _ => self.step(action, "").await?.into(),
         })
     }
@@ -177,7 +157,7 @@ impl<'a> Task<'a> {
     async fn step(&mut self, action: &Action, url: &str) -> Result<String> {
         let request = format!("{}|{}|{}|{url}", action.id, action.argument, self.basis_of(action));
         let call =
-            Call { request: request.clone(), world: self.world.clone(), id: action.id, crash: action.crash.clone() };
+            Call { request: request.clone(), world: self.world.clone(), id: action.id, script: action.script.clone() };
         let step = if action.function == "buy" {
             self.ctx.step_with(&action.name, buy, call)
         } else {
@@ -189,18 +169,34 @@ impl<'a> Task<'a> {
             "lookup" => step.lookup(look_up),
             _ => step,
         };
-        let step = if action.reversible { step.compensate(reverse) } else { step };
-        match step.await {
-            Ok((_, receipt)) => {
-                receipt.rsplit('|').next().unwrap_or_default().clone_into(&mut self.basis);
-                Ok(receipt)
-            }
-            Err(error) if error.kind() == ErrorKind::OutcomeUnknown => {
-                self.world.note("unknown", action.id, format!("{request}|{}|", action.function))?;
-                Ok("unknown".to_owned())
-            }
-            Err(error) => Err(error.into()),
+        let backoff = Duration::from_millis(action.backoff_ms);
+        let mut step = step.retry(Retry::default().attempts(action.script.retries + 1).initial(backoff).factor(1.0));
+        if action.reversible {
+            step = step.compensate(reverse);
         }
+        if matches!(action.script.trouble.as_str(), "hang" | "late") {
+            step = step.timeout(TIMEOUT);
+        }
+        if action.limited {
+            step = step.limit_per_key("slot", &self.world.path.file_name().unwrap_or_default().to_string_lossy());
+        }
+        let error = match step.await {
+            Ok(Done { receipt, .. }) => {
+                self.world.note("seen", action.id, &receipt)?;
+                receipt.rsplit('|').next().unwrap_or_default().clone_into(&mut self.basis);
+                return Ok(receipt);
+            }
+            Err(error) => error,
+        };
+        let failure = match error.kind() {
+            ErrorKind::OutcomeUnknown => "unknown",
+            ErrorKind::StepTimeout => "timeout",
+            ErrorKind::Payload => "unstorable",
+            ErrorKind::Step | ErrorKind::Terminal => "error",
+            _ => return Err(error.into()),
+        };
+        self.world.note(failure, action.id, format!("{request}|{}|", action.function))?;
+        Ok(failure.to_owned())
     }
 }
 
@@ -224,13 +220,15 @@ async fn lead(ctx: Context, Job { path, plan }: Job) -> Result<Vec<Value>> {
             ctx.checkpoint(&(values.clone(), choice)).await?;
         }
         let variant = choice.take().map_or_else(|| world.noise(number), Ok)?.min(round.variants.len()) - 1;
+        world.note("variant", number, variant)?;
         let own = Task { ctx: &ctx, world: &world, basis: String::new() }.run_all(&round.variants[variant]).await?;
         values.push(json!([variant, own]));
     }
     if plan.ending == "fail" && world.values("fork", 0)?.is_empty() {
+        world.note("ending", 0, &values)?;
         return Err(Error::terminal("the planned ending").into());
     }
-    if plan.shape == "pair" {
+    if matches!(plan.shape.as_str(), "pair" | "duo") {
         ctx.family("helper")?.send("stop", &()).await?;
     }
     Ok(values)
@@ -245,11 +243,15 @@ async fn assist(ctx: Context, job: Job) -> Result {
         if message.label == "stop" {
             return Ok(());
         }
-        let (mut actions, basis): (Vec<Action>, String) = message.decode()?;
-        if ctx.index() != Some(1) {
+        let (mut actions, basis, id, detour): (Vec<Action>, String, u32, Vec<Action>) = message.decode()?;
+        let task = Task { ctx: &ctx, world: &world, basis };
+        if ctx.index() != Some(1) && job.plan.shape != "pool" {
             actions.clear();
+        } else if !detour.is_empty() && world.is_among_first(1, "detour", id)? {
+            task.run_all(&detour).await?;
+            return Err("a planned failure".into());
         }
-        let values = Task { ctx: &ctx, world: &world, basis }.run_all(&actions).await?;
+        let values = task.run_all(&actions).await?;
         ctx.send("main", "done", &values).await?;
     }
 }
@@ -261,18 +263,24 @@ async fn errand(ctx: Context, (path, action, basis): (PathBuf, Action, String)) 
 
 pub(crate) fn add_workflows(mut app: App) -> App {
     let shared = || RoleSettings::default().processes(1);
-    for mode in ["replay", "replay-pipelined", "patient", "report", "pause"] {
-        let main = || if mode.starts_with("replay") { shared() } else { shared().nondeterministic() };
+    for mode in ["replay", "replay-pipelined", "patient", "report", "pause", "divergent"] {
+        let main = || match mode {
+            "replay" | "replay-pipelined" => shared(),
+            "divergent" => shared().roll_back_on_divergence(),
+            _ => shared().nondeterministic(),
+        };
         let name = format!("solo-{mode}");
         let solo = App::without_protocol(&name).role_with(&name, lead, main());
-        let pair = App::new(&format!("pair-{mode}"), PROTOCOL).role_with("main", lead, main()).role_with(
-            "helper",
-            assist,
-            shared().count(1),
-        );
+        let with_helper = |shape: &str, protocol: &str, helper: RoleSettings| {
+            let workflow = App::new(&format!("{shape}-{mode}"), protocol);
+            workflow.role_with("main", lead, main()).role_with("helper", assist, helper)
+        };
+        let pair = with_helper("pair", PAIR, shared().count(1));
+        let duo = with_helper("duo", PAIR, shared().count(1).nondeterministic());
+        let pool = with_helper("pool", POOL, shared().count(2));
         let timeout = if mode == "patient" { crate::HOUR } else { Duration::from_millis(200) };
         let policy = if mode == "pause" { OnOrphan::Pause } else { OnOrphan::Report };
-        for workflow in [solo, pair] {
+        for workflow in [solo, pair, duo, pool] {
             let workflow = if mode.ends_with("pipelined") { workflow.pipelined_commit() } else { workflow };
             app = app.add_workflow(
                 workflow

@@ -3,15 +3,27 @@
 | event | noted when | value |
 |---|---|---|
 | `effect`, `undo` | a step or its compensation acts. Only the events of a child have a session | the receipt |
-| `unknown` | a role gets `OutcomeUnknown` | the receipt without a key |
-| `noise`, `raise`, `crash`, `wait` | a role chooses a variant, fails as planned, or is about to ask | |
+| `trouble`, `undo error` | a call or a compensation is about to go wrong | |
+| `return`, `last error` | a call or a lookup returns in time, or the last attempt raises an exception after its effect | the receipt |
+| `sent`, `arrived` | a late call begins, and has had its effect | |
+| `seen` | a role gets a step's result | the receipt |
+| one of `FAILURES` | a role gets a step's exception | the receipt without a key |
+| `noise`, `variant` | `main` chooses a variant for the round with this number, and begins it | of `variant`, its index |
+| `raise`, `crash`, `detour` | a role fails as planned | |
+| `wait`, `expiry` | a role is about to ask, or to wait in vain | |
+| `try`, `finally` | a role enters that block | |
+| `ending` | `main` is about to fail the session | what it would have returned |
 | `halt`, `leave` | a run begins or ends its wait for a kill of the agent | |
-| `seen`, `lookup` | a role gets the receipt of a traced step, or its lookup begins | |
-| `resume`, and the name of an operation | the client is about to do that | |
+| `lookup` | the lookup of a traced step begins | |
+| `resume`, `answer`, and the name of an operation | the client is about to do that | |
+| `deadline` | the client sees a question with a deadline | the subject, and the deadline |
+| `delivered` | the cluster has acknowledged a post to a callback | the receipt of the URL's holder |
+| `repair`, `tell` | the operator undoes an effect, and is about to pass that on to `resume` | the receipt |
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -19,7 +31,10 @@ from ..history import Event
 
 
 class Receipt(NamedTuple):
-    """A request, and the idempotency key under which it took effect. As text, `|` separates the fields."""
+    """A request, and the idempotency key under which it took effect. As text, `|` separates the fields.
+
+    `url` is that of a callback, or the `urn:uuid:` of a draw.
+    """
 
     id: str
     argument: str
@@ -48,6 +63,13 @@ class Report(NamedTuple):
     role: str
     name: str
     arguments: str = ""
+    fate: str = ""
+
+    @property
+    def shown(self) -> tuple[str, ...]:
+        """The first fields of the receipt, if the preview has them."""
+        found = re.search(r"(\d+)\|(\d+)\|([^|]*)\|", self.arguments)
+        return found.groups() if found else ()
 
 
 @dataclass
@@ -57,7 +79,9 @@ class Evidence:
     Attributes:
         events: Its part of the ledger, with that of its children.
         orphans: Its `orphaned_steps` in the end.
-        rewound: The steps that a rewind has listed as not compensated.
+        rewound: The steps that a rewind has listed as not compensated, and the callbacks that it has logged.
+        of_children: Its children that have `orphaned_steps` of their own.
+        rollbacks: The origin of each that its status shows.
         operations: Those that the cluster has accepted.
         original: The evidence about the session of which it is a fork, at the time of the fork.
         used_keys: The keys of a deleted session with the same id.
@@ -69,6 +93,8 @@ class Evidence:
     result: Any = None
     orphans: list[Report] = field(default_factory=list)
     rewound: list[Report] = field(default_factory=list)
+    of_children: list[Report] = field(default_factory=list)
+    rollbacks: list[str] = field(default_factory=list)
     pauses: list[str] = field(default_factory=list)
     operations: list[str] = field(default_factory=list)
     published: str | None = None
@@ -77,10 +103,13 @@ class Evidence:
     original: Evidence | None = None
     used_keys: list[str] = field(default_factory=list)
 
+    def of(self, *kinds: str) -> list[Event]:
+        """The events of these kinds."""
+        return [event for event in self.events if event.event in kinds]
+
     def receipts(self, kind: str) -> dict[Receipt, list[Event]]:
         """The events of one kind, by receipt."""
         found: dict[Receipt, list[Event]] = {}
-        for event in self.events:
-            if event.event == kind:
-                found.setdefault(Receipt.parse(event.value), []).append(event)
+        for event in self.of(kind):
+            found.setdefault(Receipt.parse(event.value), []).append(event)
         return found

@@ -7,24 +7,30 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
+import rekindle
 from tools.cluster import Cluster
 
 from ..kills import Killer
 
 _POLL_INTERVAL = 0.2
-_MAX_WAIT = 60
+_MAX_WAIT = 120
 _WAITING_SHARE = 1 / 3
 
 
 class Outages:
-    """Serves the requests once a share of the running programs waits."""
+    """Serves the requests once a share of the running programs waits.
+
+    Attributes:
+        struck: The sessions that were on the agent during an outage, by its kind.
+    """
 
     def __init__(self, cluster: Cluster, deploy: Callable[[int], object], killer: Killer) -> None:
-        self._cluster, self._deploy, self._killer = cluster, deploy, killer
+        self._cluster, self._deploy, self.killer = cluster, deploy, killer
         self._batch: asyncio.Task[None] | None = None
         self._requests: list[str] = []
         self._turn = asyncio.Lock()
         self.counts: Counter[str] = Counter()
+        self.struck: dict[str, set[str]] = {"agent": set(), "leader": set()}
 
     async def request(self, kind: str) -> None:
         """Returns after the next outage of a kind: "agent", "leader" or "deploy"."""
@@ -35,7 +41,7 @@ class Outages:
     async def _serve(self) -> None:
         deadline = time.monotonic() + _MAX_WAIT
         async with self._turn:
-            while len(self._requests) < self._killer.running * _WAITING_SHARE and time.monotonic() < deadline:
+            while len(self._requests) < self.killer.running * _WAITING_SHARE and time.monotonic() < deadline:
                 await asyncio.sleep(_POLL_INTERVAL)
             kinds, self._requests, self._batch = dict.fromkeys(self._requests), [], None
             for kind in kinds:
@@ -51,6 +57,13 @@ class Outages:
         # A restart must not hide that the process has crashed by itself.
         cluster.wait_for(name, lambda: True)
         if isinstance(name, str):
-            cluster.restart_agent(name)
+            cluster.kill(name)
+            self._note_sessions(kind)
+            cluster.start_agent(name)
         else:
+            self._note_sessions(kind)
             cluster.restart_node(name)
+
+    def _note_sessions(self, kind: str) -> None:
+        with rekindle.Client(self._cluster.endpoints, timeout=_MAX_WAIT) as client:
+            self.struck[kind].update(info.id for info in client.list(status="running") if info.agent)

@@ -9,7 +9,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ..history import Event
-from .plans import CALLS, Action, Moment, Plan, generate
+from .plans import CALLS, Action, Moment, Plan
+from .plans.outlines import outline
 
 
 class Point(NamedTuple):
@@ -24,7 +25,7 @@ class Point(NamedTuple):
 
 def pipelined_seeds(first: int) -> Iterator[int]:
     """Yields the seeds of pipelined plans in ascending order."""
-    return (seed for seed in itertools.count(first) if generate(seed).is_pipelined)
+    return (seed for seed in itertools.count(first) if outline(seed).is_pipelined)
 
 
 def points_of(plan: Plan) -> Iterator[Point]:

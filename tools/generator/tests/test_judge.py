@@ -10,6 +10,7 @@ from tools.generator.oracle.plans import HOUR_MS, Action, Plan, Round
 A, A_AGAIN, A_OTHER = "1|1|||buy|a", "1|1|||buy|again", "1|2|||buy|other"
 B, B_ON_A = "2|1|||buy|b", "2|1|a||buy|b"
 REPORT = Report("main", "step")
+COMPENSATED = REPORT._replace(fate="compensated")
 PAUSE = "role `main` was rolled back across step `step`"
 
 
@@ -18,17 +19,21 @@ def call(id=1, kind="step", recovery="idempotent", **options):
 
 
 def events(ledger, session=""):
-    """An entry is an effect's receipt, or the kind of an event and its value."""
-    entries = [("effect", it) if isinstance(it, str) else it for it in ledger]
-    return [Event(at, kind, 0, session, "main", value, "p", 0) for at, (kind, value) in enumerate(entries)]
+    """An entry is the receipt of a call that acts and returns, or an event's kind, value and optional id."""
+
+    def event(at, kind, value=None, id=0):
+        return Event(at, kind, id, session, "main", value, "p", 0)
+
+    entries = [entry for it in ledger for entry in ([("effect", it), ("return", it)] if isinstance(it, str) else [it])]
+    return [event(at, *entry) for at, entry in enumerate([("variant", 0), *entries])]
 
 
 def rules(actions, ledger, values=None, mode="report", child="", **told):
-    """Without values, the session has failed."""
-    plan = Plan([Round([actions])], mode=mode, ending="fail" if values is None else "return")
-    told.setdefault("status", "failed" if values is None else "completed")
-    evidence = Evidence("s", events(ledger, child), result=[[0, values]], **told)
-    return sorted({violation.rule for violation in check(plan, evidence)})
+    """Without values, the session was cancelled. It was rolled back unless it is deterministic."""
+    defaults = {"status": "cancelled", "operations": ["cancel"]} if values is None else {}
+    defaults["rollbacks"] = [] if mode == "replay" else ["failure"]
+    evidence = Evidence("s", events(ledger, child), result=[[0, values]], **defaults | told)
+    return sorted({violation.rule for violation in check(Plan([Round([actions])], mode=mode), evidence)})
 
 
 def test_the_result_has_live_effects_of_its_own_requests():
@@ -54,10 +59,12 @@ def test_a_child_is_reported_by_its_id(name, broken):
     assert rules([call(kind="child")], [A_OTHER, A], [A], child="s:child", orphans=[Report("main", name)]) == broken
 
 
-def test_only_an_operator_repeats_an_equal_effect():
+def test_only_a_rewind_that_names_an_equal_effect_repeats_it():
     assert rules([call()], [A, A_AGAIN], [A_AGAIN], orphans=[REPORT]) == ["repeat"]
     assert rules([call()], [A, A_AGAIN], [A_AGAIN], operations=["rewind"], rewound=[REPORT]) == []
-    assert rules([call()], [A, A_AGAIN], [A_AGAIN], operations=["rewind"]) == ["surplus"]
+    assert rules([call()], [A, A_AGAIN], [A_AGAIN], operations=["rewind"], orphans=[REPORT]) == ["repeat"]
+    assert rules([call()], [A, A_AGAIN], [A_AGAIN], "replay", operations=["rewind"]) == ["repeat", "surplus"]
+    assert rules([call()], [A, A_AGAIN], [A_AGAIN], orphans=[REPORT], pauses=[PAUSE]) == ["repeat"]
 
 
 def test_a_key_serves_one_request_until_it_is_undone():
@@ -68,9 +75,83 @@ def test_a_key_serves_one_request_until_it_is_undone():
     assert rules([call()], [A], [A], used_keys=["a"]) == ["key"]
 
 
-def test_an_unknown_outcome_accounts_for_an_effect_that_cannot_be_looked_up():
-    assert rules([call(recovery="none")], [A], ["unknown"]) == []
-    assert rules([call(recovery="lookup")], [A], ["unknown"]) == ["unknown"]
+@pytest.mark.parametrize(("trouble", "failure"), [("hang", "timeout"), ("unstorable", "unstorable"), (None, "unknown")])
+def test_an_effect_in_doubt_is_undone_or_reported_at_every_end(trouble, failure):
+    steps, acted = [call(recovery="none", reversible=True, trouble=trouble)], [("effect", A)]
+    for values, end in (([failure], {}), (None, {}), (None, {"status": "terminated", "operations": ["terminate"]})):
+        assert rules(steps, acted, values, "replay", **end) == ["doubt"]
+        assert rules(steps, acted, values, "replay", orphans=[REPORT], **end) == []
+        assert rules(steps, acted, values, "replay", orphans=[COMPENSATED], **end) == ["doubt"]
+        assert rules(steps, [*acted, ("undo", A)], values, "replay", **end) == []
+    assert rules([call(recovery="lookup")], [], [failure]) == [failure]
+
+
+def test_an_exception_leaves_a_doubt_only_while_a_retry_is_due():
+    steps = [call(trouble="reset", troubles=9, retries=2)]
+    assert rules(steps, [("effect", A)]) == ["doubt"]
+    assert rules(steps, [("effect", A), ("last error", A)]) == []
+    assert rules(steps, [("effect", A), ("last error", A), ("effect", A)]) == ["doubt"]
+
+
+@pytest.mark.parametrize("trouble", ["reset", "hang"])
+def test_a_step_that_retries_and_succeeds_is_not_reported(trouble):
+    steps, ledger = [call(trouble=trouble, troubles=1, retries=2)], [("effect", A), A, ("seen", A)]
+    assert rules(steps, ledger, [A], "replay") == []
+    assert rules(steps, ledger, [A], "replay", orphans=[REPORT]) == ["needless report"]
+    assert rules(steps, ledger, None, "replay", orphans=[REPORT]) == ["needless report"]
+    assert rules(steps, ledger, [A], orphans=[REPORT], rollbacks=[]) == ["needless report"]
+
+
+def test_a_stopped_session_keeps_only_the_irreversible_effects_of_its_last_run():
+    for ending, end in (([], {}), ([("ending", [[0, [A]]])], {"status": "failed"})):
+        assert rules([call()], [A, *ending], **end) == []
+        assert rules([call()], [A_OTHER, A, *ending], **end) == ["surplus"]
+        assert rules([call()], [A_OTHER, A, *ending], orphans=[REPORT], **end) == []
+        assert rules([call(reversible=True)], [A, *ending], **end) == ["uncompensated"]
+
+
+def test_a_cancellation_that_skips_the_cleanup_reports_the_block():
+    block, locked = [Action("try", 3, branches=[[call()], [call(2)]])], [("try", None, 3), A]
+    assert rules(block, [*locked, ("finally", None, 3), B]) == []
+    assert rules(block, locked) == ["cleanup"]
+    assert rules(block, locked, orphans=[REPORT]) == []
+
+
+def test_a_pool_pays_an_interrupted_item_under_one_key():
+    pool = [Action("pool", 3, branches=[[call()], [call(2)]])]
+    assert rules(pool, [("effect", A), B, A], [[[A], [B]]]) == []
+    assert rules(pool, [("effect", A), B, A_AGAIN], [[[A_AGAIN], [B]]], orphans=[REPORT]) == ["repeat"]
+
+
+def test_a_draw_is_not_the_key_of_an_undone_or_foreign_effect():
+    steps, first, second = [call(reversible=True, drawn=True)], "1|1||urn:uuid:x|buy|x", "1|1||urn:uuid:y|buy|y"
+    assert rules(steps, [first, ("undo", first), second], [second]) == []
+    assert rules(steps, [first, ("undo", first), first], [first]) == ["draw", "undone"]
+    assert rules([*steps, call(2)], [first, B, ("undo", first), first], [first, B], orphans=[COMPENSATED]) == []
+    assert rules(steps, [first], [first], original=Evidence("o", events([first]))) == ["draw"]
+
+
+def test_an_effect_that_the_operator_undid_stays_reported_or_runs_again():
+    repaired, told = [A, ("repair", A)], [A, ("repair", A), ("tell", A)]
+    assert rules([call()], repaired, [A], pauses=[PAUSE], orphans=[REPORT]) == []
+    assert rules([call()], repaired, [A], pauses=[PAUSE]) == ["repaired"]
+    assert rules([call()], [*told, A_AGAIN], [A_AGAIN], pauses=[PAUSE], orphans=[COMPENSATED]) == []
+    assert rules([call()], told, [A], pauses=[PAUSE], orphans=[COMPENSATED]) == ["repaired"]
+
+
+def test_a_delivered_callback_is_in_the_run_or_is_reported():
+    steps, first, second = [call(kind="callback", reversible=True)], "1|1||http://x|buy|a", "1|1||http://y|buy|b"
+    ledger, values = [first, ("undo", first), second, ("delivered", second)], [[second, second]]
+    assert rules(steps, ledger, values) == []
+    assert rules(steps, [*ledger, ("delivered", first)], values) == ["vanished"]
+    assert rules(steps, [*ledger, ("delivered", first)], values, orphans=[Report("main", "callback")]) == []
+
+
+def test_an_equal_question_keeps_its_deadline():
+    question, first, later = [Action("question", 1)], ("deadline", ["1|1", 5]), ("deadline", ["1|1", 6])
+    assert rules(question, [first, first], ["1|1"]) == []
+    assert rules(question, [first, later], ["1|1"]) == ["deadline"]
+    assert rules(question, [first, ("rewind",), later], ["1|1"]) == []
 
 
 def test_effects_and_reads_follow_the_effects_before_them():

@@ -1,130 +1,31 @@
-"""Generates plans: programs that do something else each time that they run."""
+"""Generates the outline of a plan: its rounds and their variants, with steps that fail only when they are killed."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from copy import deepcopy
-from dataclasses import asdict, dataclass, field
-from random import Random
-from typing import Any, Literal
 
-HOUR_MS = 3_600_000
-CALLS = ("step", "read", "child", "callback")
-"""The kinds of action that leave a receipt in the ledger."""
-
-Moment = Literal["before", "after", "seen", "undo", "done"]
+from ...dice import Dice
+from . import CALLS, HOUR_MS, Action, Plan, Round
 
 _NESTED = {"step": 10, "read": 2, "child": 1, "race": 2}
 _TOP = _NESTED | {"gather": 2, "callback": 2, "question": 1, "approval": 1, "publish": 2, "label": 1, "output": 1}
 _OPERATIONS = ("cancel", "rewind", "fork", "resize", "upgrade", "pause", "evict", "agent", "leader", "delete")
 
 
-@dataclass
-class Action:
-    """Something that a role does. Its copies in other variants have the same id. Its *subject* is `ID|ARGUMENT`.
-
-    | kind | does | value |
-    |---|---|---|
-    | `step`, `read`, `child` | a step, a read-only one, or one in a child | the receipt, or "unknown" |
-    | `callback` | hands out a URL in a step, and waits for it | the receipt, and the posted body |
-    | `question`, `approval` | asks about its subject, or publishes it and then asks | the subject that the client saw |
-    | `publish`, `label`, `output` | shows its subject | |
-    | `race` | waits for the first of `durations`, where 0 is a signal that is never sent | the winner's index |
-    | `gather`, `exchange` | runs `branches` at once; `exchange` runs the first in `helper` | their values |
-    | `raise` | raises an exception the first time | |
-
-    Attributes:
-        dependent: Its request contains the key of the last receipt that its task got from a step.
-        bound: In Python, the request is in the function's receiver instead of its arguments.
-        crash: Its process is killed once: before or after the effect, or in the compensation.
-        halt: Where it waits for a kill of the agent. Only the Python interpreter supports this and `traced`.
-        traced: Its lookups are noted, as is each receipt that the role gets. A read has another key in each process.
-    """
-
-    kind: str
-    id: int
-    argument: int = 1
-    name: str = ""
-    function: str = ""
-    recovery: str = ""
-    reversible: bool = False
-    dependent: bool = False
-    bound: bool = False
-    crash: Literal["before", "after", "undo"] | None = None
-    halt: Moment | None = None
-    traced: bool = False
-    durations: list[int] = field(default_factory=list)
-    branches: list[list[Action]] = field(default_factory=list)
-
-
-@dataclass
-class Round:
-    """Its n-th execution takes the n-th variant, or the last. A checkpoint `saves` its start, or also that choice."""
-
-    variants: list[list[Action]]
-    saves: Literal["nothing", "start", "choice"] = "start"
-
-
-@dataclass
-class Plan:
-    """What one session and its client do.
-
-    Attributes:
-        mode: With "replay", all roles are deterministic. A "patient" plan is one that needs no pause or report, and
-            its claim timeout is an hour. The others name their `on_orphan`.
-        operation: What the client does once, at the first event of the kind `trigger`, or else at the end.
-        seed: For the client's further choices.
-    """
-
-    rounds: list[Round]
-    shape: Literal["solo", "pair"] = "solo"
-    mode: Literal["replay", "patient", "report", "pause"] = "report"
-    ending: Literal["return", "fail"] = "return"
-    operation: str = ""
-    trigger: str = ""
-    seed: int = 0
-
-    @property
-    def is_pipelined(self) -> bool:
-        """Half of the deterministic plans use pipelined commit."""
-        return self.mode == "replay" and self.seed % 2 == 1
-
-    @property
-    def workflow(self) -> str:
-        """The workflow that runs it."""
-        return f"{self.shape}-{self.mode}" + "-pipelined" * self.is_pipelined
-
-    def actions(self) -> Iterator[Action]:
-        """Yields the actions of all variants."""
-        return (action for round in self.rounds for variant in round.variants for action in walk(variant))
-
-    def to_json(self) -> dict[str, Any]:
-        """Omits the empty fields."""
-        return asdict(self, dict_factory=lambda fields: {name: value for name, value in fields if value})
-
-
-def walk(actions: list[Action]) -> Iterator[Action]:
-    """Yields the actions, including the nested ones."""
-    for action in actions:
-        yield action
-        for branch in action.branches:
-            yield from walk(branch)
-
-
-def generate(seed: int) -> Plan:
+def outline(seed: int) -> Plan:
     """Returns the same plan for the same seed."""
     return _Generator(seed).plan()
 
 
-class _Generator:
+class _Generator(Dice):
     def __init__(self, seed: int) -> None:
-        self._random, self._ids = Random(seed), 0
+        super().__init__(seed)
         mode = self._pick("replay", *["patient"] * 3, *["report"] * 3, "pause")
         shape, ending = self._pick("solo", "solo", "solo", "pair"), self._pick(*["return"] * 6, "fail")
         self._plan = Plan([], shape, mode, ending, seed=seed)
         # The reason why a patient plan needs no report.
         self._discipline = self._pick("reversible", "repeated", "saved") if mode == "patient" else None
-        self._omitted = set(self._random.sample(sorted(_TOP.keys() - {"step"}), self._random.randrange(9)))
+        self._omit_some(_TOP)
         if self._discipline == "reversible":
             self._omitted.add("child")
         self._has_kills = self._chance(0.25)
@@ -191,9 +92,7 @@ class _Generator:
         actions.insert(len(actions) if late and self._chance(0.6) else self._random.randint(0, len(actions)), action)
 
     def _actions(self, weights: dict[str, int], least: int, most: int) -> list[Action]:
-        kinds = [kind for kind in weights if kind not in self._omitted]
-        chosen = self._random.choices(kinds, [weights[kind] for kind in kinds], k=self._random.randint(least, most))
-        return [self._action(kind) for kind in chosen]
+        return [self._action(kind) for kind in self._kinds(weights, least, most)]
 
     def _action(self, kind: str) -> Action:
         action = Action(kind, self._id())
@@ -215,13 +114,3 @@ class _Generator:
         durations = [self._pick(1, 20, 400), *self._pick([], [HOUR_MS], [0])]
         self._random.shuffle(durations)
         return durations
-
-    def _id(self) -> int:
-        self._ids += 1
-        return self._ids
-
-    def _chance(self, probability: float) -> bool:
-        return self._random.random() < probability
-
-    def _pick(self, *choices: Any) -> Any:
-        return self._random.choice(choices)

@@ -1,0 +1,120 @@
+"""The rules for effects: each one that stays belongs to the surviving run, or the cluster has named it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import product
+
+from ...accounting import unaccounted
+from ..evidence import Receipt
+from ..plans import Action, walk
+from .case import Case
+
+Account = Callable[[Receipt], bool]
+
+
+def check_keys(case: Case) -> None:
+    """An external system takes a second request with one key for a retry, if it supports keys at all."""
+    used = {*case.evidence.used_keys, *(it.key for it in case.original.receipts("effect"))}
+    for receipt, events in case.own.items():
+        action = case.actions[receipt.id]
+        if action.kind != "read":
+            case.require(receipt.key not in used, _key_rule(action), f"{receipt} has the key of another request or session")
+            is_allowed = action.recovery == "idempotent" or len(events) <= 1 + _requested_retries(action)
+            case.require(is_allowed, "twice", f"{receipt} ran {len(events)} times")
+            used.add(receipt.key)
+
+
+def _key_rule(action: Action) -> str:
+    return "draw" if action.drawn else "key"
+
+
+def _requested_retries(action: Action) -> int:
+    """A program asks for another call after an exception and, if it has retries but no lookup, after a timeout."""
+    if action.trouble == "reset":
+        return action.troubles
+    return action.retries if action.may_time_out and action.recovery == "none" else 0
+
+
+def check_undos(case: Case) -> None:
+    """A compensation is the last use of its key, and follows those of the dependent effects."""
+    for receipt, undos in case.undos.items():
+        if receipt not in case.own:
+            case.require(False, "foreign", f"{receipt} is undone, but is not an effect of this session")
+            continue
+        rule = _key_rule(case.actions[receipt.id])
+        is_last = case.own[receipt][-1] < undos[-1]
+        case.require(is_last or case.is_spent_draw_named(receipt), rule, f"{receipt} ran again after its compensation")
+        for dependent in (it for it in case.undos if it.basis == receipt.key):
+            case.require(case.undos[dependent][0] < undos[0], "undo order", f"{receipt} is undone before {dependent}")
+
+
+def check_repeats(case: Case) -> None:
+    """Only a rewind may repeat an equal step, once for each time that it names the step."""
+    sequences = [variant for round in case.plan.rounds for variant in round.variants]
+    sequences += [action.detour for action in case.plan.actions()]
+    for request, count in Counter(it.request for it in case.live).items():
+        action = case.actions[request.id]
+        if count > 1 and action.kind != "child":
+            effect = next(it for it in case.live if it.request == request)
+            most = max(sum(it.id == action.id for it in walk(sequence)) for sequence in sequences)
+            most += sum(case.names(report, effect) for report in case.evidence.rewound)
+            case.require(count <= most, "repeat", f"{request} has {count} effects")
+
+
+def check_remains(case: Case) -> None:
+    """Each call of the surviving run, and each report, accounts for one live effect."""
+    evidence, returned = case.evidence, case.evidence.receipts("return")
+    reports = evidence.orphans + evidence.rewound + evidence.of_children
+    named: list[Account] = [partial(case.names, report) for report in reports if report.fate != "compensated"]
+    # An exception from a step's last attempt is the program's own statement that the step has failed.
+    errors = evidence.receipts("last error")
+    effects = [it for it in case.live if it not in errors or errors[it][-1] < case.own[it][-1]]
+    if case.run:
+        remains = unaccounted([it for it in effects if it not in case.run.receipts or _is_due(case, it)], named)
+    else:
+        runs = ([partial(_is_result, case, call) for call in calls] for calls in _interrupted_runs(case))
+        remains = min((unaccounted(effects, [*named, *run]) for run in runs), key=len)
+    for receipt in remains:
+        rules = {"doubt": receipt not in returned, "uncompensated": _is_due(case, receipt)}
+        rules |= {"cleanup": _lacks_cleanup(case, receipt), "surplus": True}
+        detail = f"{case.actions[receipt.id].kind} {receipt} stays in a {evidence.status} session, and is not reported"
+        case.require(False, next(rule for rule, applies in rules.items() if applies), detail)
+
+
+def _is_due(case: Case, effect: Receipt) -> bool:
+    return case.actions[effect.id].reversible and case.evidence.status in ("failed", "cancelled")
+
+
+def _interrupted_runs(case: Case) -> Iterator[list[Action]]:
+    """Yields the actions of each run that the client may have stopped."""
+    begun: list[list[list[Action]]] = []
+    for event in case.original.of("variant") + case.evidence.of("variant"):
+        begun[event.id :] = [[case.plan.rounds[event.id].variants[event.value]]]
+    if case.plan.mode in ("replay", "divergent"):
+        # A replay takes nothing back until it differs.
+        begun = [round.variants for round in case.plan.rounds]
+    for variants in product(*begun):
+        actions = [it for variant in variants for it in walk(variant)]
+        yield actions
+        for exchange in (it for it in actions if it.detour):
+            yield [it for it in actions if it not in exchange.branches[0]] + exchange.detour
+
+
+def _is_result(case: Case, call: Action, effect: Receipt) -> bool:
+    is_asked = (str(call.id), str(call.argument), call.function) == (effect.id, effect.argument, effect.function)
+    if not is_asked or _is_due(case, effect) or _lacks_cleanup(case, effect):
+        return False
+    return effect in case.evidence.receipts("return")
+
+
+def _lacks_cleanup(case: Case, effect: Receipt) -> bool:
+    """Whether the effect is in a `try` block whose `finally` block a cancellation has skipped."""
+    blocks = (it for it in case.plan.actions() if it.kind == "try")
+    around = {block.id for block in blocks if any(str(it.id) == effect.id for it in block.branches[0])}
+    events = [it for it in case.evidence.of("try", "finally") if it.id in around]
+    entry = max((it.at for it in events if it.event == "try" and it < case.own[effect][0]), default=0)
+    is_cleaned = any(it.event == "finally" and it.at > entry for it in events)
+    return case.evidence.status == "cancelled" and bool(events) and not is_cleaned

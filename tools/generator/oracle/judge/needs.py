@@ -1,0 +1,52 @@
+"""The rules for pauses and reports: each needs a cause."""
+
+from __future__ import annotations
+
+from ..evidence import Report
+from .case import Case
+from .waits import is_callback
+
+
+def check_pauses(case: Case) -> None:
+    """Only a discrepancy pauses a session, and under `on_orphan="pause"` each one does."""
+    evidence, mode = case.evidence, case.plan.mode
+    for pause in evidence.pauses:
+        case.require(mode not in ("replay", "patient") and "rolled back" in pause, "needless pause", pause)
+    if mode == "pause" and evidence.status == "completed" and not case.is_rewound and not evidence.pauses:
+        for report in evidence.orphans:
+            case.require(_may_be_in_doubt(case, report), "no pause", f"{report} is only reported")
+
+
+def check_reports(case: Case) -> None:
+    """A report needs a rollback that can leave an orphan, or a step that did not succeed."""
+    evidence, run = case.evidence, case.run
+    if evidence.status == "terminated":
+        return
+    calls = [it for it in case.actions.values() if it.kind != "read"]
+    can_undo_all = all(it.reversible and it.recovery != "none" and not it.may_fail for it in calls)
+    repeats_all = run is not None and case.plan.mode in ("replay", "patient") and not case.is_rewound
+    for report in evidence.orphans:
+        if is_callback(report):
+            has_cause = bool(evidence.rollbacks and evidence.of("delivered"))
+        elif can_undo_all:
+            has_cause = False
+        elif evidence.rollbacks and not repeats_all:
+            has_cause = True
+        elif run:
+            failed = [request.id for request, _ in run.failures]
+            has_cause = any(id in failed for id in _candidates(case, report))
+        else:
+            seen = {receipt.id for receipt in evidence.receipts("seen")}
+            has_cause = case.plan.mode != "replay" or ":" in report.name or not seen.issuperset(_candidates(case, report))
+        case.require(has_cause, "needless report", f"{report} is reported")
+
+
+def _candidates(case: Case, report: Report) -> list[str]:
+    """The ids of the steps with an effect that a report may be about."""
+    ids = [id for id, action in case.actions.items() if action.name == report.name and action.kind != "read"]
+    return [id for id in ids if report.shown[:1] in ((), (id,))]
+
+
+def _may_be_in_doubt(case: Case, report: Report) -> bool:
+    unknown = {request.id for request in case.evidence.receipts("unknown")}
+    return any(case.actions[id].may_fail or case.actions[id].retries or id in unknown for id in _candidates(case, report))

@@ -1,0 +1,120 @@
+"""Collects the evidence about a session from the cluster and the ledger."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+import rekindle
+from rekindle.client import aio, apps_pb2, messages
+from rekindle.client.rollbacks import AffectedStep, Rollback
+from rekindle.client.routing import Attempts
+
+from ..history import note, read_events
+from ..kills import Killer
+from .evidence import Evidence, Report
+
+_POLL_INTERVAL = 0.2
+
+
+def _report(step: AffectedStep) -> Report:
+    return Report(step.role, step.name, step.arguments, step.fate)
+
+
+class Ledger:
+    """The file of a session and its fork. The original does not run while its fork does, so an event's position tells whose it is."""
+
+    def __init__(self, path: Path) -> None:
+        path.touch()
+        self.path = path
+        self.owners: list[Evidence] = []
+        self._size = self._count = 0
+
+    def read(self, running: Evidence) -> None:
+        """Adds the new events to the evidence."""
+        if (size := self.path.stat().st_size) == self._size:
+            return
+        news, self._size = read_events(self.path)[self._count :], size
+        self._count += len(news)
+        for event in news:
+            parents = (it for it in self.owners if event.session.startswith(it.session))
+            next(parents, running).events.append(event)
+
+
+class Session:
+    """A handle whose calls add to the evidence.
+
+    Attributes:
+        deadlines: Of the questions in the last status, by number.
+    """
+
+    def __init__(self, client: rekindle.AsyncClient, ledger: Ledger, evidence: Evidence) -> None:
+        self.client, self.ledger, self.evidence = client, ledger, evidence
+        self.handle = client.session(evidence.session)
+        self.deadlines: dict[int, int] = {}
+        self.refusals: list[str] = []
+        ledger.owners.append(evidence)
+
+    def read(self) -> None:
+        """Reads the new events."""
+        self.ledger.read(self.evidence)
+
+    def note(self, event: str, value: Any = None) -> None:
+        """Appends an event."""
+        note(self.ledger.path, event, value)
+
+    async def call(self, method: str, request: Any) -> Any:
+        """The SDK has no method that posts to a callback, shows a deadline, or waits and returns the whole status."""
+        return await aio._call(Attempts(self.client._router, waits=method == "Wait"), method, request)
+
+    async def wait(self, child: str = "") -> rekindle.SessionInfo:
+        """Waits until the session, or one of its children, has paused or finished."""
+        request = apps_pb2.AppWaitRequest(id=child or self.handle.id, or_paused=True, details=True)
+        return messages.session_info(await self.call("Wait", request))
+
+    async def status(self) -> rekindle.SessionInfo:
+        """Fetches and records the status."""
+        message = await self.call("Get", apps_pb2.AppGetRequest(id=self.handle.id))
+        self.deadlines = {wait.number: wait.expires_ms for role in message.roles for wait in role.waits}
+        info = messages.session_info(message)
+        self.record(info)
+        return info
+
+    def record(self, info: rekindle.SessionInfo) -> None:
+        """Records a status."""
+        evidence = self.evidence
+        evidence.status, evidence.result = str(info.status), info.result
+        evidence.orphans, evidence.label = list(map(_report, info.orphaned_steps)), info.labels.get("subject")
+        evidence.rollbacks = [rollback.origin for rollback in info.rollbacks]
+        for rollback in info.rollbacks:
+            if rollback.origin == "rewind":
+                self.record_rewind(rollback)
+
+    def record_rewind(self, rollback: Rollback) -> None:
+        """Records the steps that a rewind leaves in place."""
+        self.evidence.rewound = [_report(step) for step in rollback.steps if step.fate != "compensated"]
+
+    async def wait_for_late_steps(self, killer: Killer) -> None:
+        """Reads the ledger until no effect is on its way. Such a step can outlive its session."""
+        while True:
+            self.read()
+            sent, arrived = (Counter(event.process for event in self.evidence.of(kind)) for kind in ("sent", "arrived"))
+            if all(map(killer.is_gone, sent - arrived)):
+                return
+            await asyncio.sleep(_POLL_INTERVAL)
+
+    async def record_rewound_callbacks(self) -> None:
+        """A rewind names the delivered callbacks that it withdraws only in the log."""
+        warnings = [line for line in await self.handle.logs() if line.level == "warning"]
+        self.evidence.rewound += [Report(line.role, "callback") for line in warnings if "callback" in line.text]
+
+    async def record_children(self) -> None:
+        """A child that was stopped with its parent lists its own steps."""
+        done: set[str] = {""}
+        while children := {event.session for event in self.evidence.events} - done:
+            for child in children:
+                self.evidence.of_children += [Report("", child) for _ in (await self.wait(child)).orphaned_steps]
+            done |= children
+            self.read()
