@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 from dataclasses import dataclass
 from typing import Any
@@ -15,8 +16,11 @@ from rekindle import Context
 
 # An attached worker makes a new revision only if its manifest differs.
 _KEEP = f"{24 + int(os.environ.get('REVISION', '0'))}h"
+_OPTIONS: dict[str, Any] = {"evict_after": "200ms", "max_restarts": 5, "keep": _KEEP}
+if "takeover" in inspect.signature(rekindle.App).parameters:
+    _OPTIONS["takeover"] = "1s"
 
-app = rekindle.App("generated-python", protocol="program.scr", evict_after="200ms", max_restarts=5, keep=_KEEP)
+app = rekindle.App("generated-python", protocol="program.scr", **_OPTIONS)
 
 _FAILURES: dict[type[Exception], str] = {
     rekindle.StepTimeout: "timeout",

@@ -107,7 +107,8 @@ class Task:
         try:
             values = await replace(self).run_all(body)
         finally:
-            if not isinstance(sys.exc_info()[1], rekindle.Aborted | GeneratorExit):
+            # A role that leaves its process is unwound by another exception, and runs no step here.
+            if isinstance(sys.exc_info()[1], Exception | asyncio.CancelledError | None):
                 self.world.note("finally", id)
             cleaned = await replace(self).run_all(cleanup)
         return [values, cleaned]

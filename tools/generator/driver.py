@@ -21,7 +21,7 @@ from .steps import PENDING
 _MAX_RESUMES = 30
 _SIGNAL_INTERVAL = 0.3
 _CHILD_POLL_INTERVAL = 15
-_PENDING_POLL_INTERVAL = 0.1
+_PENDING_POLL_INTERVAL = 0.3
 _PENDING_TIMEOUT = 30
 
 
@@ -47,8 +47,6 @@ class Run:
         if any(isinstance(op, Child) for op in walk(program.ops)):
             inputs.append(asyncio.create_task(self._resume_children()))
         history.statuses[handle.id] = await self._finish(handle, deadline)
-        if program.rollback:
-            history.orphans = [(step.role, step.name) for step in (await handle.status()).orphaned_steps]
         if answers and history.statuses[handle.id] in ("completed", "failed", "cancelled"):
             await asyncio.wait(answers, timeout=max(0, deadline - time.monotonic()))
         for task in inputs + answers:
@@ -76,12 +74,10 @@ class Run:
 
     async def _check(self, deadline: float) -> list[Violation]:
         violations = await self._check_now(deadline)
-        self._killer.holds += 1
         patience = time.monotonic() + _PENDING_TIMEOUT
         while violations and all(it.rule == PENDING for it in violations) and time.monotonic() < patience:
             await asyncio.sleep(_PENDING_POLL_INTERVAL)
             violations = await self._check_now(deadline)
-        self._killer.holds -= 1
         return violations
 
     async def _check_now(self, deadline: float) -> list[Violation]:
@@ -90,6 +86,8 @@ class Run:
         while children := self._read() - history.statuses.keys():
             for child in children:
                 history.statuses[child] = await self._finish(self._client.session(child), deadline)
+        for id in history.statuses:
+            history.orphans[id] = [(it.role, it.name) for it in (await self._client.session(id).status()).orphaned_steps]
         processes = {event.process for event in history.events if event.process}
         history.killed = processes & self._killer.killed
         history.gone = set(filter(self._killer.is_gone, processes))

@@ -20,8 +20,11 @@ import json
 import time
 from collections import defaultdict
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from .accounting import unaccounted
 
 
 class Event(NamedTuple):
@@ -57,7 +60,7 @@ class History:
         statuses: Of the session and its children, by id.
         outputs: As the client got them while the session ran.
         replies: By the id of the request.
-        orphans: The role and the name of each of the session's `orphaned_steps`.
+        orphans: The role and the name of each entry of `orphaned_steps`, by session.
         killed: The processes that were told to kill themselves.
         gone: The processes that have ended for any reason.
         struck: The roles of which any process was killed during the run. A kill can precede a role's first event.
@@ -69,7 +72,7 @@ class History:
     result: Any = None
     outputs: list[Any] = field(default_factory=list)
     replies: dict[int, Any] = field(default_factory=dict)
-    orphans: list[tuple[str, str]] = field(default_factory=list)
+    orphans: dict[str, list[tuple[str, str]]] = field(default_factory=dict)
     killed: set[str] = field(default_factory=set)
     gone: set[str] = field(default_factory=set)
     struck: set[str] = field(default_factory=set)
@@ -95,6 +98,8 @@ class Session:
         for event in self.events:
             self._index[event.event, event.id].append(event)
         self.resumes = self.of("resume", 0)
+        self.orphans = history.orphans.get(id, [])
+        self._remains: dict[Event, tuple[str, Violation]] = {}
 
     def of(self, event: str, id: int) -> list[Event]:
         """The events of one kind of an operation."""
@@ -113,6 +118,19 @@ class Session:
         """The most failures for which the runtime may have charged a role, apart from kills before its first event."""
         own = [event for event in self.events if event.role == role]
         return sum(event.event == "raise" for event in own) + len({it.process for it in own if self.was_killed(it)})
+
+    def require_report(self, effect: Event, name: str, violation: Violation) -> None:
+        """Notes an effect of the step with this name that only a report can account for."""
+        self._remains.setdefault(effect, (name, violation))
+
+    def check_reports(self) -> None:
+        """Each report accounts for one of those effects."""
+
+        def names(orphan: tuple[str, str], effect: Event) -> bool:
+            return orphan == (effect.role, self._remains[effect][0])
+
+        reports = [partial(names, orphan) for orphan in self.orphans]
+        self.violations += [self._remains[effect][1] for effect in unaccounted(self._remains, reports)]
 
     def require(self, condition: object, rule: str, detail: str) -> None:
         """Reports a violation unless the condition holds."""

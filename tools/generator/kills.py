@@ -24,7 +24,6 @@ class Killer:
     Attributes:
         faults: What an attached worker suffers, in turn. Empty for the workers of an agent.
         running: The number of programs.
-        holds: While positive, a program waits for a late compensation, which a kill would excuse.
         roles: The role of each killed process, in order.
         recent: Where in `roles` the last kills begin. Those processes may still be alive.
     """
@@ -34,7 +33,6 @@ class Killer:
         self.directory = directory
         self._max_wait = max_wait
         self.running = 0
-        self.holds = 0
         self.killed: set[str] = set()
         self.roles: list[str] = []
         self.recent = 0
@@ -52,7 +50,7 @@ class Killer:
                 *lines, rest = (rest + file.read()).split(b"\n")
                 requests += [request for request in map(json.loads, lines) if request[0] not in self.killed]
                 is_due = len(requests) >= self.running * _WAITING_SHARE or time.monotonic() > since + self._max_wait
-                if requests and is_due and not self.holds:
+                if requests and is_due:
                     self._kill({process: role for process, role in requests})
                     requests = []
 

@@ -157,9 +157,9 @@ class _Checker:
             if start.event == "start" and start.id == op.id:
                 known = ids.setdefault(start.value[1], start.session)
                 # Accepting a discrepancy cancels a child, and an equal request then starts another.
-                if ("main", known) in history.orphans:
+                if ("main", known) in self._session.orphans:
                     ids[start.value[1]] = start.session
-                elif ("main", start.session) not in history.orphans:
+                elif ("main", start.session) not in self._session.orphans:
                     self._require(known == start.session, "child", f"child {op.id} ran as {known} and {start.session}")
         return {token: Session(history, id, self._session.violations) for token, id in ids.items()}
 
@@ -179,7 +179,7 @@ class _Checker:
             # A session can stop before `main` has received the branch.
             label = (self._session.value(round.id) or [None])[0]
             is_lost = label != "done"
-        executions = Executions(self._session, step, is_lost, is_exposed)
+        executions = Executions(self._session, step, is_lost)
         for key in executions.keys():
             self._claim(key, step.id, "key")
         return executions
@@ -204,6 +204,7 @@ class _Replays(_Checker):
             for id, value in self._check_result(ops, values).items():
                 self._require(value == session.value(id), "result", f"operation {id} is passed on as {value}")
         self._check_order()
+        session.check_reports()
 
     def _check_order(self) -> None:
         steps = [op for op in walk(self._program.setup + self._program.ops) if isinstance(op, Step)]
@@ -230,6 +231,7 @@ class _Rollbacks(_Checker):
             if isinstance(op, Step):
                 self._executions(op, is_exposed=True).check_repeated(surviving.get(op.id))
         self._check_bounds()
+        session.check_reports()
 
     def _explains(self, pause: str) -> bool:
         for step in (op for op in walk(self._program.ops) if isinstance(op, Step)):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from .history import Event, Session
+from .history import Event, Session, Violation
 from .programs import Step
 
 FAILURES = ("error", "timeout", "unknown")
 PENDING = "late"
 """A rule that the history may yet satisfy, because the code of a step can outlive its session."""
+_SETTLING_ATTEMPTS = 3
 _TIMEOUT = 0.09
 """That of the interpreters in seconds, less the error of their timers."""
 
@@ -22,11 +23,10 @@ class Executions:
 
     Args:
         in_lost_round: The runtime may have ended a round of the step's role while the step ran.
-        is_exposed: A rollback can reach the step.
     """
 
-    def __init__(self, session: Session, step: Step, in_lost_round: bool, is_exposed: bool = False) -> None:
-        self._session, self._step, self._in_lost_round, self._is_exposed = session, step, in_lost_round, is_exposed
+    def __init__(self, session: Session, step: Step, in_lost_round: bool) -> None:
+        self._session, self._step, self._in_lost_round = session, step, in_lost_round
         self._calls, self._lookups, self._effects, self._undos, self._begins = (
             session.of(event, step.id) for event in ("call", "lookup", "effect", "undo", "begin")
         )
@@ -51,7 +51,11 @@ class Executions:
                 # An operator who resumes after a timeout accepts a second effect.
                 self._require(step.timeout and self._is_resumed(first, second), "effect", "had its effect twice")
         most = step.attempts + reruns + self._interruptions
+        if step.compensate and self._session.is_stopped and not any(map(self._was_seen, self._receipts)):
+            most += _SETTLING_ATTEMPTS
         self._require(len(self._calls) <= most, "attempts", f"ran {len(self._calls)} times, of at most {most}")
+        if not step.compensate and self._effective and self._session.value(step.id) in ("timeout", "unknown"):
+            self._require_report(self._effective[-1], "effect", "is in doubt without a report")
         for receipt in self._effective if step.compensate else ():
             is_failed = bool(self._values) and self._values[-1].value != receipt
             if self._session.is_stopped or is_failed or (self._in_lost_round and not self._values):
@@ -75,12 +79,13 @@ class Executions:
             self._check_succession(first, next(call for call in self._calls if call.value == second))
         if not step.compensate:
             return
-        live = [it for it in self._effective if not self._undone(it) and not self._may_stay(it)]
+        live = [it for it in self._effective if not self._undone(it)]
         if self._session.is_stopped or surviving is not None:
             for receipt in set(live) - {surviving}:
                 self._require_undone(receipt)
         else:
-            self._require(len(live) <= 1, "undo", f"has the effects {live} in the end")
+            for receipt in live[:-1]:
+                self._require_undone(receipt)
         if surviving is not None and self._undone(surviving):
             self._require(self._lost_its_new_key(surviving), "undo", "is in the result, but was undone")
 
@@ -90,14 +95,12 @@ class Executions:
 
     def _check_succession(self, first: str, second: Event) -> None:
         """The step had an effect, and then ran again under another key."""
-        step, effect = self._step, next(effect for effect in self._effects if effect.value == first)
-        if step.compensate:
-            is_undone = any(undo.at < second.at for undo in self._undone(first))
-            self._require(is_undone or self._may_stay(first), "undo", "ran again before it was undone")
+        if self._step.compensate:
+            if not any(undo.at < second.at for undo in self._undone(first)):
+                self._require_report(first, "undo", "ran again before it was undone")
             return
         self._require(token(first) != token(second.value), "effect", "had its effect twice with the same arguments")
-        # A timeout counts as an error, which has no effect to protect.
-        self._require(step.timeout or self._is_reported(effect), "effect", "ran with other arguments without a report")
+        self._require_report(first, "effect", "ran with other arguments without a report")
 
     def _check_values(self) -> None:
         """Each value needs its cause among the earlier events."""
@@ -133,30 +136,15 @@ class Executions:
                 self._require(has_ended, PENDING, "still runs")
 
     def _require_undone(self, receipt: str) -> None:
-        is_late = not self._was_seen(receipt) and (self._step.timeout or self._in_lost_round)
-        self._require(self._undone(receipt) or self._may_stay(receipt), PENDING if is_late else "undo", "was not undone")
-
-    def _may_stay(self, receipt: str) -> bool:
-        """Whether the end of a process lost a success, and the manual promises no way to recover it."""
-        session, step = self._session, self._step
-        effects = [effect for effect in self._effects if effect.value == receipt]
+        is_late = self._step.timeout or self._in_lost_round
         if self._was_seen(receipt):
-            return False
-        if step.timeout or self._in_lost_round:
-            # Only the process that runs it can compensate a late success.
-            never_returned = len(effects) == 1 and step.crash == "after"
-            if never_returned or effects[-1].process in session.history.gone:
-                return True
-        if not session.was_killed(effects[-1]):
-            return False
-        lookups = [lookup for lookup in self._lookups if lookup.value == receipt]
-        is_unanswered = bool(lookups) and len(session.of("lookup error", step.id)) >= len(lookups)
-        if self._is_exposed:
-            return self._is_reported(effects[-1]) or self._was_seen("unknown")
-        return step.recovery == "none" or is_unanswered
+            self._require(self._undone(receipt), "undo", "was not undone")
+        elif not self._undone(receipt):
+            self._require_report(receipt, PENDING if is_late else "undo", "was neither undone nor reported")
 
-    def _is_reported(self, effect: Event) -> bool:
-        return (effect.role, self._step.name) in self._session.history.orphans
+    def _require_report(self, receipt: str, rule: str, detail: str) -> None:
+        effect = next(effect for effect in self._effects if effect.value == receipt)
+        self._session.require_report(effect, self._step.name, Violation(rule, f"step {self._step.id} {detail}"))
 
     def _lost_its_new_key(self, receipt: str) -> bool:
         """Whether a kill came between the compensation of a late success and the report of it."""

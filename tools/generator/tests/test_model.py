@@ -41,6 +41,7 @@ def step(recovery="none", id=1, **options):
     return Step("step", id, f"step-{id}", recovery, **options)
 
 
+REPORTED = {"s": [("main", "step-1")]}
 RESTART = [("start", 0, [False, 0], "q")]
 
 
@@ -55,7 +56,8 @@ def test_only_an_idempotent_step_may_have_its_effect_twice_and_only_under_one_ke
 def test_an_unknown_outcome_needs_a_kill_during_the_step():
     events = [*runs(A), ("value", 1, "unknown", "q")]
     program = Program([step(compensate=True)], "fail")
-    assert rules(program, events, "failed", killed={"p"}) == []
+    assert rules(program, events, "failed", killed={"p"}, orphans=REPORTED) == []
+    assert rules(program, events, "failed", killed={"p"}) == ["undo"]
     assert rules(program, events, "failed", killed={"q"}) == ["result", "undo"]
 
 
@@ -79,12 +81,12 @@ def test_compensations_run_newest_first():
     assert rules(program, returns(A) + returns(second) + undoes(A) + undoes(second), "failed") == ["order"]
 
 
-def test_a_late_success_is_undone_unless_its_process_ends():
+def test_a_late_success_is_undone_or_reported():
     program = Program([step("idempotent", compensate=True, timeout="late")])
     events = [*runs(A)[:2], ("value", 1, "timeout"), ("effect", 1, A)]
     assert rules(program, events + undoes(A), result=["timeout"]) == []
-    assert rules(program, events, result=["timeout"], gone={"p"}) == []
-    assert rules(program, events, result=["timeout"]) == ["late"]
+    assert rules(program, events, result=["timeout"], orphans=REPORTED) == []
+    assert rules(program, events, result=["timeout"], gone={"p"}) == ["late"]
 
 
 @pytest.mark.parametrize(("receipt", "broken"), [(B, []), (A, ["undo"])])
@@ -160,19 +162,18 @@ def test_a_rollback_compensates_a_step_before_it_runs_again_under_a_new_key():
 
 def test_another_step_runs_again_only_with_other_arguments_and_a_report():
     resume = [("resume", 0, "role `main` was rolled back across step `step-1(1)`", "", "")]
-    orphans = [("main", "step-1")]
-    assert rolled_back(step("idempotent"), NOISY_A, [], NOISY_B, orphans=orphans) == []
+    assert rolled_back(step("idempotent"), NOISY_A, [], NOISY_B, orphans=REPORTED) == []
     assert rolled_back(step("idempotent"), NOISY_A, [], NOISY_B) == ["effect"]
-    assert rolled_back(step("idempotent"), A, [], B, orphans=orphans) == ["effect"]
-    assert rolled_back(step(), NOISY_A, resume, NOISY_B, orphans=orphans) == []
-    assert rolled_back(step("idempotent"), NOISY_A, resume, NOISY_B, orphans=orphans) == ["status"]
+    assert rolled_back(step("idempotent"), A, [], B, orphans=REPORTED) == ["effect"]
+    assert rolled_back(step(), NOISY_A, resume, NOISY_B, orphans=REPORTED) == []
+    assert rolled_back(step("idempotent"), NOISY_A, resume, NOISY_B, orphans=REPORTED) == ["status"]
 
 
 def test_an_interrupted_step_that_is_rolled_back_is_compensated_or_reported():
     program = Program([step("idempotent", compensate=True)], rollback="nondeterministic")
     rerun, facts = RESTART + returns(NOISY_B, "q"), {"result": [NOISY_B], "killed": {"p"}}
     assert rules(program, runs(NOISY_A) + undoes(NOISY_A) + rerun, **facts) == []
-    assert rules(program, runs(NOISY_A) + rerun, orphans=[("main", "step-1")], **facts) == []
+    assert rules(program, runs(NOISY_A) + rerun, orphans=REPORTED, **facts) == []
     assert rules(program, runs(NOISY_A) + rerun, **facts) == ["undo"]
 
 
