@@ -133,10 +133,11 @@ async function run(task: Task, action: Action): Promise<unknown> {
     }
     case "question":
       note(world, "wait", action.id);
+      if (action.timeout_ms === undefined) return ctx.signal("answer", { about: subject });
       return ctx.signal("answer", { about: subject, timeout: action.timeout_ms });
     case "expiry":
       note(world, "expiry", action.id);
-      return ctx.signal("silence", { timeout: action.timeout_ms });
+      return ctx.signal("silence", { timeout: action.timeout_ms ?? 0 });
     case "approval":
       await ctx.publish(subject);
       note(world, "wait", action.id);

@@ -55,7 +55,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--timeout", type=float, default=300, help="seconds after which a program counts as hanging")
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
-    parser.add_argument("--basic", action="store_true", help="use only what release 0.2.0 has; with --oracle 0.3.0, with --edits 0.4.0")
+    parser.add_argument("--basic", action="store_true", help="use only what release 0.2.0 has, or 0.4.0 for --edits; for --oracle, outlines")
     parser.add_argument("--attached", action="store_true", help="run the Python interpreter as an attached worker")
     parser.add_argument("--lease", type=int, choices=range(2, 21), default=6, metavar="SECONDS", help="of that worker")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="what the oracle does to that worker")

@@ -40,6 +40,14 @@ class _Complications(Dice):
         self._complicate_calls()
         if not plan.operation and self._chance(0.35):
             self._add_operation()
+        for round in plan.rounds:
+            # After a pause, the role changes its mind again, and asks for what the pause has shown.
+            if len(round.variants) == 2 and self._chance(0.4):
+                round.variants.append(deepcopy(round.variants[0]))
+        for action in plan.actions():
+            # Other members then get the items, whatever the timing.
+            if action.kind == "pool" and plan.mode in ("report", "pause") and self._chance(0.4):
+                action.branches[:2] = reversed(action.branches[:2])
         return plan
 
     def _add_roles(self) -> None:
@@ -139,5 +147,6 @@ class _Complications(Dice):
         plan, first = self._plan, [it for round in self._plan.rounds for it in walk(round.variants[0])]
         triggers = ["trouble" for it in first if it.trouble] + ["crash" for it in first if it.crash]
         triggers += ["wait" for it in first if it.kind in ("question", "approval")] * 2
+        triggers += ["resume"] * (plan.mode == "pause")
         if triggers:
             plan.operation, plan.trigger = self._pick(*_OPERATIONS), self._pick(*triggers)
