@@ -40,7 +40,7 @@ def test_generated_programs_keep_the_guarantees(language):
 # Deploying the TypeScript interpreter takes several seconds.
 @pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
 def test_rollbacks_rewinds_and_forks_are_transparent(language):
-    assert run(language, (7, 13, 18, 23, 24, 38, 40, 315, 460, 5206, 8437), "--oracle", "--nodes", "1") == 0
+    assert run(language, (7, 13, 18, 23, 24, 38, 40, 315, 460, 5206, 8437), "--oracle", "--basic", "--nodes", "1") == 0
 
 
 @pytest.mark.slow
@@ -48,7 +48,14 @@ def test_rollbacks_rewinds_and_forks_are_transparent(language):
 def test_kills_of_workers_agents_and_leaders_are_transparent(language):
     # The last two delete a session, and pause a waiting role to upgrade it.
     seeds = [*range(1, 10), 15, 20, 43, 48, *((56, 472) if language == "python" else ())]
-    assert run(language, seeds, "--oracle") == 0
+    assert run(language, seeds, "--oracle", "--basic") == 0
+
+
+# These fail in release 0.4.0: by doubts, a pool's keys, draws, a callback, a deadline, a cleanup and an operator's repairs.
+@pytest.mark.slow
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_effects_in_doubt_are_undone_or_named(language):
+    assert run(language, (83, 141, 218, 89, 213, 129, 824, 1664, 393, 2099), "--oracle", "--nodes", "1") == 0
 
 
 # The mode fails unless a run loses an outcome that its role has seen.
@@ -62,7 +69,7 @@ def test_a_kill_of_the_agent_at_every_point_of_pipelined_plans_is_transparent(ca
 @pytest.mark.slow
 def test_an_attached_worker_that_acts_after_it_is_cut_off_is_transparent(capsys):
     seeds = (63, 96)
-    assert run("python", seeds, "--oracle", "--nodes", "1", "--attached", "--faults", "cut", "--lease", "20") == 0
+    assert run("python", seeds, "--oracle", "--basic", "--nodes", "1", "--attached", "--faults", "cut", "--lease", "20") == 0
     assert "late steps" in capsys.readouterr().out
 
 
