@@ -13,12 +13,15 @@ mod run;
 mod search;
 mod worker;
 
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_testkit::{by_tier, seeds};
 
 use self::findings::Findings;
 use self::program::Kind::{self, Book, Callback, Charge, Mail, Question};
+use self::program::Trouble;
 use self::program::Variation::{self, Changed, Dropped, Postponed, Reversed, Same};
+use self::run::Fault;
 use self::search::Shape::{self, Moved, Retried, Roles, Saved, Tasks};
 use self::search::{Bounds, Search};
 
@@ -84,6 +87,25 @@ fn the_promise_holds_if_a_claimed_failure_is_retried() {
 #[test]
 fn the_pivot_holds_for_two_crashes_at_any_points_of_a_retry() {
     check(&[Retried], &[(Book, Charge)], Bounds { executions: &[&[Same]], crashes: 2, is_first_crash_late: false });
+}
+
+#[test]
+fn the_promise_holds_for_steps_that_fail_after_acting() {
+    let pairs = by_tier(vec![(Book, Mail), (Charge, Book)], pairs_of(&[Book, Mail, Charge]));
+    let bounds = Bounds { executions: &[&[Same], &[Same, Changed(1)]], crashes: 1, is_first_crash_late: false };
+    check(&Trouble::ALL.map(Shape::Troubled), &pairs, bounds);
+}
+
+#[test]
+fn a_cancellation_or_a_rewind_accounts_for_steps_in_doubt() {
+    let mut search = Search::default();
+    for pair in by_tier(vec![(Book, Book), (Book, Charge)], pairs_of(&[Book, Mail, Charge])) {
+        for shape in Trouble::ALL.map(Shape::Troubled) {
+            search.interrupt(shape, pair, Fault::Cancel);
+            search.interrupt(shape, pair, Fault::Rewind(RoleId(0)));
+        }
+    }
+    search.findings.assert_none();
 }
 
 #[test]

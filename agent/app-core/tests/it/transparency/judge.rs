@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::rollback::effects::Fate;
+use rekindle_statemachine::apps::rollback::{AffectedStep, Origin};
 use rekindle_statemachine::apps::summary::{Details, Status};
 
 use super::outside::{Effect, Life, Outside};
-use super::program::{CLAIM_TIMEOUT_MS, Kind, Program};
+use super::program::{Action, CLAIM_TIMEOUT_MS, Kind, Program, Trouble};
 use super::worker::number;
 
 /// A part of the reason for a pause which warns that a callback may come from a call that is given up.
@@ -21,9 +23,10 @@ pub(super) struct Client {
     pub(super) answers: Vec<usize>,
     /// The number of signals that it has sent to each role. Their values count from 1.
     pub(super) signals: BTreeMap<RoleId, usize>,
+    /// The number of callbacks that were acknowledged.
+    pub(super) deliveries: usize,
     pub(super) has_rewound: bool,
-    /// The number of rollbacks when it cancelled the session.
-    pub(super) cancelled_after: Option<usize>,
+    pub(super) has_cancelled: bool,
     pub(super) waited_ms: u64,
 }
 
@@ -51,7 +54,7 @@ impl Evidence<'_> {
     pub(super) fn judge(&self) -> Result<(), String> {
         self.check_surplus()?;
         self.check_discrepancies()?;
-        if self.status == Status::Cancelled && self.client.cancelled_after.is_some() {
+        if self.status == Status::Cancelled && self.client.has_cancelled {
             return Ok(());
         }
         require!(self.status == Status::Completed, "the session does not complete: {:?}", self.status);
@@ -73,33 +76,44 @@ impl Evidence<'_> {
         self.details.orphaned.iter().filter(|it| it.arguments == arguments || it.name == effect.key).count()
     }
 
+    /// How often a rewind has named an equal call as one that it does not compensate.
+    fn rewinds(&self, effect: &Effect) -> usize {
+        let equal = || self.outside.requests.iter().filter(|it| it.text == effect.request.text);
+        let is_its = |step: &&AffectedStep| equal().any(|it| it.role == step.role.index() && it.key == step.key);
+        let steps = self.details.rollbacks.iter().filter(|it| it.origin == Origin::Rewind).flat_map(|it| &it.steps);
+        steps.filter(|step| step.fate != Fate::Compensated).filter(is_its).count()
+    }
+
+    fn action_of(&self, report: &AffectedStep) -> Option<Action> {
+        self.outside.requests.iter().find(|it| report.arguments == format!("({})", it.text)).map(|it| it.action)
+    }
+
     /// Every effect belongs to the final run, or is compensated, or is reported.
     fn check_surplus(&self) -> Result<(), String> {
         let standing = || self.outside.effects.iter().enumerate().filter(|(_, effect)| !effect.is_undone);
         let is_cancelled = self.status == Status::Cancelled;
-        // The effects that such a rollback displaces belong to the run that was cancelled, which no role remembers.
-        let is_run_unknown = is_cancelled && self.client.cancelled_after < Some(self.details.rollbacks.len());
         for (at, effect) in standing() {
             let action = effect.request.action;
+            let named = self.reports(effect) + self.rewinds(effect);
             match action.kind {
                 Kind::Book => {
-                    require!(!is_cancelled && self.uses(at) > 0, "a compensation is lost: {effect:?}");
+                    let is_listed = action.is_given_up() && self.reports(effect) > 0;
+                    require!(!is_cancelled && (self.uses(at) > 0 || is_listed), "a compensation is lost: {effect:?}");
                 }
-                // A rewind asks for irreversible effects to run again.
-                _ if self.client.has_rewound => {}
                 Kind::Child if !is_cancelled => {
-                    require!(self.uses(at) + self.reports(effect) > 0, "a child stays without a report: {effect:?}");
+                    require!(self.uses(at) + named > 0, "a child stays without a report: {effect:?}");
                 }
                 Kind::Mail | Kind::Charge => {
                     let equal = || standing().filter(|(_, it)| it.request.text == effect.request.text);
-                    let surplus = equal().filter(|(at, _)| self.uses(*at) == 0).count();
-                    require!(
-                        is_run_unknown || surplus <= self.reports(effect),
-                        "an effect stays without a report: {effect:?}"
-                    );
+                    let surplus = equal()
+                        .filter(|(at, _)| self.uses(*at) == 0 && !self.outside.known_to_cleanup.contains(at))
+                        .count();
+                    require!(surplus <= named, "an effect stays without a report: {effect:?}");
                     let calls = self.program.blocks.iter().flatten().flatten().filter(|it| it.number == action.number);
                     let runs = equal().filter(|(_, it)| it.request.role == effect.request.role);
-                    require!(runs.count() <= calls.count(), "an equal effect runs twice: {effect:?}");
+                    // A rewind asks for the effects that it names to run again.
+                    let repeats = if self.client.has_rewound { named } else { 0 };
+                    require!(runs.count() <= calls.count() + repeats, "an equal effect runs twice: {effect:?}");
                 }
                 _ => {}
             }
@@ -118,12 +132,15 @@ impl Evidence<'_> {
             require!(request.after.iter().all(|it| self.uses(*it) == 1), "a call follows a lost run: {request:?}");
             let kind = request.action.kind;
             // A rewind runs only failed children again.
-            if self.reports(effect) > 0 || (kind == Kind::Child && self.client.has_rewound) {
+            if self.reports(effect) > 0 || (kind == Kind::Child && self.rewinds(effect) > 0) {
                 continue;
             }
             let is_founded = effect.request.after.iter().all(|earlier| !effects[*earlier].is_undone);
             require!(is_founded, "a {kind:?} rests on a compensated effect: {effect:?}");
-            let is_in_order = request.after.iter().all(|earlier| earlier < at || self.reports(&effects[*earlier]) > 0);
+            let is_in_order = request
+                .after
+                .iter()
+                .all(|earlier| effects[*earlier].time < effect.time || self.reports(&effects[*earlier]) > 0);
             require!(is_in_order, "a {kind:?} happened before its predecessor: {request:?}, {effect:?}");
         }
         Ok(())
@@ -131,7 +148,13 @@ impl Evidence<'_> {
 
     fn check_discrepancies(&self) -> Result<(), String> {
         let Evidence { outside, client, details, .. } = self;
+        let (lost, orphaned): (Vec<_>, Vec<_>) = details.orphaned.iter().partition(|it| it.name == "callback");
+        require!(lost.len() <= client.deliveries, "a callback is reported without a delivery: {lost:?}");
         for reason in &client.pauses {
+            if reason.contains("callback that had been delivered") {
+                require!(self.pauses_on_orphan && !lost.is_empty(), "a pause is needless: {reason}");
+                continue;
+            }
             require!(outside.has_deviated, "a pause is needless: {reason}");
             let across = reason.split_once(", and ").map_or("", |(first, _)| first);
             let needs_consent = across.contains("Charge(") || reason.contains(TOKEN_WARNING);
@@ -141,11 +164,20 @@ impl Evidence<'_> {
         for (request, at) in outside.states.iter().filter(|_| !self.has_faults).flat_map(|life| &life.outcomes) {
             require!(self.reports(&outside.effects[*at]) == 0, "an effect of the only run is reported: {request:?}");
         }
-        let is_operated = client.cancelled_after.is_some() || client.has_rewound;
-        for report in &details.orphaned {
+        let is_operated = client.has_cancelled || client.has_rewound;
+        for report in orphaned {
+            let action = self.action_of(report);
+            if action.is_some_and(|it| it.is_given_up() && it.kind != Kind::Read) {
+                let is_its = |it: &Effect| report.arguments == format!("({})", it.request.text);
+                let stands = outside.effects.iter().any(|it| is_its(it) && !it.is_undone);
+                require!(stands || !report.arguments.contains("Book"), "a compensated effect is reported: {report:?}");
+                continue;
+            }
+            // An attempt that has merely raised an error holds nothing up.
+            let has_raised = matches!(action.and_then(|it| it.trouble), Some(Trouble::Flaky | Trouble::Reset));
             let is_harmless = report.arguments.contains("Book") || report.arguments.contains("Read");
             require!(!is_harmless && (outside.has_deviated || is_operated), "a report is needless: {report:?}");
-            let has_consent = !self.pauses_on_orphan || !client.pauses.is_empty() || is_operated;
+            let has_consent = !self.pauses_on_orphan || !client.pauses.is_empty() || is_operated || has_raised;
             require!(has_consent, "the session reports where it has to pause: {report:?}");
         }
         Ok(())

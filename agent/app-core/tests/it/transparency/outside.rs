@@ -10,6 +10,8 @@ pub(super) struct Request {
     pub(super) action: Action,
     /// The call as a report shows it.
     pub(super) text: String,
+    /// Its key in the role's journal, by which a rewind names it.
+    pub(super) key: String,
     pub(super) token: Option<String>,
     /// The effects whose outcomes had reached the task.
     pub(super) after: Vec<usize>,
@@ -22,6 +24,10 @@ pub(super) struct Effect {
     /// The idempotency key, or the child's id.
     pub(super) key: String,
     pub(super) is_undone: bool,
+    /// The value of [`Outside::changes`] when it happened.
+    pub(super) time: usize,
+    /// Its attempt has raised an error, so the promise counts it from its retry.
+    pub(super) has_raised: bool,
 }
 
 /// The calls of one task that have led to a request. If that request is irreversible, later executions have to repeat them.
@@ -75,7 +81,7 @@ pub(super) struct Outside {
     pub(super) actions: usize,
     /// The effects that have a token, and whose call has not been accepted yet.
     pub(super) webhooks: Vec<usize>,
-    /// The flaky requests that have failed.
+    /// The requests whose first attempts have failed.
     pub(super) failed: BTreeSet<String>,
     /// Frames carry indexes into these three lists in place of encoded values.
     pub(super) requests: Vec<Request>,
@@ -83,6 +89,8 @@ pub(super) struct Outside {
     pub(super) states: Vec<Life>,
     /// For each role, the state in which it last returned or was cancelled.
     pub(super) ends: BTreeMap<usize, usize>,
+    /// The effects whose outcomes a role had when it began its cleanup.
+    pub(super) known_to_cleanup: BTreeSet<usize>,
     pub(super) executions: BTreeMap<usize, usize>,
     /// For each role, the last checkpoint that preceded an effect and depends on no other role.
     pub(super) chosen_rounds: BTreeMap<usize, usize>,
@@ -91,8 +99,6 @@ pub(super) struct Outside {
     pub(super) binding_paths: Vec<Path>,
     /// Whether an execution has left one of those paths. Nothing else justifies a discrepancy.
     pub(super) has_deviated: bool,
-    /// Whether a fault may have left a pool member's step in doubt, which no other member can continue.
-    pub(super) has_lost_member: bool,
     /// Whether a role has learned that the session is cancelled.
     pub(super) is_stopping: bool,
     pub(super) violations: Vec<String>,
@@ -112,10 +118,21 @@ impl Outside {
             } else if !request.action.is_idempotent() && !is_in_doubt {
                 self.violations.push(format!("a step that is not idempotent runs again without its lookup: {key}"));
             }
+            let effect = &mut self.effects[known];
+            if std::mem::take(&mut effect.has_raised) {
+                (effect.request, effect.time) = (request.clone(), self.changes);
+                self.changes += 1;
+            }
             return known;
         }
         self.webhooks.extend(request.token.is_some().then_some(self.effects.len()));
-        self.effects.push(Effect { request: request.clone(), key, is_undone: false });
+        self.effects.push(Effect {
+            request: request.clone(),
+            key,
+            is_undone: false,
+            time: self.changes,
+            has_raised: false,
+        });
         self.changes += 1;
         self.effects.len() - 1
     }
@@ -135,7 +152,7 @@ impl Outside {
         for path in self.binding_paths.iter().filter(|path| path.block == block) {
             let actions = Path::new((role, block, path.task), &plan[path.task], true).actions;
             let is_repeated = if path.has_ended { actions == path.actions } else { actions.starts_with(&path.actions) };
-            self.has_deviated |= !is_repeated || (path.role != role && self.has_lost_member);
+            self.has_deviated |= !is_repeated;
         }
     }
 }

@@ -60,13 +60,41 @@ pub(super) struct Action {
     /// Only actions of the same block share a number.
     pub(super) number: usize,
     pub(super) is_changed: bool,
-    /// The first attempt that the outside world sees fails, and the step is retried.
-    pub(super) is_flaky: bool,
+    pub(super) trouble: Option<Trouble>,
+}
+
+/// How a step fails. The first three affect only the first attempt that the outside world sees, which is retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trouble {
+    /// It raises an error without acting.
+    Flaky,
+    /// It acts, and raises an error.
+    Reset,
+    /// It acts, and times out.
+    Slow,
+    /// It acts and times out whenever the role runs it, and the role continues without it.
+    Lost,
+    /// As `Lost`, but the worker then reports a late success.
+    Late,
+}
+
+impl Trouble {
+    pub(super) const ALL: [Trouble; 5] = [Trouble::Flaky, Trouble::Reset, Trouble::Slow, Trouble::Lost, Trouble::Late];
 }
 
 impl Action {
     pub(super) fn new(kind: Kind, number: usize) -> Self {
-        Action { kind, number, is_changed: false, is_flaky: false }
+        Action { kind, number, is_changed: false, trouble: None }
+    }
+
+    pub(super) fn with(self, trouble: Trouble) -> Self {
+        // A program that retries after an error asks for a second effect, unless the step is idempotent.
+        let trouble = if trouble == Trouble::Reset && !self.is_idempotent() { Trouble::Slow } else { trouble };
+        Action { trouble: Kind::STEPS.contains(&self.kind).then_some(trouble), ..self }
+    }
+
+    pub(super) fn is_given_up(self) -> bool {
+        matches!(self.trouble, Some(Trouble::Lost | Trouble::Late))
     }
 
     pub(super) fn argument(self) -> usize {

@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng};
 use rekindle_protocol::image::RoleId;
 
 use super::program::Stage::{Act, Checkpoint, Choose, Receive, Send, Share};
-use super::program::{Action, Block, EXCHANGE, Kind, Program, SOLO, Specs, Stage, Variation, specs};
+use super::program::{Action, Block, EXCHANGE, Kind, Program, SOLO, Specs, Stage, Trouble, Variation, specs};
 use super::run::{Fault, Scenario};
 
 const PIPELINE: &str = "global protocol Pipeline(role a, role b, role c) {
@@ -95,7 +95,9 @@ fn block(first: usize, most: usize, kinds: &[Kind], random: &mut StdRng) -> Bloc
         let task: &mut Vec<Action> = &mut tasks[usize::from(random.random_bool(0.25))];
         let repeated = task.first().copied().filter(|_| random.random_bool(0.15));
         let kind = *kinds.choose(random).expect("a kind");
-        task.push(repeated.unwrap_or(Action { is_flaky: random.random_bool(0.2), ..Action::new(kind, number) }));
+        let trouble = Trouble::ALL.choose(random).filter(|_| random.random_bool(0.3));
+        let action = Action::new(kind, number);
+        task.push(repeated.unwrap_or(trouble.map_or(action, |it| action.with(*it))));
     }
     tasks
 }

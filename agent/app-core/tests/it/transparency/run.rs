@@ -95,7 +95,9 @@ struct Seats(BTreeMap<InstanceId, Seat>);
 impl Workers for Seats {
     fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
         let seat = || Seat { process, inbox: VecDeque::new(), instance: Instance::default() };
-        self.0.entry(frame.instance).or_insert_with(seat).inbox.push_back(frame);
+        // Each process has a seat for the frames that belong to no instance.
+        let id = if frame.instance.0 == 0 { InstanceId(u64::MAX - process.0) } else { frame.instance };
+        self.0.entry(id).or_insert_with(seat).inbox.push_back(frame);
     }
 
     fn kill(&mut self, process: ProcessId) -> bool {
@@ -352,6 +354,7 @@ impl<'a> Run<'a> {
             return false;
         };
         let effect = self.outside.webhooks.remove(at);
+        self.client.deliveries += 1;
         self.trace(|| format!("effect {effect} calls back"));
         let payload = Payload::json(effect.to_string());
         self.cluster.apply(AppCommand::Callback { id: id(SESSION), name, payload }).expect("an open callback");
@@ -377,6 +380,7 @@ impl<'a> Run<'a> {
         let Some(wait) = waits.into_iter().find(|it| !it.listener.type_name.is_empty()).cloned() else { return false };
         self.trace(|| format!("the client answers {wait:?}"));
         let (name, payload) = (wait.listener.label().to_owned(), Payload::json(wait.listener.type_name.clone()));
+        self.client.deliveries += usize::from(name == "callback");
         self.client.answers.push(number(&payload.data));
         let delivery = Box::new(Delivery { name, payload, question: Some(wait.number), ..Delivery::default() });
         self.cluster.apply(AppCommand::Send { id: id(SESSION), delivery }).expect("an open question");
@@ -415,20 +419,17 @@ impl<'a> Run<'a> {
             Fault::Worker(role) => {
                 let mut seats = self.agent.workers.0.values();
                 let seat = seats.find(|seat| seat.instance.role == role && !seat.instance.is_gone);
-                if let Some((process, is_known)) = seat.map(|seat| (seat.process, seat.inbox.is_empty())) {
-                    self.outside.has_lost_member |= role > 0 || !is_known;
+                if let Some(process) = seat.map(|seat| seat.process) {
                     self.agent.kill(process, &self.cluster);
                     self.agent.poll(&self.cluster);
                 }
             }
             Fault::Raise(role) => {
-                self.outside.has_lost_member |= role > 0;
                 let instances = self.agent.workers.0.values_mut().map(|seat| &mut seat.instance);
                 instances.filter(|it| it.role == role && !it.is_gone).for_each(Instance::raise);
             }
             Fault::Pause => drop(self.cluster.control(SESSION, Action::Pause)),
             Fault::Agent => {
-                self.outside.has_lost_member = true;
                 self.agent.restart(&mut self.cluster);
             }
             Fault::Leader => {
@@ -442,9 +443,7 @@ impl<'a> Run<'a> {
             // Both operations lift a pause, which the client sees first.
             Fault::Cancel => {
                 self.resume();
-                self.client
-                    .cancelled_after
-                    .get_or_insert(self.cluster.get(SESSION).expect("it exists").1.rollbacks.len());
+                self.client.has_cancelled = true;
                 self.cluster.control(SESSION, Action::Cancel).expect("an unfinished session");
             }
             Fault::Rewind(role) => {

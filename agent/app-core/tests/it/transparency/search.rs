@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use super::findings::Findings;
 use super::program::Stage::{Act, Checkpoint, Choose, Early, Late, Receive, Send};
-use super::program::{Action, EXCHANGE, Kind, Program, SOLO, Specs, Variation, specs};
+use super::program::{Action, EXCHANGE, Kind, Program, SOLO, Specs, Trouble, Variation, specs};
 use super::run::{Course, Fault, Scenario};
 
 static ONE_ROLE: LazyLock<Specs> = LazyLock::new(|| specs(SOLO, &[], &["a"]));
@@ -25,6 +25,8 @@ pub(super) enum Shape {
     Moved,
     /// One task has only the first two, and the second needs a retry.
     Retried,
+    /// One task has all three, and the second fails in this way.
+    Troubled(Trouble),
 }
 
 impl Shape {
@@ -41,7 +43,11 @@ impl Shape {
                 (&*ONE_ROLE, vec![vec![Checkpoint, Act(0), Choose, Checkpoint, Act(1), Send("log", "stop")]], split)
             }
             Shape::Retried => {
-                let blocks = vec![vec![vec![first, Action { is_flaky: true, ..second }]]];
+                let blocks = vec![vec![vec![first, second.with(Trouble::Flaky)]]];
+                return Program { blocks, ..Shape::Tasks.program(one, other) };
+            }
+            Shape::Troubled(trouble) => {
+                let blocks = vec![vec![vec![first, second.with(trouble), third]]];
                 return Program { blocks, ..Shape::Tasks.program(one, other) };
             }
             Shape::Moved => {
@@ -90,6 +96,15 @@ impl Search {
             let is_first = bounds.executions[..at].iter().all(|earlier| earlier[0] != variations[0]);
             let mut tree = Tree { search: self, name: &name, program: &program, bounds, is_first };
             tree.visit(&scenario, 0);
+        }
+    }
+
+    /// Runs a program with an operator's action in place of each of its moves.
+    pub(super) fn interrupt(&mut self, shape: Shape, (one, other): (Kind, Kind), fault: Fault) {
+        let (name, program) = (format!("{shape:?}-{one:?}-{other:?}"), shape.program(one, other));
+        let scenario = Scenario { variations: vec![Variation::Same], ..Scenario::default() };
+        for at in 0..self.findings.check(&name, &program, &scenario).map_or(0, |course| course.moves) {
+            self.findings.check(&name, &program, &Scenario { faults: vec![(at, fault)], ..scenario.clone() });
         }
     }
 }

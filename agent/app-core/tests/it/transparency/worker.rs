@@ -7,9 +7,10 @@ use rekindle_statemachine::apps::journal::{BACKOFF_KEY, Verdict};
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::apps::rollback::signature::{Argument, Signature};
 use rekindle_wire::frames::{CallInfo, FromWorker, LedgerInfo, Take, ToWorker, Undo};
+use rekindle_wire::outcomes::{Cause, LateSuccess, Lookup, Miss};
 
 use super::outside::{Life, Outside, Path, Request, intern, merge};
-use super::program::{Action, Block, Kind, Program, Stage, Variation};
+use super::program::{Action, Block, Kind, Program, Stage, Trouble, Variation};
 use crate::world::APP;
 
 /// The name of the signals of [`Kind::Signal`].
@@ -66,6 +67,7 @@ pub(super) struct Running {
 #[derive(Default)]
 pub(super) struct Instance {
     pub(super) role: usize,
+    name: String,
     pub(super) out: VecDeque<(FromWorker, Bytes)>,
     pub(super) running: Vec<Running>,
     pub(super) is_gone: bool,
@@ -99,11 +101,19 @@ impl Instance {
                 self.running.clear();
                 self.emit(FromWorker::Aborted, "");
             }
+            ToWorker::Undo { id, after_ms, .. } => {
+                self.is_gone = true;
+                if after_ms.is_some() {
+                    context.outside.undo(id.try_into().expect("an index"));
+                    self.emit(FromWorker::Undid { id, error: None }, "");
+                }
+            }
             _ if self.is_gone => {}
             ToWorker::Restore { .. } => self.life = context.outside.states[number(body)].clone(),
             ToWorker::Adopt { order, .. } => _ = self.life.compensations.insert(order, number(body)),
             ToWorker::Start { role, undo, ledger, .. } => {
                 self.ledger = *ledger.expect("feature level 7");
+                self.name.clone_from(&role);
                 self.start(&role, undo, context);
             }
             ToWorker::Run { request, unknown, execution, key, .. } => {
@@ -112,6 +122,7 @@ impl Instance {
             ToWorker::Cancel { .. } => {
                 self.pending.clear();
                 context.outside.is_stopping |= self.variation.is_some();
+                context.outside.known_to_cleanup.extend(self.life.outcomes.iter().map(|(_, effect)| *effect));
                 self.note_end(context.outside);
                 self.emit(FromWorker::Cancelled, "");
                 self.compensate();
@@ -119,7 +130,7 @@ impl Instance {
             ToWorker::Child { status, reason, .. } if status != "completed" => {
                 context.outside.violations.push(format!("a role gets a child that has not completed: {reason}"));
             }
-            ToWorker::Result { request, outcome: Verdict::Error, .. } => self.back_off(request),
+            ToWorker::Result { request, outcome: Verdict::Error | Verdict::Unknown, .. } => self.fail(request, context),
             ToWorker::Result { request, order, .. } => self.answer(request, order, body, context),
             ToWorker::Message { request, .. }
             | ToWorker::Signal { request, .. }
@@ -127,7 +138,6 @@ impl Instance {
             | ToWorker::Child { request, .. } => self.answer(request, 0, body, context),
             ToWorker::Due { .. }
             | ToWorker::Credit { .. }
-            | ToWorker::Undo { .. }
             | ToWorker::Reserve { .. }
             | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }
@@ -141,35 +151,79 @@ impl Instance {
 
     /// Lets one of the running steps take effect.
     pub(super) fn perform(&mut self, at: usize, outside: &mut Outside) {
-        let Running { request: id, is_in_doubt, execution, key: first_key } = self.running.remove(at);
-        let (value, has_undo) = match &self.pending[&id] {
-            Pending::Call(Call { key, request, .. }) => {
-                let key = format!("{}:{}@{execution}", self.role, first_key.as_ref().unwrap_or(key));
-                if request.action.kind != Kind::Read && self.is_nondeterministic && !self.life.has_received {
-                    outside.chosen_rounds.insert(self.role, self.life.round);
-                }
-                let only_looks = self.ledger.settle.is_some() && !request.action.is_idempotent();
-                let fails = request.action.is_flaky && outside.failed.insert(request.text.clone());
-                let value = if fails {
-                    None
-                } else if only_looks {
-                    outside.look_up(&key)
-                } else {
-                    Some(outside.perform(request, key, is_in_doubt))
-                };
-                (value, request.action.kind == Kind::Book && value.is_some())
-            }
+        let running = self.running.remove(at);
+        let request = running.request;
+        let call = match &self.pending[&request] {
+            Pending::Call(call) => call,
             Pending::Undo(effect) => {
                 outside.undo(*effect);
-                (Some(*effect), false)
+                return self.complete(request, None, false, 0);
             }
-            _ => panic!("request {id} is not a step"),
+            _ => panic!("request {request} is not a step"),
         };
-        let outcome = if value.is_some() { Verdict::Ok } else { Verdict::Error };
-        let content_type = Some(content_type(has_undo));
+        let action = call.request.action;
+        if action.kind != Kind::Read && self.is_nondeterministic && !self.life.has_received {
+            outside.chosen_rounds.insert(self.role, self.life.round);
+        }
+        let (effect, failure) = self.act(call, &running, outside);
+        let late = (action.trouble == Some(Trouble::Late) && action.kind == Kind::Book && self.ledger.settle.is_none())
+            .then(|| LateSuccess {
+                id: effect as u64,
+                reference: self.ledger.reference.expect("feature level 8"),
+                role: self.name.clone(),
+                key: call.key.clone(),
+                name: "step".to_owned(),
+                attempt: call.attempt,
+                origin: running.key,
+                execution: running.execution,
+                idempotent: action.is_idempotent(),
+                has_lookup: !action.is_idempotent(),
+                abandoned: false,
+                content_type: content_type(true),
+            });
+        self.complete(request, failure, action.kind == Kind::Book, effect);
+        if let Some(late) = late {
+            self.emit(FromWorker::Late(Box::new(late)), &effect);
+        }
+    }
+
+    /// Returns the effect of an attempt if it has one, and how it fails.
+    fn act(
+        &self,
+        Call { key, attempt, request, .. }: &Call,
+        running: &Running,
+        outside: &mut Outside,
+    ) -> (usize, Option<Miss>) {
+        let key = running.key.as_ref().unwrap_or(key);
+        let (role, key) = key.strip_prefix('@').and_then(|it| it.split_once("@@")).unwrap_or((&self.name, key));
+        let key = format!("{role}:{key}@{}", running.execution);
+        let (action, settles) = (request.action, self.ledger.settle.is_some());
+        if settles && !action.is_idempotent() {
+            let nothing = Miss { cause: Cause::Raised, lookup: Some(Lookup::Empty), retry: false };
+            return outside.look_up(&key).map_or((0, Some(nothing)), |effect| (effect, None));
+        }
+        let retry = !action.is_given_up();
+        let trouble =
+            action.trouble.filter(|_| if retry { outside.failed.insert(request.text.clone()) } else { !settles });
+        let looks_up = running.is_in_doubt || (*attempt > 1 && action.trouble == Some(Trouble::Slow));
+        let lookup = (!action.is_idempotent()).then_some(if looks_up { Lookup::Empty } else { Lookup::Unused });
+        let raises = matches!(trouble, Some(Trouble::Flaky | Trouble::Reset));
+        let failure =
+            trouble.map(|_| Miss { cause: if raises { Cause::Raised } else { Cause::TimedOut }, lookup, retry });
+        if trouble == Some(Trouble::Flaky) {
+            return (0, failure);
+        }
+        let effect = outside.perform(request, key, looks_up);
+        outside.effects[effect].has_raised = raises;
+        (effect, failure)
+    }
+
+    fn complete(&mut self, request: u64, failure: Option<Miss>, has_undo: bool, effect: usize) {
+        let outcome = if failure.is_none() { Verdict::Ok } else { Verdict::Error };
+        let content_type = Some(content_type(has_undo && failure.is_none()));
         self.emit(
-            FromWorker::Complete { request: id, outcome, error: None, content_type, preview: None, failure: None },
-            &value.unwrap_or(0),
+            FromWorker::Complete { request, outcome, error: None, content_type, preview: None, failure },
+            &effect,
         );
     }
 
@@ -377,8 +431,11 @@ impl Instance {
     fn call(&mut self, task: usize, action: Action, outside: &mut Outside) {
         let (kind, key) = (action.kind, self.key(action.kind));
         let own = &mut self.tasks[task];
-        let token =
-            own.callbacks.last().filter(|it| it.holder.is_none() && kind != Kind::Read).map(|it| it.token.clone());
+        let token = own
+            .callbacks
+            .last()
+            .filter(|it| it.holder.is_none() && kind != Kind::Read && !action.is_given_up())
+            .map(|it| it.token.clone());
         let inputs = [Some(action.argument()), own.read.take()].into_iter().flatten().map(|it| it.to_string());
         let text = format!("{kind:?}({})", inputs.chain(token.clone()).collect::<Vec<_>>().join(", "));
         if kind.is_irreversible() {
@@ -388,7 +445,8 @@ impl Instance {
                 &Path::new((self.role, self.block, task), &own.actions[..own.next], false),
             );
         }
-        let request = Request { role: self.role, action, text: text.clone(), token, after: own.after.clone() };
+        let request =
+            Request { role: self.role, action, text: text.clone(), key: key.clone(), token, after: own.after.clone() };
         let call = Call { task, key: key.clone(), attempt: 1, request };
         if kind == Kind::Child {
             outside.requests.push(call.request.clone());
@@ -421,6 +479,7 @@ impl Instance {
             intent: outside.requests.len().to_string(),
             tokens: token.iter().cloned().collect(),
             signature: Some(Box::new(signature(text))),
+            portable: true,
             ..CallInfo::default()
         };
         outside.requests.push(call.request.clone());
@@ -428,8 +487,12 @@ impl Instance {
         self.step(Pending::Call(call), (&key, attempt), Some(info), None);
     }
 
-    fn back_off(&mut self, id: u64) {
+    fn fail(&mut self, id: u64, context: &mut Context<'_>) {
         let Some(Pending::Call(call)) = self.pending.remove(&id) else { panic!("request {id} cannot fail") };
+        if call.request.action.is_given_up() {
+            self.advance(call.task, context.outside);
+            return self.play(context);
+        }
         let key = format!("{}/{}{BACKOFF_KEY}", call.key, call.attempt);
         let request = self.await_answer(Pending::Backoff(call));
         self.emit(FromWorker::Sleep { request, key, ms: 30, at: None }, "");
