@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 
-use crate::apps::model::interactions::ledger::{Kind, Standing};
+use crate::apps::model::interactions::ledger::Kind;
 use crate::apps::model::revision::unknown_role;
 use crate::apps::model::{
     Attempt, Call, Cut, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
@@ -76,11 +76,8 @@ impl Saved {
             (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.iter().cloned().collect())
         };
         let links = trace.links(&rollback.cuts);
-        let mut rollbacks = self.rollbacks();
-        let withdrawn = rollbacks.displace(&mut rollback, "", (journals.len(), &links), cut_journal);
-        // No request can claim these effects of earlier rollbacks any more.
-        let earlier = withdrawn.iter().filter(|it| !rewind.is_fork && it.leftover.standing == Standing::Orphaned);
-        rollback.steps.extend(earlier.map(|it| it.leftover.call.as_uncompensated(it.role, &it.leftover.key)));
+        let withdrawn = self.rollbacks().displace(&mut rollback, "", (journals.len(), &links), cut_journal);
+        rollback.name_earlier(&withdrawn);
         Ok(rollback)
     }
 

@@ -60,6 +60,9 @@ fn cut(
             withdrawals::cut(session, cut, &removed, &timers);
             (removed, open)
         });
+        if session.placement.level.has(Feature::Matching) {
+            rollback.name_earlier(&withdrawn);
+        }
         withdrawals::withdraw(session, withdrawn);
     } else {
         rollbacks.cut(&mut rollback, execution, |cut| {

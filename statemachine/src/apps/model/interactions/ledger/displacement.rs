@@ -31,7 +31,7 @@ impl Rollbacks {
         };
         let mut withdrawn = Vec::new();
         if origin == Origin::Rewind {
-            // The effects that earlier rollbacks have left are in no journal, so the rewind's record does not show them.
+            // The effects that earlier rollbacks have left belong to no run that the operator has asked to repeat.
             let stays =
                 |it: &Displaced| it.class() == Class::Irreversible || (it.is_in_doubt() && !it.needs_settling());
             let earlier = self.select(|role, it| {
@@ -224,6 +224,15 @@ impl Effects {
                     (false, false, true);
             }
         }
+    }
+}
+
+impl Rollback {
+    /// Adds the effects of earlier rollbacks that a rewind has withdrawn, and so may repeat.
+    pub(crate) fn name_earlier(&mut self, withdrawn: &[Withdrawn]) {
+        let is_rewind = self.origin == Origin::Rewind;
+        let earlier = withdrawn.iter().filter(|it| is_rewind && it.leftover.standing == Standing::Orphaned);
+        self.steps.extend(earlier.map(|it| it.leftover.call.as_uncompensated(it.role, &it.leftover.key)));
     }
 }
 
