@@ -129,6 +129,7 @@ impl Actor {
                 Some(notice) = self.attached.notices.recv() => {
                     self.attached.apply(notice, &mut self.engine, || time_since(self.origin));
                 }
+                Ok(()) = self.attached.lease.changed() => self.attached.extend_lease(&mut self.engine, time_since(self.origin)),
                 Some(ready) = self.values.next() => self.resume(ready),
                 Some(buffer) = self.shared.1.recv() => self.release(buffer),
                 Some(handover) = self.remote.next_handover() => self.inherit(handover),

@@ -24,7 +24,7 @@ use super::host::Host;
 use super::hosted::{Copies, HostedSession, Placement};
 use super::late::Undoings;
 use super::spread::Spread;
-use super::{Effect, ProcessId, copies, handover, inheritance, leases, places, remote, stalls, stragglers};
+use super::{Effect, ProcessId, copies, handover, inheritance, leases, places, remote, stalls, stragglers, takeovers};
 use crate::recovery::Failure;
 use crate::session::{Output, Session};
 
@@ -165,6 +165,7 @@ impl Engine {
         let hosted = HostedSession { session, epoch, revision, spec, binding, roles, copies, spread, deadline: None };
         self.host.sessions.insert(generation, Box::new(hosted));
         remote::follow_layout(&mut self.host, (generation, epoch), version, layout, now);
+        takeovers::adopt_all(&mut self.host, generation, now);
         if inherits {
             remote::ask_sites(&mut self.host, generation);
         }
@@ -208,6 +209,7 @@ impl Engine {
         let Some(hosted) = self.host.sessions.remove(&generation) else { return };
         self.host.attached.suspects.leave(generation);
         self.host.capacity.forget_session(generation);
+        takeovers::depart(&mut self.host, &hosted);
         if let Some(deadline) = hosted.deadline {
             self.deadlines.remove(&(deadline, generation));
         }
@@ -306,6 +308,17 @@ impl Engine {
         process
     }
 
+    /// Names the process of a worker that has just attached. Its attempts then outlive its connections.
+    pub fn identify_worker(&mut self, connection: ProcessId, process: &str, now: EntryTime) {
+        self.host.attached.identities.insert(connection, process.to_owned());
+        takeovers::welcome(&mut self.host, process, connection, now);
+    }
+
+    /// Reports a renewal of the agent's own lease. Time without one does not count towards a takeover.
+    pub fn extend_lease(&mut self, until: EntryTime, now: EntryTime) {
+        self.host.attached.absences.extend_lease(until, now);
+    }
+
     /// Changes which new instances an attached worker gets.
     pub fn grant_worker(&mut self, process: ProcessId, grant: WorkerGrant) {
         self.host.attached.workers.entry(process).and_modify(|worker| worker.grant = grant);
@@ -334,7 +347,7 @@ impl Engine {
         self.host.attached.set_stage(process, Stage::Draining(EntryTime(now.0.saturating_add(grace_ms / 2))));
     }
 
-    /// Fences an attached worker. Its instances restart when its lease ends, or at [`Engine::confirm_worker`].
+    /// Fences an attached worker. Its instances restart when they may be taken over, or at [`Engine::confirm_worker`].
     pub fn disconnect_worker(&mut self, process: ProcessId, disconnection: Disconnection) {
         self.host.attached.set_stage(process, Stage::Disconnected(disconnection));
     }
@@ -342,6 +355,7 @@ impl Engine {
     /// Handles a disconnected worker's confirmation that none of its code runs any more.
     pub fn confirm_worker(&mut self, process: ProcessId, now: EntryTime) {
         leases::end(&mut self.host, process, true, now);
+        takeovers::confirm(&mut self.host, process, now);
     }
 
     /// Why [`Effect::Kill`] was requested for a process that still has instances. Completes the sentence "the worker …".
@@ -388,6 +402,7 @@ impl Engine {
         }
         stalls::check_stalls(&mut self.host, now);
         leases::check(&mut self.host, now);
+        takeovers::take_over(&mut self.host, now);
         stragglers::expire(&mut self.host, now);
         self.undoings.advance(&mut self.host, now);
         let mut outputs = Vec::new();
@@ -403,6 +418,7 @@ impl Engine {
                 break maintenance;
             }
         };
+        takeovers::send_recorded(&mut self.host);
         let vacated = self.host.remnants.answers(self.host.instances.values().map(|placed| placed.session));
         self.host.effects.extend(vacated.into_iter().map(Effect::SendToLeader));
         let firsts =
@@ -413,6 +429,7 @@ impl Engine {
             .chain(self.host.stalls.next_check(now))
             .chain(leases::next_check(&mut self.host, now))
             .chain(self.host.remnants.deadline())
+            .chain(self.host.attached.absences.next_check(now))
             .chain(self.host.capacity.deadline())
             .min();
         (std::mem::take(&mut self.host.effects), next)
@@ -494,6 +511,7 @@ impl Engine {
                 let id = hosted.roles[role.index()].instance?;
                 self.host.mark(id, mark);
             }
+            Output::Recorded { process, grant } => self.host.attached.recorded.entry(process).or_default().push(grant),
             Output::Report(report) => self.host.effects.push(Effect::SendToLeader(ToLeader::Report(report))),
             Output::Stream(event) => self.host.effects.push(Effect::SendToLeader(ToLeader::Stream(generation, event))),
         }
@@ -569,7 +587,10 @@ impl Engine {
         // A trial only replays the session's journals: it gets no signal or timer, runs no recovery hook, and stays on this agent.
         let notices = Notices { stop: assignment.notices.stop.clone(), ..Notices::default() };
         let generation = assignment.generation;
-        self.assign(Assignment { notices, loss: None, deaths: BTreeMap::new(), ..assignment }, now);
+        self.assign(
+            Assignment { notices, loss: None, grants: <_>::default(), deaths: BTreeMap::new(), ..assignment },
+            now,
+        );
         if let Some(hosted) = self.host.sessions.get_mut(&generation) {
             hosted.session.begin_trial();
         }

@@ -24,6 +24,8 @@ use crate::recovery::Failure;
 
 /// The placeholder process of an instance that waits for an agent or an attached worker. Real process ids start at 1.
 pub(super) const NO_PROCESS: ProcessId = ProcessId(0);
+/// The placeholder process of an instance whose attempts continue in an attached worker without a connection.
+pub(super) const ABSENT: ProcessId = ProcessId(u64::MAX);
 /// An instance is a suspect after this many crashes of its process without progress in between.
 const SUSPECT_CRASH_THRESHOLD: u32 = 2;
 /// The suspects of a crashed process are split over this many new processes.
@@ -72,6 +74,10 @@ impl Host {
         let hosted = self.sessions.get_mut(&placed.session).filter(|_| placed.abort_deadline.is_none());
         if let Some(survivor) = hosted.and_then(|hosted| hosted.spread.survivors.get_mut(&instance)) {
             survivor.write(header, body);
+        } else if let Some(absence) = self.attached.absences.instances.get_mut(&instance) {
+            if matches!(header, ToWorker::Abort { .. }) {
+                absence.abort = Some(header);
+            }
         } else if placed.process != NO_PROCESS {
             self.stalls.watch(placed.process);
             if let (ToWorker::Run { .. }, Some(lender)) = (&header, self.capacity.lenders.get_mut(&placed.process)) {
@@ -88,6 +94,7 @@ impl Host {
         let placed = self.instances.remove(&id)?;
         self.pools.remove(id, placed.process);
         self.stalls.forget_instance(id);
+        self.attached.absences.forget(id);
         self.capacity.forget_instance(placed.process, id);
         self.remnants.warned.remove(&id);
         if let Some(deadline) = placed.abort_deadline {
@@ -151,7 +158,10 @@ impl Host {
     /// If its session has left this agent, for example by termination, nothing waits for the instance. The other instances then move out of
     /// the process first, so that their steps are not interrupted.
     pub(super) fn end_overdue(&mut self, id: InstanceId, now: EntryTime) {
-        let Some(&PlacedInstance { process, session, .. }) = self.instances.get(&id) else { return };
+        let Some(&PlacedInstance { process, session, .. }) = self.instances.get(&id).filter(|it| it.process != ABSENT)
+        else {
+            return;
+        };
         if self.sessions.contains_key(&session) || !self.stalls.is_responsive(process) {
             return self.pools.kill(process);
         }
@@ -216,6 +226,9 @@ impl Host {
         placed.process = process;
         self.attached.waiting.remove(&id);
         self.pools.place_in(id, process);
+        if let Some(mut attempts) = self.sessions.get_mut(&placed.session)?.session.attempts(placed.role, now) {
+            attempts.place(self.attached.holder(process));
+        }
         if self.capacity.lenders.contains_key(&process) {
             self.sessions.get_mut(&placed.session)?.session.require_places(placed.role);
         }

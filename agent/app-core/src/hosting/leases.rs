@@ -7,9 +7,9 @@ use rekindle_statemachine::apps::journal::Release;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{InstanceId, Restart, RestartKind};
 
-use super::attached::{Stage, Worker};
-use super::host::{Host, NO_PROCESS};
-use super::{ProcessId, remote};
+use super::attached::{Absence, Disconnection, Stage, Worker};
+use super::host::{ABSENT, Host, NO_PROCESS};
+use super::{ProcessId, remote, takeovers};
 use crate::recovery::Failure;
 
 const CHECK_INTERVAL_MS: u64 = 20;
@@ -27,7 +27,8 @@ pub(super) fn check(host: &mut Host, now: EntryTime) {
             Stage::Disconnected(it) if it.lease_ends <= now || Mutant::ClosedSocketIsDeath.is_injected() => {
                 end(host, process, false, now);
             }
-            Stage::Serving | Stage::Disconnected(_) => {}
+            Stage::Disconnected(_) => _ = suspend(host, process, false, now),
+            Stage::Serving => {}
         }
     }
     // An instance that still finds no worker joins the set again.
@@ -73,6 +74,10 @@ fn give_back(host: &mut Host, id: InstanceId, now: EntryTime) -> Option<()> {
     let placed = host.instances.get(&id)?;
     let hosted = host.sessions.get_mut(&placed.session)?;
     hosted.spread.parked.get(&id).filter(|parked| parked.since.0 + WORKER_TIMEOUT_MS <= now.0)?;
+    let is_absent = |id: InstanceId| host.instances.get(&id).is_some_and(|it| it.process == ABSENT);
+    if hosted.roles.iter().filter_map(|role| role.instance).any(is_absent) {
+        return None;
+    }
     let network = hosted.session.network();
     let reason = format!("no worker serves role `{}`", network.role_name(placed.role));
     let has_worker = |id: InstanceId| host.instances.get(&id).is_some_and(|it| it.process != NO_PROCESS);
@@ -97,24 +102,60 @@ fn give_back(host: &mut Host, id: InstanceId, now: EntryTime) -> Option<()> {
     Some(())
 }
 
-/// Restarts the instances of a disconnected worker, because it has confirmed their end or its lease has expired.
+/// Takes the instances whose attempts have grants off a connection that has ended.
+fn suspend(host: &mut Host, connection: ProcessId, is_confirmed: bool, now: EntryTime) -> Option<()> {
+    let process = host.attached.identities.remove(&connection)?;
+    let Worker { stage: Stage::Disconnected(disconnection), grant, .. } = host.attached.workers.get(&connection)?
+    else {
+        return None;
+    };
+    let (disconnection, app, lease_ms) = (disconnection.clone(), grant.service.app.clone(), grant.lease_ms);
+    let mut instances = host.pools.get(connection).filter(|_| lease_ms > 0)?.instances.clone();
+    // An `abort` that has cost the worker one connection would cost it the next one too.
+    instances
+        .retain(|id| !disconnection.is_fault || host.instances.get(id).is_some_and(|it| it.abort_deadline.is_none()));
+    instances.retain(|id| takeovers::outlives_connection(host, *id));
+    let is_alive =
+        is_confirmed || host.attached.connection_of(&process).is_some() || !host.attached.absences.has_leader(now);
+    let contact = EntryTime(disconnection.lease_ends.0.saturating_sub(lease_ms));
+    for (id, failure) in failures(host, (connection, &app), &instances, &disconnection, is_alive) {
+        let (process, connection, failure) = (process.clone(), Some(connection), Some(failure));
+        let absence = Absence { process, connection, contact, failure, ..Absence::default() };
+        takeovers::suspend(host, id, absence, (lease_ms, disconnection.is_fault), now);
+    }
+    Some(())
+}
+
+/// The failure of each instance of a connection that has ended.
+fn failures(
+    host: &mut Host,
+    (process, app): (ProcessId, &str),
+    instances: &BTreeSet<InstanceId>,
+    disconnection: &Disconnection,
+    is_alive: bool,
+) -> Vec<(InstanceId, Failure)> {
+    let charged = match host.stalls.verdict(process) {
+        Some(verdict) if verdict.is_step_timeout || verdict.culprit.is_some() => verdict.culprit.into_iter().collect(),
+        _ if instances.is_empty() || (is_alive && !disconnection.is_fault) => BTreeSet::new(),
+        _ => blame(host, app, instances),
+    };
+    let cause = host.stalls.verdict(process).map_or(&disconnection.cause, |verdict| &verdict.cause);
+    instances.iter().map(|id| (*id, Failure::Process { cause: cause.clone(), charged: charged.contains(id) })).collect()
+}
+
+/// Restarts the other instances of a disconnected worker, because it has confirmed their end or its lease has expired.
 pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: EntryTime) -> Option<()> {
     host.attached.is_disconnected(process).then_some(())?;
+    suspend(host, process, is_confirmed, now);
     let Worker { stage: Stage::Disconnected(disconnection), grant } = host.attached.workers.remove(&process)? else {
         return None;
     };
     host.dirty.extend(host.remnants.note_exit(process));
     let (instances, _) = host.pools.mark_dead(process, now)?;
-    let verdict = host.stalls.forget_process(process);
-    let charged = match &verdict {
-        Some(verdict) if verdict.is_step_timeout || verdict.culprit.is_some() => verdict.culprit.into_iter().collect(),
-        _ if is_confirmed && !disconnection.is_fault => BTreeSet::new(),
-        _ => blame(host, &grant.service.app, &instances),
-    };
-    let cause = verdict.map_or(disconnection.cause, |verdict| verdict.cause);
-    for id in instances {
-        host.lose(id, Some(Failure::Process { cause: cause.clone(), charged: charged.contains(&id) }), now);
+    for (id, failure) in failures(host, (process, &grant.service.app), &instances, &disconnection, is_confirmed) {
+        host.lose(id, Some(failure), now);
     }
+    host.stalls.forget_process(process);
     host.pools.forget(process);
     Some(())
 }

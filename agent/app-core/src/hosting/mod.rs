@@ -18,6 +18,7 @@ mod remote;
 mod spread;
 mod stalls;
 mod stragglers;
+mod takeovers;
 mod voting;
 
 pub use self::attached::Disconnection;

@@ -6,6 +6,7 @@ mod calls;
 pub(crate) mod claims;
 mod describe;
 mod draws;
+pub(crate) mod grants;
 mod index;
 mod instance;
 mod level6;

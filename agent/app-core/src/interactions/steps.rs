@@ -379,6 +379,28 @@ impl StepLog {
         }
     }
 
+    /// Removes a running step that has ended without an outcome.
+    pub(crate) fn give_up(
+        &mut self,
+        (role, instance): (RoleId, &mut Instance),
+        request: u64,
+        never_ran: bool,
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
+        let Some(step) = instance.steps.find(StepTag::Request(request)).map(|at| instance.steps.remove(at)) else {
+            return;
+        };
+        if step.streamed > 0 {
+            reporter.stream(role, &step.attempt.key, 0, None, env);
+        }
+        if never_ran {
+            self.begun.remove_key(&step.attempt.key, |_| true);
+        } else if let Some(at) = self.place_of(&step.attempt.key) {
+            self.begun.get_mut(at).is_inherited = true;
+        }
+    }
+
     /// Cleans up after the steps that were running when the instance ended.
     pub(crate) fn abandon(&mut self, role: RoleId, instance: &Instance, env: &Env, reporter: &mut Reporter) {
         for step in &instance.steps {

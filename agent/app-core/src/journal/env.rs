@@ -35,6 +35,10 @@ pub(crate) struct Env {
     pub(crate) has_ledger: bool,
     /// Whether it has feature level 8.
     pub(crate) has_matching: bool,
+    /// Whether the attempts of attached workers get grants.
+    pub(crate) has_grants: bool,
+    /// Whether `max_concurrent_per_key` applies to the session.
+    pub(crate) holds_key: bool,
     /// A pending resize or upgrade, and the loops at whose head it can take effect.
     pub(crate) reshape: Option<Box<Reshape>>,
     pub(crate) borders: Vec<String>,

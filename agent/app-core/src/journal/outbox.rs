@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use rekindle_wire::frames::ToWorker;
+use rekindle_wire::grants::Tenure;
 
 use super::{Reporter, Ticket};
 
@@ -52,6 +53,34 @@ impl Outbox {
 
     pub(crate) fn withheld_runs(&self) -> usize {
         self.frames.iter().filter(|(_, header, _)| matches!(header, ToWorker::Run { .. })).count()
+    }
+
+    /// The requests whose `run` frames have not left the agent.
+    pub(crate) fn into_runs(self) -> impl Iterator<Item = u64> {
+        self.frames.into_iter().filter_map(|(_, header, _)| match header {
+            ToWorker::Run { request, .. } => Some(request),
+            _ => None,
+        })
+    }
+
+    /// The place, `request` and `unknown` of each `run` frame after the last one with a grant.
+    pub(crate) fn ungranted_runs(&self) -> Vec<(usize, u64, bool)> {
+        let granted =
+            self.frames.iter().rposition(|(_, header, _)| matches!(header, ToWorker::Run { tenure: Some(_), .. }));
+        let later = self.frames.iter().enumerate().skip(granted.map_or(0, |at| at + 1));
+        let runs = later.filter_map(|(at, (_, header, _))| match header {
+            ToWorker::Run { request, unknown, .. } => Some((at, *request, *unknown)),
+            _ => None,
+        });
+        runs.collect()
+    }
+
+    /// Adds a grant to a `run` frame, which then also waits for this ticket.
+    pub(crate) fn grant_run(&mut self, at: usize, ticket: Ticket, grant: Tenure) {
+        if let Some((awaited, ToWorker::Run { tenure, .. }, _)) = self.frames.get_mut(at) {
+            *awaited = ticket.max(*awaited);
+            *tenure = Some(Box::new(grant));
+        }
     }
 
     /// Updates the idle flag. `seen` is the frame count of an `idle` frame, or `None` for any other frame.

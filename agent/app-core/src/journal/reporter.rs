@@ -61,6 +61,10 @@ impl Reporter {
         Reporter { epoch, sequence, timeline, result, ..Reporter::default() }
     }
 
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
     /// Adds a record that goes with the next report.
     pub(crate) fn push(&mut self, record: Record) {
         if !matches!(record, Record::Event { event: Event::Sent { .. } | Event::Received { .. }, .. }) {
@@ -192,6 +196,7 @@ impl Reporter {
                 (last, next),
                 (Some(Record::Checkpoint { .. }), Record::Checkpoint { .. })
                     | (_, Record::Question { .. } | Record::Timeline { .. })
+                    | (Some(Record::Begin { .. }), Record::Grant { .. })
                     | (Some(Record::Rollback(_) | Record::Timeline { .. }), Record::Begin { .. })
             ) || matches!((last, next), (Some(Record::Event { .. } | Record::Timeline { .. }), Record::Rollback(change)) if matches!(**change, Change::Ledger(Decision::Claim { .. })))
         };

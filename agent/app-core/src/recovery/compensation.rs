@@ -254,7 +254,7 @@ fn is_doubt(role: RoleId, id: &str, calls: &CallLog) -> bool {
 
 /// When the role's instance has had enough time to settle a step.
 pub(crate) fn deadline(role: &Role) -> Option<EntryTime> {
-    role.compensation.as_ref()?.deadline.filter(|_| role.lifecycle == Lifecycle::Running)
+    role.compensation.as_ref()?.deadline.filter(|_| role.lifecycle == Lifecycle::Running || role.performs_duty())
 }
 
 fn end_overdue(slots: &mut [Slot], env: &Env, stores: &mut Stores) {

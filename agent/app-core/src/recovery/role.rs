@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::directive::OpenWaits;
+use rekindle_statemachine::apps::grants::Destination;
 use rekindle_statemachine::apps::journal::{Attempt, Failures, Record, StepOutcome};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
@@ -13,6 +14,7 @@ use rekindle_wire::frames::{FromWorker, Restart, Settle, ToWorker};
 
 use super::{Candidate, CheckpointDemand, Checkpointer};
 use crate::channels::Channels;
+use crate::interactions::grants::Grants;
 use crate::interactions::matching::Matcher;
 use crate::interactions::{CallLog, FailedStep, Instance, Sleep, StepLog};
 use crate::journal::{Env, Reporter, Track};
@@ -59,6 +61,7 @@ pub(crate) struct Role {
     /// It has finished in a stopping session, and has further instances only for its steps in doubt.
     pub(super) has_finished: bool,
     pub(crate) steps: StepLog,
+    pub(crate) grants: Grants,
     /// The timers and waits that earlier instances have registered. Some may have ended since.
     pub(crate) waits: OpenWaits,
     pub(crate) failures: Failures,
@@ -219,6 +222,7 @@ impl Role {
         self.waited_at = None;
         self.has_finished = false;
         self.waits.clear();
+        self.grants.redirect(Destination::Leftover);
         self.steps.take_open_attempts()
     }
 
@@ -233,6 +237,11 @@ impl Role {
             Lifecycle::Absent(at) if at != NEVER && !self.instance.awaits_provider && !self.instance.held => Some(at),
             _ => None,
         }
+    }
+
+    /// Whether an attached worker runs a settlement or a compensation whose outcome is still wanted.
+    pub(crate) fn performs_duty(&self) -> bool {
+        self.grants.has_duty() && !self.instance.is_abandoned
     }
 
     pub(crate) fn is_dormant(&self) -> bool {
@@ -352,6 +361,7 @@ impl Role {
     /// Abandons the open steps, which no later instance will request again.
     pub(super) fn give_up_steps(&mut self, track: &Track, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
         self.steps.abandon(track.role, &self.instance, env, reporter);
+        self.grants.redirect(Destination::Nowhere);
         self.steps.forget_open_attempts(track.role, env, reporter, calls);
         calls.suspect_running((track, &self.steps.reruns), 0, env, reporter);
     }

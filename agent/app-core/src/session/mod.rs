@@ -3,6 +3,7 @@
 //! On one agent, a role's next instance starts only after the previous one has confirmed `abort` or its process has exited.
 
 mod attachment;
+mod attempts;
 mod departure;
 mod external;
 mod inheritance;
@@ -36,6 +37,7 @@ use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_wire::frames::{FromWorker, Restart, RestartKind, ToWorker};
 use rekindle_wire::outcomes::LateSuccess;
 
+pub(crate) use self::attempts::{Attempts, Holdings};
 use self::launch::Identity;
 pub(crate) use self::output::Output;
 pub(crate) use self::places::Demand;
@@ -113,6 +115,7 @@ impl Session {
                 None => {}
             }
             if let Some(role) = &mut role {
+                role.grants.earlier = assignment.grants.extract_if(.., |_, grant| grant.role == id).collect();
                 role.providers = dependencies::providers(spec.settings(&machine.name), &network);
             }
             // Higher than any before: each earlier instance ended with a recovery or with its assignment.
@@ -139,6 +142,8 @@ impl Session {
             permits: Permits::default(),
         };
         let env = Env {
+            has_grants: assignment.level.has(Feature::Grants) && spec.is_attached(),
+            holds_key: assignment.holds_key,
             generation,
             revision: assignment.revision,
             spec,
@@ -198,6 +203,7 @@ impl Session {
 
     pub(crate) fn begin_trial(&mut self) {
         self.trial = Some(Box::default());
+        self.env.has_grants = false;
     }
 
     pub(crate) fn is_trial(&self) -> bool {
@@ -290,6 +296,37 @@ impl Session {
     pub(crate) fn time_out_steps(&mut self, role: RoleId, due: EntryTime) -> Option<String> {
         let role = self.slots.get_mut(role.index())?.role.as_mut()?;
         role.steps.time_out(&role.instance, due)
+    }
+
+    /// `None` if the role's attempts have no grants, or nothing can be recorded any more.
+    pub(crate) fn attempts(&mut self, role: RoleId, now: EntryTime) -> Option<Attempts<'_>> {
+        self.env.now = now;
+        Attempts::of(&mut self.slots[role.index()], &self.env, &mut self.stores).filter(|_| !self.residence.is_closed())
+    }
+
+    /// See [`attempts::holdings`].
+    pub(crate) fn holdings(&self, role: RoleId, lease_ms: u64) -> Option<Holdings> {
+        attempts::holdings(&self.slots[role.index()], lease_ms, &self.env)
+    }
+
+    /// The roles whose earlier instances have left attempts in attached workers.
+    pub(crate) fn roles_with_grants(&self) -> Vec<RoleId> {
+        let has_grants = |slot: &&Slot| slot.role.as_ref().is_some_and(|role| !role.grants.earlier.is_empty());
+        self.slots.iter().filter(has_grants).map(|slot| slot.track.role).collect()
+    }
+
+    /// See [`Attempts::adopt`].
+    pub(crate) fn adopt_attempts(&mut self, role: RoleId, now: EntryTime) -> Option<String> {
+        let gate = compensation::gate(&self.slots, &self.stores.calls);
+        self.attempts(role, now)?.adopt(&gate)
+    }
+
+    /// Handles the end of an instance's connection. Its attempts count as running.
+    pub(crate) fn suspend(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
+        self.take_last_frames(id, failure, now);
+        if let Some(mut attempts) = self.attempts(id, now) {
+            attempts.suspend();
+        }
     }
 
     /// Keeps the permits of a role's attempts for as long as the session has stragglers.
@@ -408,6 +445,18 @@ impl Session {
     }
 
     fn forward(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
+        if self.attempts(id, self.env.now).is_some_and(|mut attempts| attempts.accept(&header)) {
+            return;
+        }
+        let completed =
+            if let FromWorker::Complete { request, outcome, .. } = header { Some((request, outcome)) } else { None };
+        self.dispatch(id, header, body);
+        if let Some(((request, verdict), mut attempts)) = completed.zip(self.attempts(id, self.env.now)) {
+            attempts.complete(request, verdict);
+        }
+    }
+
+    fn dispatch(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
         // Nothing may follow the last record, such as the outcome of a step that outlived its role.
         if self.residence.is_closed() {
             return;
@@ -514,6 +563,16 @@ impl Session {
 
     /// Handles the loss of a role's instance. The frames that it has already sent are still processed.
     pub(crate) fn lose_instance(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
+        self.take_last_frames(id, failure, now);
+        if let Some(mut attempts) = self.attempts(id, now) {
+            attempts.release();
+        }
+        if let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] {
+            role.lose_instance(track, &self.env, &mut self.stores.reporter);
+        }
+    }
+
+    fn take_last_frames(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
         self.env.now = now;
         let slot @ Slot { role: Some(_), .. } = &mut self.slots[id.index()] else { return };
         let is_running = self.residence.is_running();
@@ -521,9 +580,6 @@ impl Session {
         let violation = drained.err().map(Failure::Violation);
         if let Some(failure) = violation.or(failure) {
             self.fail(id, failure);
-        }
-        if let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] {
-            role.lose_instance(track, &self.env, &mut self.stores.reporter);
         }
     }
 
@@ -565,6 +621,9 @@ impl Session {
             }
             self.residence.decide(&mut self.slots, &self.env, &mut self.stores);
         }
+        if self.env.has_grants && !self.residence.is_closed() {
+            attempts::grant(&mut self.slots, &self.env, &mut self.stores);
+        }
         self.residence.abort(&mut self.slots, &self.env, &mut self.stores, out);
         for Slot { track, role, .. } in &mut self.slots {
             let Some(role) =
@@ -577,9 +636,12 @@ impl Session {
                 if let ToWorker::Run { request, .. } = header {
                     role.instance.note_start(request, now);
                 }
-                out.push(Output::Write(track.role, header, body));
+                if !role.grants.is_suspended {
+                    out.push(Output::Write(track.role, header, body));
+                }
             }
         }
+        attempts::confirm(&mut self.slots, &self.stores, out);
         let is_open = !self.residence.is_closed();
         let next_start = is_open.then(|| self.settle_permits()).flatten();
         out.extend(self.stores.reporter.take_streams().into_iter().map(Output::Stream));
@@ -648,8 +710,9 @@ impl Session {
                     continue;
                 }
                 branches::advance(slot, &self.env, &mut self.stores);
-                if slot.role.as_ref().is_some_and(|it| it.lifecycle == Lifecycle::Running && it.compensation.is_none())
-                {
+                if slot.role.as_ref().is_some_and(|it| {
+                    it.lifecycle == Lifecycle::Running && it.compensation.is_none() && !it.grants.is_suspended
+                }) {
                     let id = slot.track.role;
                     match (runner::advance(slot, &mut self.env, &mut self.stores, before.2), &mut slot.role) {
                         (Ok(()), Some(role)) if role.lifecycle == Lifecycle::Finished => {

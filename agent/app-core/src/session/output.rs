@@ -17,6 +17,11 @@ pub(crate) enum Output {
     Abort(RoleId, ToWorker),
     /// The instance has ended by itself.
     Ended(RoleId),
+    /// The process may delete the attempt of this grant.
+    Recorded {
+        process: String,
+        grant: String,
+    },
     Report(Report),
     Stream(StreamEvent),
     /// A mark for the agent that runs the role's instance, if the instance is remote.

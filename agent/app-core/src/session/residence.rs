@@ -176,6 +176,7 @@ impl Residence {
             }
             if let Lifecycle::Draining(next) = role.lifecycle
                 && !role.instance.runs_a_step()
+                && !role.performs_duty()
             {
                 role.lifecycle = Lifecycle::Aborting(next);
                 let abandoned = role.instance.is_abandoned;

@@ -14,6 +14,7 @@ mod rollbacks;
 mod rules;
 mod simulation;
 mod spread;
+mod takeovers;
 mod transparency;
 mod worker;
 mod world;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_app_core::{Disconnection, Engine, ProcessId};
+use rekindle_keeper::messages::since_boot;
 use rekindle_net::attachment::{Close, Code};
 use rekindle_statemachine::apps::attachment::ConnectionId;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::roster::{Change, LANE_SHIFT, Notice, Peer, Roster, foreign};
@@ -17,6 +18,7 @@ use super::roster::{Change, LANE_SHIFT, Notice, Peer, Roster, foreign};
 pub(in crate::apps) struct Bridge {
     lane: u64,
     pub(in crate::apps) notices: mpsc::UnboundedReceiver<Notice>,
+    pub(in crate::apps) lease: watch::Receiver<Option<u64>>,
     processes: HashMap<ConnectionId, ProcessId>,
     peers: HashMap<ProcessId, Arc<Peer>>,
 }
@@ -24,11 +26,18 @@ pub(in crate::apps) struct Bridge {
 impl Bridge {
     pub(in crate::apps) fn new(roster: &Roster) -> Self {
         let (lane, notices) = roster.subscribe();
-        Bridge { lane, notices, processes: HashMap::new(), peers: HashMap::new() }
+        Bridge { lane, notices, lease: roster.lease.clone(), processes: HashMap::new(), peers: HashMap::new() }
     }
 
     pub(in crate::apps) fn runs_trials(&self) -> bool {
         self.lane > 0
+    }
+
+    /// Tells the engine when the agent's lease ends.
+    pub(in crate::apps) fn extend_lease(&self, engine: &mut Engine, now: EntryTime) {
+        let Some(end_ms) = *self.lease.borrow() else { return };
+        let rest_ms = end_ms.saturating_sub(since_boot().as_millis().try_into().unwrap_or(u64::MAX));
+        engine.extend_lease(EntryTime(now.0.saturating_add(rest_ms)), now);
     }
 
     /// Applies a notice, and those that have arrived with it.
@@ -46,6 +55,9 @@ impl Bridge {
                 let process = engine.attach_worker(grant);
                 if let Some(max_steps) = peer.max_steps.filter(|_| !self.runs_trials()) {
                     engine.bound_worker(process, max_steps);
+                }
+                if let Some(identity) = &peer.process {
+                    engine.identify_worker(process, identity, now());
                 }
                 self.processes.insert(id, process);
                 self.peers.insert(process, peer);

@@ -20,7 +20,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::frames::{self, Incoming, Writer, lost};
+use super::frames::{self, Incoming, Renewals, Writer, lost};
+use super::parts::Assembly;
 use super::roster::{Change, Peer, Roster, Standing};
 
 /// How long the leader may take to answer a claim.
@@ -29,6 +30,7 @@ const READ_BYTES: usize = 64 << 10;
 /// The connection is not read while this many of its batches wait for an engine.
 const BATCHES_IN_FLIGHT: usize = 4;
 const NAME_CHARACTERS: usize = 128;
+const PROCESS_BYTES: usize = 64;
 
 pub(in crate::apps) async fn serve(
     mut socket: impl ByteStream,
@@ -39,8 +41,9 @@ pub(in crate::apps) async fn serve(
     let (frames, outgoing) = mpsc::unbounded_channel();
     let opened = Attach::read(&mut socket, info.is_uncertified).await.and_then(|attach| {
         let max_steps = attach.max_steps;
+        let process = Some(attach.process.clone()).filter(|process| !process.is_empty());
         let claim = claim(attach, &roster, &guard)?;
-        Connection::new(roster, claim, max_steps, frames)
+        Connection::new(roster, claim, process, max_steps, frames)
     });
     let mut connection = match opened {
         Ok(connection) => connection,
@@ -79,6 +82,9 @@ fn claim(attach: Attach, roster: &Roster, guard: &Guard) -> Result<WorkerClaim, 
             return Err(Close::unauthenticated(problem));
         }
     };
+    if attach.process.len() > PROCESS_BYTES {
+        return Err(Close::new(Code::Invalid, format!("names a `process` of more than {PROCESS_BYTES} bytes")));
+    }
     let Attach { protocol, agent, app, version, roles, registration, uncertified, .. } = attach;
     if protocol != VERSION {
         return Err(Close::new(Code::Invalid, format!("speaks worker protocol {protocol} instead of {VERSION}")));
@@ -103,13 +109,21 @@ impl Connection {
     fn new(
         roster: Arc<Roster>,
         claim: WorkerClaim,
+        process: Option<String>,
         max_steps: Option<NonZeroUsize>,
         frames: mpsc::UnboundedSender<Vec<Frame<ToWorker>>>,
     ) -> Result<Self, Close> {
         let secret = format!("{:032x}", rand::random::<u128>());
         let standing = watch::Sender::new(Standing::Pending);
-        let peer =
-            Arc::new(Peer { name: claim.name.clone(), max_steps, secret, frames, standing, ended: <_>::default() });
+        let peer = Arc::new(Peer {
+            name: claim.name.clone(),
+            process,
+            max_steps,
+            secret,
+            frames,
+            standing,
+            ended: <_>::default(),
+        });
         let id = roster.add(Arc::clone(&peer), claim)?;
         Ok(Connection { id, peer, roster, lease: Duration::ZERO, lease_ends: Instant::now(), is_draining: false })
     }
@@ -145,9 +159,16 @@ impl Connection {
     ) -> Option<Close> {
         tracing::info!(worker = self.peer.name, "a worker has attached");
         let (input, output) = tokio::io::split(socket);
-        let (renewed, renewals) = watch::channel(0);
+        let (renewed, renewals) = watch::channel(Renewals::default());
         let mut writing = pin!(
-            Writer::new(output, &self.peer.secret, lease_ms, self.peer.max_steps.is_some()).run(outgoing, renewals)
+            Writer::new(
+                output,
+                &self.peer.secret,
+                lease_ms,
+                self.peer.process.is_some(),
+                self.peer.max_steps.is_some()
+            )
+            .run(outgoing, renewals)
         );
         let (close, is_writing) = tokio::select! {
             biased;
@@ -166,9 +187,10 @@ impl Connection {
     async fn read(
         &mut self,
         mut socket: impl AsyncRead + Unpin,
-        renewed: watch::Sender<u64>,
+        renewed: watch::Sender<Renewals>,
     ) -> Result<Infallible, Close> {
         let mut buffer = BytesMut::new();
+        let mut assembly = Assembly::new(Arc::clone(&self.roster.incomplete_bytes));
         let batches = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
         let mut closed = pin!(closed(self.peer.standing.subscribe()));
         let mut expiry = pin!(sleep_until(self.lease_ends));
@@ -189,9 +211,10 @@ impl Connection {
                 count = socket.read_buf(&mut buffer) => count.ok().filter(|count| *count > 0).ok_or_else(lost)?,
             };
             let mut frames = Vec::new();
-            let parsed = self.take_frames(&mut buffer, &mut frames, &renewed);
+            let parsed = self.take_frames(&mut buffer, &mut assembly, &mut frames, &renewed);
             self.roster.deliver(self.id, frames, permit)?;
             parsed?;
+            assembly.account(buffer.len())?;
         }
     }
 
@@ -199,12 +222,14 @@ impl Connection {
     fn take_frames(
         &mut self,
         buffer: &mut BytesMut,
+        assembly: &mut Assembly,
         frames: &mut Vec<Frame<FromWorker>>,
-        renewed: &watch::Sender<u64>,
+        renewed: &watch::Sender<Renewals>,
     ) -> Result<(), Close> {
         while let Some(incoming) = frames::parse(buffer)? {
             match incoming {
-                Incoming::Instance(frame) => frames.push(frame),
+                Incoming::Instance(frame) => frames.push(Frame { body: assembly.finish(frame.body)?, ..frame }),
+                Incoming::Part { body } => assembly.add(&body)?,
                 Incoming::Log { level, text } => {
                     let header = FromWorker::Log { level, text, undone: None };
                     frames.push(Frame { instance: InstanceId(0), header, body: Bytes::new() });
@@ -213,11 +238,13 @@ impl Connection {
                     let header = FromWorker::Reserved { count };
                     frames.push(Frame { instance: InstanceId(0), header, body: Bytes::new() });
                 }
-                Incoming::Renew { number } => {
+                Incoming::Renew { number, parts } => renewed.send_modify(|renewals| {
+                    renewals.parts = parts;
                     if self.renew() {
-                        renewed.send_replace(number);
+                        renewals.granted += 1;
+                        renewals.number = number;
                     }
-                }
+                }),
                 Incoming::Drain { grace_ms } => {
                     if !std::mem::replace(&mut self.is_draining, true) {
                         self.roster.leave(self.id, Change::Draining { grace_ms });

@@ -3,6 +3,7 @@
 mod bridge;
 mod connection;
 mod frames;
+mod parts;
 mod roster;
 
 pub(super) use self::bridge::Bridge;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rekindle_keeper::messages::since_boot;
@@ -28,6 +29,8 @@ const TRIAL_LANES: u64 = (1 << 13) - 1;
 /// A handle on one connection.
 pub(super) struct Peer {
     pub(super) name: String,
+    /// The identity of its process, if its attempts outlive the connection.
+    pub(super) process: Option<String>,
     pub(super) max_steps: Option<NonZeroUsize>,
     /// Only the worker knows it, so no other can confirm the end of its instances.
     pub(super) secret: String,
@@ -86,7 +89,9 @@ pub(super) enum Change {
 pub(in crate::apps) struct Roster {
     pub(super) agent: AgentId,
     /// The end of the agent's lease, in milliseconds since boot.
-    lease: watch::Receiver<Option<u64>>,
+    pub(super) lease: watch::Receiver<Option<u64>>,
+    /// The size of all connections' incomplete frames.
+    pub(super) incomplete_bytes: Arc<AtomicUsize>,
     state: Mutex<State>,
 }
 
@@ -112,7 +117,7 @@ impl State {
 
 impl Roster {
     pub(in crate::apps) fn new(agent: AgentId, lease: watch::Receiver<Option<u64>>) -> Arc<Self> {
-        Arc::new(Roster { agent, lease, state: Mutex::default() })
+        Arc::new(Roster { agent, lease, incomplete_bytes: Arc::default(), state: Mutex::default() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -138,6 +143,11 @@ impl Roster {
         let (code, reason) = match answer {
             Ok(grant) => {
                 if !claim.is_leaving && peer.set(Standing::Granted(grant.clone())) {
+                    // The process has given up its earlier connections, although they may look open from here.
+                    let earlier = state.workers.range(..id).map(|(_, (earlier, _))| earlier);
+                    for earlier in earlier.filter(|earlier| peer.process.is_some() && earlier.process == peer.process) {
+                        earlier.close(Close::new(Code::Unavailable, "gave up its connection"));
+                    }
                     let notice = Notice(id, Change::Granted(Arc::clone(peer), grant));
                     state.tell_engines(&notice);
                 }

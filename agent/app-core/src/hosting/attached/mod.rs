@@ -1,7 +1,9 @@
 //! Workers that run in their owners' processes. The agent can neither start nor kill one, so instances wait for a worker and for its lease.
 //!
-//! Invariant: the instances of a disconnected worker count as running until it confirms their end or its lease expires. Its frames are ignored.
+//! Invariant: the frames of a connection that has ended are ignored. Its instances without grants count as running until the worker confirms
+//! their end or its lease expires.
 
+mod absences;
 mod restarts;
 mod suspects;
 
@@ -11,9 +13,12 @@ use rekindle_statemachine::apps::attachment::WorkerGrant;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::InstanceId;
 
+pub(super) use self::absences::Absence;
+use self::absences::Absences;
 use self::restarts::PendingRestarts;
 pub(super) use self::suspects::Suspects;
 use super::ProcessId;
+use crate::interactions::grants::Holder;
 
 #[derive(Debug, Default)]
 pub(super) struct Attached {
@@ -24,6 +29,11 @@ pub(super) struct Attached {
     pub(super) reported: BTreeSet<InstanceId>,
     pub(super) suspects: Suspects,
     pub(super) restarts: PendingRestarts,
+    /// The identity of each connection's process, if it has named one.
+    pub(super) identities: BTreeMap<ProcessId, String>,
+    pub(super) absences: Absences,
+    /// By process, the grants for its next `recorded` frame.
+    pub(super) recorded: BTreeMap<String, Vec<String>>,
     pub(super) check_at: Option<EntryTime>,
 }
 
@@ -52,6 +62,16 @@ pub struct Disconnection {
 }
 
 impl Attached {
+    /// The newest open connection of a process.
+    pub(super) fn connection_of(&self, process: &str) -> Option<ProcessId> {
+        self.identities.iter().rev().find(|(id, its)| *its == process && !self.is_disconnected(**id)).map(|(id, _)| *id)
+    }
+
+    pub(super) fn holder(&self, connection: ProcessId) -> Option<Holder> {
+        let process = self.identities.get(&connection)?.clone();
+        Some(Holder { process, lease_ms: self.workers.get(&connection)?.grant.lease_ms })
+    }
+
     pub(super) fn is_disconnected(&self, process: ProcessId) -> bool {
         self.workers.get(&process).is_some_and(|worker| matches!(worker.stage, Stage::Disconnected(_)))
     }

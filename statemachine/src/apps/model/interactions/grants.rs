@@ -56,7 +56,7 @@ pub enum Destination {
     Nowhere,
 }
 
-/// A grant only moves forward through these.
+/// A grant moves forward through these, except that a lapsed one is held again when its process returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
     Held,
