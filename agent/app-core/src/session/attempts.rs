@@ -7,7 +7,7 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::grants::{Delay, Destination, GrantChange, Stage, StepGrant, Work};
 use rekindle_statemachine::apps::journal::{Attempt, Event, Verdict};
 use rekindle_statemachine::apps::rollback::Change;
-use rekindle_wire::frames::{FromWorker, Restart, RestartKind, ToWorker};
+use rekindle_wire::frames::{FromWorker, Restart, RestartKind};
 use rekindle_wire::grants::{Reclaimed, Tenure};
 
 use super::Output;
