@@ -37,7 +37,7 @@ pub(super) struct Evidence<'a> {
     pub(super) status: Status,
     pub(super) details: &'a Details,
     pub(super) pauses_on_orphan: bool,
-    /// Whether there was a fault before a role began its cleanup.
+    /// Whether there was a fault other than a cancellation.
     pub(super) has_faults: bool,
 }
 
@@ -173,10 +173,15 @@ impl Evidence<'_> {
                 require!(stands || !report.arguments.contains("Book"), "a compensated effect is reported: {report:?}");
                 continue;
             }
-            // An attempt that has merely raised an error holds nothing up.
+            // An attempt that has merely raised an error is no pivot, so the inputs of its retry may differ.
             let has_raised = matches!(action.and_then(|it| it.trouble), Some(Trouble::Flaky | Trouble::Reset));
+            let mut outcomes = self.lives().flat_map(|life| &life.outcomes);
+            let is_abandoned = has_raised && outcomes.all(|(it, _)| report.arguments != format!("({})", it.text));
             let is_harmless = report.arguments.contains("Book") || report.arguments.contains("Read");
-            require!(!is_harmless && (outside.has_deviated || is_operated), "a report is needless: {report:?}");
+            require!(
+                !is_harmless && (outside.has_deviated || is_operated || is_abandoned),
+                "a report is needless: {report:?}"
+            );
             let has_consent = !self.pauses_on_orphan || !client.pauses.is_empty() || is_operated || has_raised;
             require!(has_consent, "the session reports where it has to pause: {report:?}");
         }

@@ -99,8 +99,6 @@ pub(super) struct Outside {
     pub(super) binding_paths: Vec<Path>,
     /// Whether an execution has left one of those paths. Nothing else justifies a discrepancy.
     pub(super) has_deviated: bool,
-    /// Whether a role has learned that the session is cancelled.
-    pub(super) is_stopping: bool,
     pub(super) violations: Vec<String>,
 }
 

@@ -368,7 +368,7 @@ impl<'a> Run<'a> {
         let reason = self.cluster.get(SESSION).expect("it exists").0.reason;
         if reason.contains("was rolled back across") {
             self.client.pauses.push(reason);
-        } else if reason != "paused by a client" {
+        } else if !reason.starts_with("paused by a client") {
             self.outside.violations.push(format!("the session pauses without a discrepancy: {reason}"));
         }
         self.cluster.control(SESSION, Action::Resume).expect("a paused session");
@@ -414,7 +414,7 @@ impl<'a> Run<'a> {
 
     fn inject(&mut self, fault: Fault) {
         self.trace(|| format!("FAULT {fault:?}"));
-        self.has_faults |= fault != Fault::Cancel && !self.outside.is_stopping;
+        self.has_faults |= fault != Fault::Cancel;
         match fault {
             Fault::Worker(role) => {
                 let mut seats = self.agent.workers.0.values();

@@ -121,7 +121,6 @@ impl Instance {
             }
             ToWorker::Cancel { .. } => {
                 self.pending.clear();
-                context.outside.is_stopping |= self.variation.is_some();
                 context.outside.known_to_cleanup.extend(self.life.outcomes.iter().map(|(_, effect)| *effect));
                 self.note_end(context.outside);
                 self.emit(FromWorker::Cancelled, "");
