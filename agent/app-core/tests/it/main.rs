@@ -3,6 +3,7 @@
 mod agent;
 mod attached;
 mod audit;
+mod capacity;
 mod delegates;
 mod edits;
 mod jobs;
