@@ -51,6 +51,13 @@ async def parent(ctx: rekindle.Context) -> None:
 
 
 @app.workflow
+async def late(ctx: rekindle.Context) -> None:
+    with contextlib.suppress(rekindle.StepTimeout):
+        await ctx.step("work", work, "late", "gate", timeout="100ms", compensate=undo)
+    await ctx.step("next", work, "next", ".")
+
+
+@app.workflow
 async def saga(ctx: rekindle.Context) -> None:
     await ctx.step("work", work, "saga", ".", compensate=undo)
     await ctx.sleep("1h")

@@ -38,6 +38,15 @@ const job = app.workflow("job", async (ctx, { gate, timeout }: { gate: string; t
 
 app.workflow("parent", (ctx) => ctx.step("wait", waitForJob));
 
+app.workflow("late", async (ctx) => {
+  try {
+    await ctx.step("work", () => work("late", "gate"), { timeout: "100ms", compensate: () => work("undo", ".") });
+  } catch (error) {
+    if (!(error instanceof StepTimeout)) throw error;
+  }
+  await ctx.step("next", () => work("next", "."));
+});
+
 app.workflow("saga", async (ctx) => {
   await ctx.step("work", () => work("saga", "."), { compensate: () => work("undo", ".") });
   await ctx.sleep("1h");

@@ -79,12 +79,13 @@ def test_one_place_suffices_for_every_kind_of_step(site):
     stopped, rewound = (site.client.start("capacity.saga") for _ in range(2))
     until(lambda: len(site.effects("saga")) == 2)
 
-    # The code of this step keeps the place beyond its timeout and its session.
-    assert result(site.start("gate", timeout="100ms")) is False
+    # The code of this step keeps the place beyond its timeout, and passes it to its compensation.
+    site.client.start("capacity.late")
+    until(lambda: site.effects("late"))
     patient, cancelled = site.start(timeout="5s"), site.start()
     stopped.cancel()
     rewound.rewind(step="work")
-    site.wait_for_backlog(4)
+    site.wait_for_backlog(5)
     cancelled.cancel()
     with pytest.raises(rekindle.SessionCancelled):
         result(cancelled)
@@ -93,7 +94,8 @@ def test_one_place_suffices_for_every_kind_of_step(site):
 
     site.open("gate")
     assert result(patient) is True
-    until(lambda: Counter(it.name for it in site.effects()) == {"nested": 3, "job": 5, "saga": 3, "undo": 2})
+    expected = {"nested": 3, "job": 4, "saga": 3, "late": 1, "next": 1, "undo": 3}
+    until(lambda: Counter(it.name for it in site.effects()) == expected)
     assert {it.running for it in site.effects()} == {1}
 
 

@@ -62,6 +62,8 @@ class Straggler:
         is_directed = "reference" in run.start.get("ledger", ())
         self._task = asyncio.Task(self._follow_agent(undo, value) if is_directed else self._act_alone(undo), loop=run.loop)
         self._task.add_done_callback(lambda _: self._settle())
+        if self._attempt.place is not None:
+            self._attempt.place.keep_for(self._task)
 
     async def _follow_agent(self, undo: Callable[[], Any], value: Any) -> None:
         call, id = self.call, next(_ids)

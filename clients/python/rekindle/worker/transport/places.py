@@ -16,6 +16,7 @@ from functools import partial
 from . import Header, loops
 
 _STANDSTILL_SECONDS = 60.0
+_KEEP_SECONDS = 30.0
 
 
 class Places:
@@ -129,8 +130,14 @@ class Place:
         self._absences = 0
 
     def release(self) -> None:
-        """Frees it for good. Further calls have no effect."""
+        """Frees it, because the code has ended."""
         self._count_absence(1)
+
+    def keep_for(self, compensation: asyncio.Task[None]) -> None:
+        """Passes it on to the compensation of a late success. That may wait for a lost agent, so the time is limited."""
+        self._count_absence(-1)
+        waiting = asyncio.Task(asyncio.wait([compensation], timeout=_KEEP_SECONDS), loop=self._places.loop)
+        waiting.add_done_callback(lambda _: self.release())
 
     @contextlib.contextmanager
     def vacated(self) -> Iterator[None]:

@@ -280,7 +280,9 @@ export class RunningAttempt implements Running {
     const release = this.#release;
     this.#release = undefined;
     const reference = instance.start.ledger?.reference;
-    void (reference === undefined ? this.#undoAlone(value) : this.#reportLate(reference, value)).finally(release);
+    const undoing = reference === undefined ? this.#undoAlone(value) : this.#reportLate(reference, value);
+    this.place?.keepFor(undoing);
+    void undoing.finally(release);
   }
 
   #reportLate(reference: number, value: unknown): Promise<void> {

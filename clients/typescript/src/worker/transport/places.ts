@@ -1,6 +1,7 @@
 /** The bound of `maxSteps`. A worker lends its places to its agents, and each `run` frame uses one up. */
 
 const STANDSTILL_MS = 60_000;
+const KEEP_MS = 30_000;
 
 export type PlaceFrame = { type: "reserve"; count: number } | { type: "unreserve"; count: number };
 
@@ -122,7 +123,14 @@ export class Place {
     if (this.#absences === 1) this.places.addFree(1);
   }
 
-  /** Ends such a wait at once, because the steps that have the places may wait for a lock that the code holds. */
+  /** Passes it on to the compensation of a late success. That may wait for a lost agent, so the time is limited. */
+  keepFor(compensation: Promise<unknown>): void {
+    this.retake();
+    const limit = new Promise((resolve) => setTimeout(resolve, KEEP_MS).unref());
+    void Promise.race([Promise.allSettled([compensation]), limit]).then(() => this.release());
+  }
+
+  /** Ends a wait at once, because the steps that have the places may wait for a lock that the code holds. */
   retake(): void {
     this.#absences -= 1;
     if (this.#absences === 0) this.places.addFree(-1);
