@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, LeftoverId};
 use rekindle_statemachine::ids::SessionId;
 
 use super::calls::{Admission, Choices};
-use super::claims::{Contest, Contests, Likeness, Request, Ruling, pool_of};
+use super::claims::{Contest, Contests, Item, Likeness, Request, Ruling, pool_of};
 use super::instance::Step;
 use super::requests::shortened;
 use super::{CallLog, describe};
@@ -232,7 +232,8 @@ impl CallLog {
             overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
         let has_happened = is_effect || (is_taken && !self.may_be_retried(id));
         // The operator may have undone it.
-        let was_shown = env.has_matching && leftover.consent != Consent::NotAsked && !leftover.is_loose;
+        let was_shown = env.has_matching && leftover.consent == Consent::Given && !leftover.is_loose;
+        let item = (env.has_matching && id.0 != request.role).then(|| Item::of(&request, id.0, leftover)).flatten();
         let can_take_over = request.can_take_over(leftover);
         let keeps_report = is_unverified
             || was_shown
@@ -254,6 +255,7 @@ impl CallLog {
         if is_taken && leftover.success().is_some() {
             call.intent = String::new();
         }
+        self.items.extend(item.map(|item| (role, item)));
         for role in overtaken {
             self.decide(Decision::Overtake(role), env, reporter);
         }

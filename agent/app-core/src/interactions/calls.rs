@@ -1,7 +1,7 @@
 //! The agent's copy of a session's ledger.
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Record, StepOutcome};
@@ -12,6 +12,7 @@ use rekindle_statemachine::apps::rollback::ledger::{
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
 
+use super::claims::Item;
 use super::index::Index;
 use crate::journal::{Env, Reporter, Track};
 
@@ -71,6 +72,8 @@ pub(crate) struct CallLog {
     pub(crate) held: BTreeSet<LeftoverId>,
     /// The steps in doubt that were found to have had no effect. A late success may still prove that wrong.
     pub(crate) refuted: BTreeSet<LeftoverId>,
+    /// The item that each member of a pool has last taken over.
+    pub(super) items: BTreeMap<RoleId, Item>,
     /// The number of step outcomes so far.
     outcomes: u64,
     /// The number of the last rewind that was requested.

@@ -37,6 +37,24 @@ pub(crate) struct Contest {
     pub(crate) since: EntryTime,
 }
 
+/// The work of which a member of a pool has claimed a part from another. It owes the rest too, until its next send or cut.
+#[derive(Debug)]
+pub(super) struct Item {
+    owner: RoleId,
+    /// The messages that had led to it.
+    sends: BTreeMap<RoleId, u64>,
+    /// The claimant's execution, and the number of its messages.
+    execution: String,
+    sent: u64,
+}
+
+impl Item {
+    pub(super) fn of(request: &Request, owner: RoleId, leftover: &Displaced) -> Option<Self> {
+        let sends = leftover.call.after.as_ref()?.sends.clone();
+        Some(Item { owner, sends, execution: request.call.execution.clone(), sent: request.sent })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) enum Ruling {
     New,
@@ -178,7 +196,31 @@ impl CallLog {
             .at_key(request.role, &request.key)
             .iter()
             .filter(move |id| self.state.leftover(id).is_some_and(needs_consent));
-        Box::new(index.owed.get(&request.role).into_iter().flatten().map(|(_, id)| id).chain(orphans).chain(followers))
+        Box::new(
+            index
+                .owed
+                .get(&request.role)
+                .into_iter()
+                .flatten()
+                .map(|(_, id)| id)
+                .chain(orphans)
+                .chain(followers)
+                .chain(self.rest_of_item(request)),
+        )
+    }
+
+    /// The kept effects of the item that the role has taken over.
+    fn rest_of_item<'a>(&'a self, request: &'a Request) -> impl Iterator<Item = &'a LeftoverId> {
+        let item = self
+            .items
+            .get(&request.role)
+            .filter(|it| it.sent == request.sent && it.execution == request.call.execution);
+        item.into_iter().flat_map(move |item| {
+            let owed = self.index().owed.get(&item.owner).into_iter().flatten().map(|(_, id)| id);
+            owed.filter(move |id| {
+                self.state.leftover(id).and_then(|it| it.call.after.as_ref()).is_some_and(|it| it.sends == item.sends)
+            })
+        })
     }
 
     /// The members of these sets that precede a leftover.

@@ -60,6 +60,8 @@ def test_a_call_that_the_operator_has_undone_runs_again_under_a_new_key(start, c
 def test_a_stop_that_skips_the_cleanup_lists_the_leftovers(start, tmp_path):
     handle = start("locking")
     until(lambda: handle.status().questions)
+    handle.pause()
+    reaches(handle, "paused")
     handle.cancel()
     assert listed(handle, "cancelled") == [("charge", "kept")]
     assert effects(tmp_path) == {"lock": 1}

@@ -54,7 +54,6 @@ async def locking(ctx: rekindle.Context, directory: Path) -> None:
     try:
         await ctx.signal("go")
     finally:
-        crash_once(directory)
         await charge(directory, "unlock")
 
 
@@ -92,9 +91,10 @@ async def noisy_source(ctx: rekindle.Context) -> None:
 
 @returning.role("sink", deterministic=False)
 async def saving_sink(ctx: rekindle.Context, directory: Path) -> str:
-    word: str = ctx.restored or (await ctx.receive("source")).payload
-    await ctx.checkpoint(word)
-    await ctx.output(word)
+    word: str | None = ctx.restored
+    if word is None:
+        word = str((await ctx.receive("source")).payload)
+        await ctx.output(word)
     await ctx.signal("go", state=word)
     return word
 
