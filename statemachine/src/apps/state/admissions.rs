@@ -134,6 +134,10 @@ fn queue_item(session: &AppSession) -> Item<Generation> {
 /// How many more sessions a workflow's own `max_concurrent` admits. The latest revision's limit applies to all revisions.
 fn free_slots(apps: &Apps, (app, workflow): (&str, &str), active: u64) -> u64 {
     let spec = apps.latest(app).and_then(|(_, latest)| latest.spec.workflows.get(workflow));
-    let limit = spec.filter(|_| !workflow.is_empty()).and_then(|spec| spec.0.max_concurrent);
+    // A workflow may exist only in a script, whose revision does not become the latest.
+    let of_runs = apps.revisions_of(app).filter(|(_, revision)| revision.spec.is_from_run());
+    let of_run = || of_runs.filter_map(|(_, revision)| revision.spec.workflows.get(workflow)).last();
+    let spec = if workflow.is_empty() { None } else { spec.or_else(of_run) };
+    let limit = spec.and_then(|spec| spec.0.max_concurrent);
     limit.map_or(u64::MAX, |limit| limit.saturating_sub(active))
 }
