@@ -32,8 +32,10 @@ pub(crate) struct Track {
     local: Option<Box<Checkpoint>>,
     /// Later checkpoints that wait for the stable line, oldest first.
     tentative: Vec<Checkpoint>,
-    /// The stable return of a nondeterministic role. Its later instances start there, and only run compensations.
+    /// The stable return of a role that may run differently. Its later instances start there, and only run compensations.
     returned: Option<Box<Checkpoint>>,
+    /// The return of a role that may diverge. It becomes tentative once other roles cannot do without their checkpoints.
+    pub(crate) spare_return: Option<Box<Checkpoint>>,
     /// The number of tentative checkpoints that the role has taken on this agent.
     saves: u64,
     events: Vec<Event>,
@@ -68,6 +70,7 @@ impl Track {
             tentative: Vec::new(),
             saves: 0,
             returned: None,
+            spare_return: None,
             policy: Policy::default(),
             is_exposed: false,
             events,
@@ -86,6 +89,7 @@ impl Track {
     }
 
     pub(crate) fn rewind(&mut self) {
+        self.spare_return = None;
         (self.progress, self.ended) = (self.resume_point().clone(), false);
         self.heads.iter_mut().for_each(|(_, left)| *left = None);
         // A role that is down replays only its cleanup.

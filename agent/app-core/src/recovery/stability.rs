@@ -27,12 +27,17 @@ const EVENTS_PER_MS: usize = 200;
 /// For each role, whether other roles' checkpoints have to wait for its own.
 ///
 /// A role that rolls back only if its replay differs needs no checkpoints, so it holds the others back only while their journals are
-/// short. If its return cannot count as a checkpoint, it never saves again, so then it also yields to those that are indispensable.
-fn anchors(slots: &[Slot], env: &Env, channels: &Channels) -> Vec<bool> {
+/// short. Once their checkpoints are indispensable, its return becomes one too. If that cannot be saved, the role yields to them.
+fn anchors(slots: &mut [Slot], env: &Env, channels: &Channels) -> Vec<bool> {
     let has_room = slots.iter().all(|slot| slot.track.len() < limits::JOURNAL_EVENTS / 8)
         && slots.iter().map(|slot| slot.track.bytes()).sum::<usize>() < limits::JOURNAL_BYTES / 8
         && channels.retained_bytes() < limits::RETAINED_BYTES / 4;
     let needs_checkpoints = !env.borders.is_empty() || slots.iter().any(|slot| slot.track.is_nondeterministic());
+    for Slot { track, .. } in slots.iter_mut().filter(|_| needs_checkpoints || !has_room) {
+        if let Some(returned) = track.spare_return.take() {
+            track.keep_tentative(*returned);
+        }
+    }
     let is_anchor = |Slot { track, role, .. }: &Slot| {
         let saves_return = track.is_retired() || track.tentative().last().is_some_and(|it| it.progress.down);
         let yields = !has_room || (needs_checkpoints && !saves_return && role.as_ref().is_some_and(Role::has_returned));

@@ -242,8 +242,7 @@ impl Runner<'_> {
         // The return of a role that may run differently counts as a checkpoint, unless the result needs the blob store, where it would
         // not outlive that checkpoint.
         let state = if is_result { result } else { Payload::default() };
-        let may_diverge =
-            self.track.policy == Policy::ReplayOrRollBack && self.env.has_matching && network.roles.len() > 1;
+        let may_diverge = self.track.policy == Policy::ReplayOrRollBack && self.env.has_matching;
         let is_final = (self.track.is_nondeterministic() || may_diverge)
             && self.env.stop.is_none()
             && counts
@@ -251,8 +250,12 @@ impl Runner<'_> {
                 || (self.env.has_ledger && doubts::can_adopt_compensations(self.track, &self.stores.calls)));
         if is_final && state.size() <= limits::INLINE_BYTES {
             let progress = Progress { down: true, ..self.track.progress.clone() };
-            self.stores.checkpointer.keep_tentative(self.track, Checkpoint { progress, state });
-            self.stores.calls.note_choice();
+            if may_diverge {
+                self.track.spare_return = Some(Box::new(Checkpoint { progress, state }));
+            } else {
+                self.stores.checkpointer.keep_tentative(self.track, Checkpoint { progress, state });
+                self.stores.calls.note_choice();
+            }
         }
         // The checkpoints of other roles may no longer wait for this one.
         self.stores.checkpointer.schedule.has_news |= self.stores.checkpointer.has_stable_line;

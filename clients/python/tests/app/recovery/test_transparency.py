@@ -238,8 +238,9 @@ async def invoice(ctx):
     return payment
 
 
-invoiced = app.workflow("invoiced", deterministic=False, on_orphan="report")(invoice)
+app.workflow("invoiced", deterministic=False, on_orphan="report")(invoice)
 app.workflow("invoiced-strictly", deterministic=False)(invoice)
+invoiced = app.workflows["invoiced"]
 
 
 def test_the_loss_of_a_delivered_callback_pauses_before_any_further_effect():

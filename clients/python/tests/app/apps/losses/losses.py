@@ -84,11 +84,6 @@ PAIR = rekindle.Protocol("global protocol Pair(role sink, role source) { word(Wo
 returning, drawing = app.add_protocol("returning", PAIR), app.add_protocol("drawing", PAIR)
 
 
-@returning.role("source", on_divergence="rollback")
-async def noisy_source(ctx: rekindle.Context) -> None:
-    await ctx.send("sink", "word", os.urandom(8).hex())
-
-
 @returning.role("sink", deterministic=False)
 async def saving_sink(ctx: rekindle.Context, directory: Path) -> str:
     word: str | None = ctx.restored
@@ -97,6 +92,11 @@ async def saving_sink(ctx: rekindle.Context, directory: Path) -> str:
         await ctx.output(word)
     await ctx.signal("go", state=word)
     return word
+
+
+@returning.role("source", on_divergence="rollback")
+async def noisy_source(ctx: rekindle.Context) -> None:
+    await ctx.send("sink", "word", os.urandom(8).hex())
 
 
 @drawing.role("source", deterministic=False)
