@@ -97,7 +97,7 @@ def test_the_replay_of_a_new_session_stops_at_a_cache_lookup_that_it_has_not_rec
         if len(starts) == 1:
             raise ConnectionError("crash")
 
-    with pytest.raises(rekindle.RekindleError, match="its replay differs"):
+    with pytest.raises(rekindle.RekindleError, match="had to run step `after`"):
         run(workflow(body))
 
 

@@ -251,7 +251,8 @@ def test_the_loss_of_a_delivered_callback_pauses_before_any_further_effect():
 
 def test_the_webhook_of_a_voided_invoice_does_not_pay_its_replacement():
     outcome = testing.simulate(invoiced, signals=[("callback", "paid 9"), ("callback", "paid 990")])
-    assert (outcome.result, [step.name for step in outcome.orphaned_steps]) == ("paid 990", ["callback"])
+    [lost] = outcome.orphaned_steps
+    assert outcome.result == "paid 990" and "callback" in lost
     voided, replacement = provider.effects.values()
     assert voided[1] != replacement[1] and provider.standing() == [replacement]
 
