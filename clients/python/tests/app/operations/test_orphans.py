@@ -57,12 +57,14 @@ def test_a_discrepancy_is_reported_wherever_the_session_is_shown(cluster, client
     assert {entry["kind"] for entry in shown["timeline"]["entries"]} == {"step", "recovery"}
 
 
-# A deterministic role records an idempotent step only when it ends or is interrupted, and `terminate` does neither.
-@pytest.mark.parametrize(("stop", "listed"), [("cancel", ["pay", "put"]), ("terminate", ["pay"])])
-def test_a_stop_lists_the_interrupted_effects(cluster, client, tmp_path, stop, listed):
+@pytest.mark.parametrize("stop", ["cancel", "terminate"])
+def test_a_stop_lists_the_interrupted_effects(cluster, client, tmp_path, stop):
+    listed = ["pay", "put"]
     counted = cluster.metrics(1)[METRIC]
     handle = client.start("orphans.stuck", str(tmp_path))
     until(lambda: all((tmp_path / name).exists() for name in ("pay", "put", "look")))
+    # An idempotent step does not wait until its request is stored.
+    until(lambda: "step put" in cluster.cli("session", "rewind", handle.id, "--step=pay", "--dry-run").stdout)
     assert handle.status().orphaned_steps == []
 
     getattr(handle, stop)()
