@@ -10,7 +10,7 @@ import re
 from itertools import permutations
 from typing import Any
 
-from .history import History, Session, Violation
+from .history import Event, History, Session, Violation
 from .programs import Checkpoint, Child, Op, Program, Round, Step, Tasks, walk
 from .retractions import Retractions
 from .steps import Executions
@@ -89,7 +89,7 @@ class _Checker:
             values, value = self._session.of("value", op.id), self._session.value(op.id)
             self._require(values or not has_finished, "skipped", f"{op.kind} {op.id} never finished")
             for first, second in zip(values, values[1:]):
-                is_alike = first.value == second.value or self._retractions.separates(first, second)
+                is_alike = first.value == second.value or self._may_differ(first, second)
                 self._require(is_alike, "replay", f"{op.kind} {op.id} gave {first.value}, and then {second.value}")
             if isinstance(op, Step):
                 self._executions(op, is_exposed=False).check_single(self._retractions.reruns[op.id])
@@ -100,6 +100,9 @@ class _Checker:
                 self._check_replays(op.ops, bool(values) and value[0] == "done")
             if values:
                 self._check_value(op, value)
+
+    def _may_differ(self, first: Event, second: Event) -> bool:
+        return self._retractions.separates(first, second)
 
     def _check_value(self, op: Op, value: Any) -> None:
         """Checks what does not depend on the other operations."""
@@ -239,6 +242,12 @@ class _Rollbacks(_Checker):
             if is_named and self._session.of("begin", step.id) and (step.recovery != "idempotent" or step.compensate):
                 return True
         return super()._explains(pause)
+
+    def _may_differ(self, first: Event, second: Event) -> bool:
+        """A rollback to the start of `main` renews its first UUID."""
+        starts = (it for it in self._session.of("start", 0) if it.role == "main" and first < it < second)
+        is_renewed = first.id == self._program.first_draw and any(not start.value[0] for start in starts)
+        return is_renewed or super()._may_differ(first, second)
 
     def _check_bounds(self) -> None:
         """Nothing is undone unless `main` has restarted, a role has gone down, or the session stops."""

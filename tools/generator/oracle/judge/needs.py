@@ -24,7 +24,8 @@ def check_reports(case: Case) -> None:
         return
     calls = [it for it in case.actions.values() if it.kind != "read"]
     can_undo_all = all(it.reversible and it.recovery != "none" and not it.may_fail for it in calls)
-    repeats_all = run is not None and case.plan.mode in ("replay", "patient") and not case.is_rewound
+    # A rollback during a stop is not followed by another execution.
+    repeats_all = evidence.status == "completed" and case.plan.mode in ("replay", "patient") and not case.is_rewound
     for report in evidence.orphans:
         if is_callback(report):
             has_cause = bool(evidence.rollbacks and evidence.of("delivered"))

@@ -44,8 +44,7 @@ def _commuting(plan: Plan) -> set[tuple[str, str]]:
 def _check_order(case: Case, run: ClaimedRun) -> None:
     commuting = _commuting(case.plan)
     reports = case.evidence.orphans + case.original.orphans
-    # A rewind keeps the children that have completed.
-    reports += [it for it in case.evidence.rewound + case.original.rewound if ":" in it.name]
+    rewound = case.evidence.rewound + case.original.rewound
     for later, past in run.receipts.items():
         action = case.actions[later.id]
         # A call that raised an exception fixes no order.
@@ -55,6 +54,8 @@ def _check_order(case: Case, run: ClaimedRun) -> None:
                 continue
             if happened < case.effects[earlier][0]:
                 is_reported = case.is_named(earlier, reports) or case.is_named(later, reports)
+                # A rewind keeps the children that have completed, and the UUIDs of the effects that stay.
+                is_reported |= (action.kind == "child" or action.drawn) and case.is_named(later, rewound)
                 detail = f"{action.kind} {later} follows {earlier}, but happened before it"
                 case.require(is_reported, "stale read" if action.kind == "read" else "order", detail)
 
