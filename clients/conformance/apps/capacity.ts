@@ -18,6 +18,7 @@ async function work(name: string, gate: string): Promise<void> {
 }
 
 const nested = step("nested", () => work("nested", "."));
+const undo = app.compensation("undo", () => work("undo", "."));
 
 async function waitForJob(): Promise<void> {
   await nested();
@@ -40,7 +41,7 @@ app.workflow("parent", (ctx) => ctx.step("wait", waitForJob));
 
 app.workflow("late", async (ctx) => {
   try {
-    await ctx.step("work", () => work("late", "gate"), { timeout: "100ms", compensate: () => work("undo", ".") });
+    await ctx.step("work", () => work("late", "gate"), { timeout: "100ms", compensate: undo });
   } catch (error) {
     if (!(error instanceof StepTimeout)) throw error;
   }
@@ -48,6 +49,6 @@ app.workflow("late", async (ctx) => {
 });
 
 app.workflow("saga", async (ctx) => {
-  await ctx.step("work", () => work("saga", "."), { compensate: () => work("undo", ".") });
+  await ctx.step("work", () => work("saga", "."), { compensate: undo });
   await ctx.sleep("1h");
 });
