@@ -10,7 +10,7 @@ import ledger
 
 import rekindle
 
-app = rekindle.App("workflows-python", evict_after=0.1)
+app = rekindle.App("workflows-python", evict_after=0.1, takeover=1)
 app.workflow(name="reporting", deterministic=False, checkpoint_every=1000, claim_timeout=600)(ledger.play)
 app.workflow(name="pausing", deterministic=False, on_orphan="pause", claim_timeout=600)(ledger.play)
 app.workflow(name="edited")(edits.play)

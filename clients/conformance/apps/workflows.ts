@@ -9,7 +9,7 @@ import * as edits from "./edits.js";
 import * as keys from "./keys.js";
 import { play, undo } from "./ledger.js";
 
-export const app = new App("workflows-typescript", { evictAfter: 100 });
+export const app = new App("workflows-typescript", { evictAfter: 100, takeover: "1s" });
 
 app.compensation("undo", undo);
 app.workflow("reporting", play, { deterministic: false, checkpointEvery: 1000, claimTimeout: "10m" });
