@@ -44,6 +44,7 @@ GOALS = (
     Goal("W3", "W3, 4 MB arrays: MB/s", ("ray",), 3, True),
     Goal("W4.default", "W4, kill -9 to progress, default checkpoints: ms", ("dbos",), 1 / 20, False, "W4.kill"),
     Goal("W4.kill", "W4, kill -9 to progress, tuned checkpoints: ms", ("dbos", "ray", "temporal"), 1 / 8, False),
+    Goal("W4.attached", "W4, kill -9 to progress, attached workers: ms", ("dbos",), 1 / 5, False, "W4.kill"),
     Goal("W4.exception", "W4, exception to progress: ms", (), 10, False),
     Goal("W5.memory", "W5: KiB per waiting session", ("dbos",), 0.2, False),
     Goal("W5.idle", "W5: % of a core while the sessions wait", ("dbos",), 1, False),

@@ -1,6 +1,7 @@
 """Rekindle: three nodes, one agent, and the public `AsyncClient`."""
 
 import asyncio
+import subprocess
 import sys
 
 import rekindle
@@ -11,17 +12,23 @@ from programs.work import Order
 from systems.base import Approve, Conversation, Stop, System, unique
 from tools.cluster import until
 
+ATTACHED = "attached-conversation"
+
 
 class Rekindle(System):
     async def start(self) -> None:
         self.cluster = Cluster(self.options)
         await self.cluster.start()
         self.deployed: set[str] = set()
+        self.workers: list[tuple[str, subprocess.Popen[bytes]]] = []
         self.client = rekindle.AsyncClient(await self.cluster.endpoints())
 
     async def deploy(self, app: str) -> str:
         """Deploys an app at its first use, which is never timed, and returns its name."""
-        if app not in self.deployed:
+        if app == ATTACHED:
+            await self._attach("asker", 1)
+            await self._attach("answerer", 2)
+        elif app not in self.deployed:
             tuned = {"CHECKPOINT_EVERY": str(self.options.checkpoint_every)}
             file, variables = {
                 "order": ("order.py", {}),
@@ -37,6 +44,15 @@ class Rekindle(System):
             await self.cluster.deploy(file, variables, name=app, durable_messages=app == "stored-conversation")
             self.deployed.add(app)
         return app
+
+    async def _attach(self, role: str, count: int) -> None:
+        """Returns when the role has so many attached workers."""
+        servers = self.cluster.servers
+        command = [sys.executable, "-m", "rekindle", "worker", "programs.conversation:app", "--role", role]
+        environment = servers.environment | {"CONVERSATION": ATTACHED}
+        while sum(served == role and worker.poll() is None for served, worker in self.workers) < count:
+            self.workers.append((role, processes.spawn("workers", role, *command, env=environment)))
+            await processes.until(lambda: f":{self.workers[-1][1].pid} " in servers.cli("app", "workers").stdout, "a worker")
 
     async def log_entries(self) -> int:
         return await self.cluster.progress()

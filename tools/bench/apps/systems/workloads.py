@@ -218,6 +218,7 @@ MEASURES: dict[str, Callable[[System], Awaitable[Figure]]] = {
     "W2.nondeterministic": entries,
     "W4.default": lambda system: kills(system, "conversation"),
     "W4.kill": lambda system: kills(system, "tuned-conversation"),
+    "W4.attached": lambda system: kills(system, "attached-conversation"),
     "W4.exception": exceptions,
     "W3": lambda system: rounds(system, large=True),
 }
