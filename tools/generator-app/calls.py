@@ -31,10 +31,11 @@ async def _crash_once(world: World, id: int) -> None:
     if world.is_among_first(1, "crash", id):
         life = world.request_kill(asyncio.get_running_loop())
         try:
-            await asyncio.Event().wait()
+            await life.survived.wait()
         except asyncio.CancelledError:
             if life.fault != "cut":
                 raise
+        if life.fault == "cut":
             await _delay_despite_cancellation()
             world.note("late step", id)
 

@@ -91,7 +91,7 @@ class Task:
                 own = await replace(self).run_all(action["branches"][1])
                 return [(await ctx.gather("helper"))[0].payload, own]
             case "pool":
-                items = [[branch, self.basis, id, []] for branch in action["branches"]]
+                items: list[Any] = [[branch, self.basis, id, []] for branch in action["branches"]]
                 return [reply.payload for reply in await ctx.dispatch("helper", items)]
             case "try":
                 return await self._try(id, *action["branches"])

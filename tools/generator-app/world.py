@@ -34,6 +34,7 @@ class Life:
     def __init__(self) -> None:
         self.name = f"{os.getpid()}-{os.urandom(4).hex()}"
         self.fault = ""
+        self.survived = asyncio.Event()
 
 
 _lives = [Life()]
@@ -105,6 +106,7 @@ def _fail_when_ordered(life: Life, order: str, loop: asyncio.AbstractEventLoop |
 
 
 def _survive(fault: str) -> None:
+    _lives[-1].survived.set()
     _lives.append(Life())
     if fault == "freeze":
         signal.raise_signal(signal.SIGSTOP)

@@ -154,7 +154,7 @@ def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: 
     logging.getLogger("rekindle").setLevel(logging.ERROR)
     sdk, lease = options.python_sdk.absolute(), options.lease if options.attached else None
     with interpreters.serve_killable(binary, app, directory, sdk, options.nodes, lease) as (cluster, deploy):
-        killer = Killer(directory, max_wait=60, faults=options.faults if options.attached else [])
+        killer = Killer(directory, max_wait=20, faults=options.faults if options.attached else [])
         outages, coverage = Outages(cluster, deploy, killer), Coverage()
         blackouts = Blackouts(cluster, killer) if options.every_point else None
 

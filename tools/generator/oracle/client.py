@@ -159,7 +159,10 @@ class Trial:
 
     async def _collect(self, session: Session, info: rekindle.SessionInfo) -> None:
         session.record(info)
-        await session.wait_for_late_steps(self._outages.killer)
+        killer = self._outages.killer
+        await session.wait_for_late_steps(killer)
+        processes = {event.process for event in session.evidence.events if event.process}
+        session.evidence.may_be_taken_over = bool(killer.faults) and any(map(killer.is_gone, processes))
         if info.status != "completed":
             await session.record_children()
         if "callback" in self._kinds and "rewind" in session.evidence.operations:

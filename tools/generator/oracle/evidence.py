@@ -83,6 +83,7 @@ class Evidence:
         of_children: Its children that have `orphaned_steps` of their own.
         rollbacks: The origin of each that its status shows.
         operations: Those that the cluster has accepted.
+        may_be_taken_over: An attached worker has failed while the session ran.
         original: The evidence about the session of which it is a fork, at the time of the fork.
         used_keys: The keys of a deleted session with the same id.
     """
@@ -100,6 +101,7 @@ class Evidence:
     published: str | None = None
     label: str | None = None
     outputs: list[str] = field(default_factory=list)
+    may_be_taken_over: bool = False
     original: Evidence | None = None
     used_keys: list[str] = field(default_factory=list)
 

@@ -19,8 +19,8 @@ class Case:
         run: What `main` did, if it got to its end.
     """
 
-    def __init__(self, plan: Plan, evidence: Evidence) -> None:
-        self.plan, self.evidence = plan, evidence
+    def __init__(self, plan: Plan, evidence: Evidence, run: ClaimedRun | None) -> None:
+        self.plan, self.evidence, self.run = plan, evidence, run
         self.original = evidence.original or Evidence("")
         self.actions = {str(action.id): action for action in plan.actions() if action.kind in CALLS}
         self.own, self.undos = evidence.receipts("effect"), evidence.receipts("undo")
@@ -29,11 +29,6 @@ class Case:
         self.live = [it for it in self.own if it not in gone and self.actions[it.id].kind != "read"]
         self.is_rewound = "rewind" in evidence.operations
         self.violations: list[Violation] = []
-        self.run: ClaimedRun | None = None
-        if evidence.status == "completed":
-            self.run = ClaimedRun(plan, evidence.result)
-        elif evidence.status == "failed" and (endings := evidence.of("ending")):
-            self.run = ClaimedRun(plan, endings[-1].value)
 
     def names(self, report: Report, receipt: Receipt) -> bool:
         """Whether a report may be about an effect."""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import product
 
@@ -88,15 +89,25 @@ def _is_due(case: Case, effect: Receipt) -> bool:
     return case.actions[effect.id].reversible and case.evidence.status in ("failed", "cancelled")
 
 
-def _interrupted_runs(case: Case) -> Iterator[list[Action]]:
-    """Yields the actions of each run that the client may have stopped."""
-    begun: list[list[list[Action]]] = []
-    for event in case.original.of("variant") + case.evidence.of("variant"):
-        begun[event.id :] = [[case.plan.rounds[event.id].variants[event.value]]]
+def _interrupted_variants(case: Case) -> Iterator[Sequence[list[Action]]]:
+    """Yields the variants that `main` was in at some time since the request to stop."""
+    rounds = case.plan.rounds
     if case.plan.mode in ("replay", "divergent"):
         # A replay takes nothing back until it differs.
-        begun = [round.variants for round in case.plan.rounds]
-    for variants in product(*begun):
+        yield from product(*(round.variants for round in rounds))
+        return
+    stop = min((event.at for event in case.evidence.of("cancel", "terminate")), default=math.inf)
+    begun: list[list[Action]] = []
+    for event in case.original.of("variant") + case.evidence.of("variant"):
+        if event.at > stop:
+            yield begun
+        begun = [*begun[: event.id], rounds[event.id].variants[event.value]]
+    yield begun
+
+
+def _interrupted_runs(case: Case) -> Iterator[list[Action]]:
+    """Yields the actions of each run that the client may have stopped."""
+    for variants in _interrupted_variants(case):
         actions = [it for variant in variants for it in walk(variant)]
         yield actions
         for exchange in (it for it in actions if it.detour):

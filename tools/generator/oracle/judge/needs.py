@@ -14,7 +14,8 @@ def check_pauses(case: Case) -> None:
         case.require(mode not in ("replay", "patient") and "rolled back" in pause, "needless pause", pause)
     if mode == "pause" and evidence.status == "completed" and not case.is_rewound and not evidence.pauses:
         for report in evidence.orphans:
-            case.require(_may_be_in_doubt(case, report), "no pause", f"{report} is only reported")
+            needs_no_pause = _may_be_in_doubt(case, report) or _may_be_taken_over(case, report)
+            case.require(needs_no_pause, "no pause", f"{report} is only reported")
 
 
 def check_reports(case: Case) -> None:
@@ -29,6 +30,8 @@ def check_reports(case: Case) -> None:
     for report in evidence.orphans:
         if is_callback(report):
             has_cause = bool(evidence.rollbacks and evidence.of("delivered"))
+        elif _may_be_taken_over(case, report):
+            has_cause = True
         elif can_undo_all:
             has_cause = False
         elif evidence.rollbacks and not repeats_all:
@@ -46,6 +49,12 @@ def _candidates(case: Case, report: Report) -> list[str]:
     """The ids of the steps with an effect that a report may be about."""
     ids = [id for id, action in case.actions.items() if action.name == report.name and action.kind != "read"]
     return [id for id in ids if report.shown[:1] in ((), (id,))]
+
+
+def _may_be_taken_over(case: Case, report: Report) -> bool:
+    """The cluster cannot know that the first process will not act after all."""
+    is_at_most_once = any(case.actions[id].recovery != "idempotent" for id in _candidates(case, report))
+    return case.evidence.may_be_taken_over and is_at_most_once
 
 
 def _may_be_in_doubt(case: Case, report: Report) -> bool:
