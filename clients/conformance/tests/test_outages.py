@@ -128,14 +128,24 @@ def test_an_effect_that_a_takeover_repeats_is_listed_compensated_or_absorbed(tmp
 
 
 @pytest.mark.parametrize("language", ["py", "ts"])
-def test_a_killed_workers_session_waits_only_if_it_runs_an_effect(tmp_path, language):
+def test_a_session_waits_only_for_the_effects_of_a_worker_that_may_be_alive(tmp_path, language):
     with Shop(tmp_path, language, lease_seconds=20) as shop:
-        killed = shop.add_worker()
+        silent = shop.add_worker()
         reading, *writing = orders = [shop.order(kind, "end") for kind in ("readonly", "idempotent", "lookup")]
         shop.wait_for("began", orders)
-        shop.add_worker()
-        killed.kill()
+        killed = shop.add_worker()
+        silent.send_signal(signal.SIGSTOP)
+        shop.reset_connections()
         shop.wait_for("began", [reading], times=2)
         shop.open("end")
         completes(reading)
         assert len(shop.effects("began", *writing)) == len(writing)
+        silent.kill()
+
+        interrupted = shop.order("lookup", "later")
+        shop.wait_for("began", [interrupted])
+        killed.kill()
+        shop.add_worker()
+        shop.open("later")
+        completes(interrupted)
+        assert not interrupted.status().orphaned_steps

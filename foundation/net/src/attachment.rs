@@ -36,11 +36,22 @@ pub struct Attach {
     pub name: String,
     /// Identifies the process across its connections. Empty if its attempts end with each connection.
     pub process: String,
+    pub origin: Option<Origin>,
     pub max_steps: Option<NonZeroUsize>,
     authorization: Option<String>,
     secrets: Vec<String>,
     /// The worker has connected over TLS without a certificate, to this process or to a node that relays for it.
     pub uncertified: bool,
+}
+
+/// How a Linux kernel knows the worker's process.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    pub boot: String,
+    pub namespace: String,
+    pub pid: u32,
+    pub started: String,
 }
 
 impl Attach {

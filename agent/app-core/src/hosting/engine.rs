@@ -355,7 +355,13 @@ impl Engine {
     /// Handles a disconnected worker's confirmation that none of its code runs any more.
     pub fn confirm_worker(&mut self, process: ProcessId, now: EntryTime) {
         leases::end(&mut self.host, process, true, now);
-        takeovers::confirm(&mut self.host, process, now);
+        takeovers::confirm(&mut self.host, process, false, now);
+    }
+
+    /// Handles proof that the process of a disconnected worker has died.
+    pub fn confirm_death(&mut self, process: ProcessId, now: EntryTime) {
+        leases::end(&mut self.host, process, false, now);
+        takeovers::confirm(&mut self.host, process, true, now);
     }
 
     /// Why [`Effect::Kill`] was requested for a process that still has instances. Completes the sentence "the worker …".

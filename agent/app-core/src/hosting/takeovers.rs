@@ -141,12 +141,12 @@ pub(super) fn take_over(host: &mut Host, now: EntryTime) {
     }
 }
 
-/// Handles a worker's confirmation that no code of a connection runs.
-pub(super) fn confirm(host: &mut Host, connection: ProcessId, now: EntryTime) {
+/// Ends the wait for a connection of which no code runs any more.
+pub(super) fn confirm(host: &mut Host, connection: ProcessId, has_died: bool, now: EntryTime) {
     for id in absent(host, |absence| absence.connection == Some(connection)) {
         let mut failure = host.attached.absences.instances.remove(&id).and_then(|absence| absence.failure);
         if let Some(Failure::Process { charged, .. }) = &mut failure {
-            *charged = false;
+            *charged &= has_died;
         }
         host.lose(id, failure, now);
     }

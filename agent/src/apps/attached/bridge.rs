@@ -13,7 +13,7 @@ use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::roster::{Change, LANE_SHIFT, Notice, Peer, Roster, foreign};
+use super::roster::{Change, Ending, LANE_SHIFT, Notice, Peer, Roster, foreign};
 
 pub(in crate::apps) struct Bridge {
     lane: u64,
@@ -92,9 +92,11 @@ impl Bridge {
                     engine.confirm_worker(process, now());
                 }
             }
-            Change::Gone { is_confirmed } => {
-                if is_confirmed {
-                    engine.confirm_worker(process, now());
+            Change::Gone(ending) => {
+                match ending {
+                    Ending::Confirmed => engine.confirm_worker(process, now()),
+                    Ending::Died => engine.confirm_death(process, now()),
+                    Ending::Silent => {}
                 }
                 self.processes.remove(&id);
                 self.peers.remove(&process);

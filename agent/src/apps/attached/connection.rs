@@ -18,11 +18,12 @@ use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Semaphore, mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::frames::{self, Incoming, Renewals, Writer, lost};
+use super::neighbour::{self, Neighbour};
 use super::parts::Assembly;
-use super::roster::{Change, Peer, Roster, Standing};
+use super::roster::{Change, Ending, Peer, Roster, Standing};
 
 /// How long the leader may take to answer a claim.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +40,9 @@ pub(in crate::apps) async fn serve(
     guard: Guard,
 ) {
     let (frames, outgoing) = mpsc::unbounded_channel();
-    let opened = Attach::read(&mut socket, info.is_uncertified).await.and_then(|attach| {
+    let attach = Attach::read(&mut socket, info.is_uncertified).await;
+    let neighbour = attach.as_ref().ok().and_then(|attach| attach.origin.clone()).and_then(Neighbour::find);
+    let opened = attach.and_then(|attach| {
         let max_steps = attach.max_steps;
         let process = Some(attach.process.clone()).filter(|process| !process.is_empty());
         let claim = claim(attach, &roster, &guard)?;
@@ -69,7 +72,7 @@ pub(in crate::apps) async fn serve(
             close.send(socket).await;
         }
     };
-    tokio::join!(closing, connection.await_end());
+    tokio::join!(closing, connection.await_end(neighbour.as_ref()));
 }
 
 fn claim(attach: Attach, roster: &Roster, guard: &Guard) -> Result<WorkerClaim, Close> {
@@ -264,9 +267,14 @@ impl Connection {
         }
     }
 
-    async fn await_end(self) {
-        let is_confirmed = timeout_at(self.lease_ends, self.peer.ended.cancelled()).await.is_ok();
-        self.roster.remove(self.id, is_confirmed);
+    async fn await_end(self, neighbour: Option<&Neighbour>) {
+        let ending = tokio::select! {
+            biased;
+            () = self.peer.ended.cancelled() => Ending::Confirmed,
+            () = neighbour::death(neighbour) => Ending::Died,
+            () = sleep_until(self.lease_ends) => Ending::Silent,
+        };
+        self.roster.remove(self.id, ending);
     }
 }
 

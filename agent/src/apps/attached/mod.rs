@@ -3,6 +3,7 @@
 mod bridge;
 mod connection;
 mod frames;
+mod neighbour;
 mod parts;
 mod roster;
 

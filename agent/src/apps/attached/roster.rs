@@ -81,9 +81,15 @@ pub(super) enum Change {
         close: Close,
         lease_ends: Instant,
     },
-    Gone {
-        is_confirmed: bool,
-    },
+    Gone(Ending),
+}
+
+/// What became known about a worker between the end of its connection and that of its lease.
+#[derive(Clone, Copy)]
+pub(super) enum Ending {
+    Confirmed,
+    Died,
+    Silent,
 }
 
 pub(in crate::apps) struct Roster {
@@ -240,11 +246,11 @@ impl Roster {
         }
     }
 
-    pub(super) fn remove(&self, id: ConnectionId, is_confirmed: bool) {
+    pub(super) fn remove(&self, id: ConnectionId, ending: Ending) {
         let mut state = self.state();
         state.workers.remove(&id);
         state.tell_leader(id);
-        state.tell_engines(&Notice(id, Change::Gone { is_confirmed }));
+        state.tell_engines(&Notice(id, Change::Gone(ending)));
     }
 }
 

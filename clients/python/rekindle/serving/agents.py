@@ -14,6 +14,7 @@ from ..worker.transport.grant import Grant
 from ..worker.transport.lease import Lease, now
 from . import dialing
 from .connection import LeasedConnection
+from .origin import origin
 from .registry import Registry
 from .roles import RoleThread
 
@@ -98,6 +99,7 @@ class AgentLink:
             if not self._needs_agent():
                 break
             attach = self._registry.attach_frame(self._name) | {"process": self._roles.attempts.process}
+            attach["origin"] = origin()
             if self._roles.places is not None:
                 attach["max_steps"] = self._roles.places.count
             try:

@@ -15,6 +15,7 @@ import type { Environment } from "../worker/steps/environment.js";
 import { Answer } from "../worker/transport/answer.js";
 import { Attachment } from "./attachment.js";
 import { AttemptTable } from "./attempts.js";
+import { origin } from "./origin.js";
 import { attending } from "./run.js";
 import type { Closed } from "./sockets.js";
 import { SocketThread } from "./thread.js";
@@ -210,6 +211,7 @@ export class Service {
       registration: this.#registration,
       name: `${hostname()}:${process.pid}`,
       process: this.#attempts.process,
+      origin: origin(),
       max_steps: this.environment.places?.count,
       authorization,
       secrets: secret === undefined ? [] : [secret],
