@@ -4,6 +4,7 @@ import asyncio
 import os
 from pathlib import Path
 
+import doubts
 import edits
 import keys
 import ledger
@@ -13,6 +14,8 @@ import rekindle
 app = rekindle.App("workflows-python", evict_after=0.1, takeover=1)
 app.workflow(name="reporting", deterministic=False, checkpoint_every=1000, claim_timeout=600)(ledger.play)
 app.workflow(name="pausing", deterministic=False, on_orphan="pause", claim_timeout=600)(ledger.play)
+app.workflow(name="doubting", checkpoint_every=1)(doubts.play)
+app.workflow(name="wavering", deterministic=False)(doubts.play)
 app.workflow(name="edited")(edits.play)
 app.workflow(name="strict", on_change="pause")(edits.play)
 keys.declare(app)

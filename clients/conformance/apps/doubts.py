@@ -1,0 +1,80 @@
+"""Steps that act and do not succeed. ../README.md describes the scripts."""
+
+import asyncio
+import contextlib
+import itertools
+import threading
+from typing import Any
+
+from job import Job
+
+import rekindle
+
+SOON = rekindle.Retry(attempts=2, initial=0.01)
+NEVER = rekindle.Retry(initial=3600, max=3600)
+
+
+def run_number(job: Job, name: str) -> int:
+    job.record(f"{name} {rekindle.idempotency_key()}")
+    return next(number for number in itertools.count() if job.first_time(f"{name}-{number}"))
+
+
+async def act(job: Job, word: str) -> object:
+    name, _, endings = word.partition(":")
+    ending = dict(enumerate(endings.split(","))).get(run_number(job, name))
+    if ending == "raise":
+        raise ConnectionResetError
+    if ending == "refuse":
+        raise rekindle.TerminalError("refused")
+    if ending == "hang":
+        await job.wait_for("finish")
+    if ending == "late":
+        with contextlib.suppress(asyncio.CancelledError):
+            await job.wait_for("caught")
+        await job.wait_for("caught")
+    return threading.Lock() if ending == "object" else (job, name)
+
+
+def revoke(receipt: tuple[Job, str]) -> None:
+    job, name = receipt
+    number = run_number(job, f"undo-{name}")
+    if job.crash == "kill":
+        job.crash_point("undo")
+    if number < job.value[2]:
+        raise ConnectionResetError
+
+
+async def search(job: Job, word: str) -> tuple[Job, str]:
+    run_number(job, "find")
+    if "lost" in word:
+        raise rekindle.NotExecuted
+    return job, "order"
+
+
+OPTIONS: dict[str, dict[str, Any]] = {
+    "debit": {"idempotent": True},
+    "post": {"idempotent": True, "timeout": 2},
+    "lock": {"idempotent": True, "compensate": revoke},
+    "hold": {"idempotent": True, "compensate": revoke, "timeout": 2},
+    "order": {"unknown": search, "compensate": revoke, "timeout": 2},
+    "insist": {"idempotent": True, "compensate": revoke, "timeout": 2, "retry": SOON},
+    "linger": {"idempotent": True, "compensate": revoke, "retry": NEVER},
+    "notify": {"retry": NEVER},
+}
+
+
+async def play(ctx: rekindle.Context, job: Job) -> None:
+    script: list[str] = ctx.restored or job.value[0 if job.first_time("started") else 1]
+    for at, word in enumerate(script):
+        if word == "crash":
+            job.crash_point("role")
+        elif word == "save":
+            await ctx.checkpoint(script[at:])
+        elif word == "fail":
+            raise rekindle.TerminalError("failed")
+        else:
+            name = word.partition(":")[0]
+            try:
+                await ctx.step(name, act, job, word, **OPTIONS[name])
+            except Exception:
+                job.first_time("caught")

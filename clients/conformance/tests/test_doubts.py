@@ -1,0 +1,97 @@
+"""Every SDK gets the same verdict on a step that has acted without succeeding. ../README.md describes the scripts."""
+
+import pytest
+from suites import LANGUAGES, Scripts, completes
+
+from tools.cluster import until
+
+# Each script has the calls that the outside world sees, and the steps that the session lists.
+ENDS = {
+    "post:hang": ("post", "post"),
+    "post:hang save debit": ("post debit", "post"),
+    "hold:hang": ("hold", "hold"),
+    "debit:object": ("debit", "debit"),
+    "lock:raise fail": ("lock", ""),
+    "insist:raise": ("insist insist", ""),
+    "insist:hang": ("insist insist", ""),
+    "insist:hang,refuse fail": ("insist insist", ""),
+    "insist:hang,raise": ("insist insist", "insist"),
+    "lock hold:hang fail": ("lock hold hold undo-hold undo-lock", ""),
+    "hold:hang save debit fail": ("hold debit hold undo-hold", ""),
+    "hold:hang,refuse fail": ("hold hold", ""),
+    "order:hang fail": ("order find undo-order", ""),
+    "order:hang,lost fail": ("order find", ""),
+    "lock:object,object,raise,object fail": ("lock lock lock lock", "lock"),
+    "hold:late": ("hold undo-hold", ""),
+    "order:late fail": ("order undo-order", ""),
+}
+ROLLBACKS = {
+    "hold:hang crash | debit": ("hold hold undo-hold debit", ""),
+    "order:hang crash | debit": ("order find undo-order debit", ""),
+    "post:hang crash | debit": ("post debit", "post"),
+    "lock post:hang crash | lock post:hang": ("lock post post", ""),
+    "lock debit:raise crash | debit:raise": ("lock debit undo-lock debit", ""),
+    "hold:hang debit crash | hold:hang debit": ("hold debit", "hold"),
+    "hold:hang debit crash | lock": ("hold debit hold undo-hold lock", "debit"),
+    "debit lock hold:hang fail": ("debit lock hold hold undo-hold undo-lock", ""),
+    "debit hold:hang fail": ("debit hold hold undo-hold", ""),
+    "debit hold:late": ("debit hold undo-hold", ""),
+}
+
+
+@pytest.fixture
+def play(cluster, language, tmp_path_factory):
+    def start(script, workflow="doubting", crash="exception", failing_undos=0):
+        scripts = Scripts(cluster, LANGUAGES[language].format("workflows"), tmp_path_factory.mktemp("doubt"))
+        scripts.app += f".{workflow}"
+        first, _, second = script.partition("|")
+        return scripts, scripts.start("doubts", crash, [first.split(), (second or first).split(), failing_undos])
+
+    return start
+
+
+def verdict(scripts, handle):
+    info = until(lambda: (info := handle.status()).status not in ("queued", "running", "waiting") and info)
+    assert info.status != "paused", info.reason
+    assert len(set(scripts.effects())) == len(set(scripts.names())), "a repeated call has another idempotency key"
+    return " ".join(scripts.names()), " ".join(step.name for step in info.orphaned_steps)
+
+
+def test_a_step_in_doubt_is_undone_or_listed(play):
+    sessions = {script: play(script) for script in ENDS} | {script: play(script, "wavering") for script in ROLLBACKS}
+    assert {script: verdict(*session) for script, session in sessions.items()} == ENDS | ROLLBACKS
+    assert not any(handle.status().rollbacks for script, (_, handle) in sessions.items() if "crash" not in script)
+
+
+@pytest.mark.parametrize(
+    ("step", "stop", "expected"),
+    [
+        ("linger", "cancel", ("linger linger undo-linger", "")),
+        ("linger", "terminate", ("linger", "linger")),
+        ("notify", "cancel", ("notify", "notify")),
+    ],
+)
+def test_a_stop_leaves_a_step_that_waits_for_its_retry_in_doubt(play, step, stop, expected):
+    scripts, handle = play(f"{step}:raise")
+    until(lambda: any(step.errors for step in handle.status().steps))
+    getattr(handle, stop)()
+    assert verdict(scripts, handle) == expected
+
+
+def test_a_rewind_and_its_dry_run_name_a_running_step(play, cluster):
+    scripts, handle = play("lock debit:hang")
+    until(lambda: "debit" in scripts.names())
+    dry_run = ("session", "rewind", handle.id, "--step=lock", "--dry-run")
+    until(lambda: "debit" in [step["name"] for step in cluster.json(*dry_run)["plan"]["steps"]])
+    handle.rewind(step="lock")
+    [rewind] = until(lambda: handle.status().rollbacks)
+    (scripts.directory / "finish").touch()
+    completes(handle)
+    assert {step.name: step.fate for step in rewind.steps} == {"lock": "compensated", "debit": "repeated"}
+
+
+@pytest.mark.slow
+def test_a_late_compensation_outlasts_its_failures_and_its_process(play):
+    for failures, session in [(count, play("hold:late", failing_undos=count)) for count in (1, 5)]:
+        assert verdict(*session) == ("hold" + " undo-hold" * (failures + 1), "")
+    assert verdict(*play("hold:late", crash="kill")) == ("hold undo-hold undo-hold", "")
