@@ -77,7 +77,7 @@ test("a success after the step has timed out is compensated", async () => {
   assert.equal(decode(output.payload), "StepTimeout");
   finish("booked");
   const [warning, report] = (await agent.send()).filter((frame) => frame.type === "log") as (Frame & { type: "log" })[];
-  assert.match(warning?.text ?? "", /has succeeded; it is compensated/);
+  assert.match(warning?.text ?? "", /has succeeded$/);
   assert.equal(report?.undone, "0/step/book/1");
   assert.deepEqual(calls, ["undo booked"]);
 });
