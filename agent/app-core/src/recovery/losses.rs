@@ -33,7 +33,7 @@ pub(super) fn note_callbacks(withdrawn: &[Withdrawn], may_pause: bool, env: &Env
 pub(super) fn ended_roles(slots: &[Slot], cuts: &[Cut], calls: &CallLog) -> Vec<RoleId> {
     let has_ended = |id: &RoleId| {
         let mut own = calls.state.effects_of(*id).into_iter().flat_map(|it| it.calls.values());
-        let is_done = |role: &Role| role.has_returned() || role.compensation_order().is_some();
+        let is_done = |role: &Role| role.had_ended || role.has_returned() || role.compensation_order().is_some();
         slots[id.index()].role.as_ref().is_some_and(is_done) || own.any(|call| call.compensates.is_some())
     };
     cuts.iter().map(|cut| cut.role).filter(has_ended).collect()

@@ -53,6 +53,8 @@ pub(crate) struct Role {
     pub(crate) waited_at: Option<u64>,
     /// Whether an instance has run since the journal was last truncated to a checkpoint.
     pub(crate) has_run: bool,
+    /// An instance that was lost since the last cut had nothing left to do but compensations.
+    pub(super) had_ended: bool,
     pub(crate) setback: Option<Setback>,
     /// See [`Instance::retracts_stream`].
     pub(crate) retracts_stream: bool,
@@ -220,6 +222,7 @@ impl Role {
         self.instance.is_rolled_back = !matches!(self.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished);
         (self.instance.held, self.has_run, self.retracts_stream, self.repeats_logs) = (false, false, true, false);
         self.waited_at = None;
+        self.had_ended = false;
         self.has_finished = false;
         self.waits.clear();
         self.grants.redirect(Destination::Leftover);
@@ -332,6 +335,8 @@ impl Role {
 
     /// Cleans up after an instance that no longer exists.
     pub(crate) fn lose_instance(&mut self, track: &Track, env: &Env, reporter: &mut Reporter) {
+        let compensates = self.compensation.is_none() && self.instance.steps.iter().any(|it| it.compensates.is_some());
+        self.had_ended |= (self.instance.has_returned || compensates) && !self.instance.is_rolled_back;
         let instance = self.replace_instance();
         if instance.pending() > 0 && track.recorded().is_none() && !instance.is_rolled_back && !instance.is_abandoned {
             self.waited_at = Some(track.end());

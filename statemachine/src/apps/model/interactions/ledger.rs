@@ -13,6 +13,7 @@ mod decisions;
 mod displacement;
 mod doubts;
 mod draws;
+mod renewals;
 mod replays;
 mod reports;
 
@@ -20,12 +21,11 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 pub use self::causality::{Link, Predecessors};
-pub use self::deadlines::Deadline;
-pub use self::doubts::{Doubt, DoubtNote};
 pub(crate) use self::draws::Holdings;
 pub use self::draws::{Batch, Draws};
 pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 use super::effects::Displaced;
+pub use super::timers::Deadline;
 use crate::apps::model::{Call, Checkpoint};
 use crate::ids::SessionId;
 
@@ -145,6 +145,28 @@ impl Decision {
             }
         }
     }
+}
+
+/// The agent's conclusion about the attempts of a step. A number is that of the last attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Doubt {
+    /// It has only raised errors, and waits for a retry. That counts only if a cut or a stop abandons the step.
+    Raised(u32),
+    /// An attempt has timed out, was interrupted, or has returned something that cannot be stored.
+    Unknown(u32),
+    /// A [detached](Standing::Detached) leftover stands for whatever it has done.
+    Detached,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DoubtNote {
+    /// About the call with this key.
+    Call { key: String, doubt: Option<Doubt> },
+    /// About the leftover with this id.
+    Leftover { id: String, doubt: Option<Doubt> },
+    /// The effect of a step is to be undone although no cut has displaced it, so it becomes the leftover with this id. The step itself
+    /// gets a new idempotency key: under the old one, a provider would answer with the effect that no longer exists.
+    Detach { key: String, id: String, call: Box<Call> },
 }
 
 /// A leftover that has left the ledger without a claim. The state machine ends whatever it still holds for it.

@@ -103,3 +103,13 @@ impl Timers {
         self.0.values_mut().filter_map(|timer| Some(&mut timer.outcome.as_mut()?.result))
     }
 }
+
+/// The time at which a wait ends, as the ledger records it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deadline {
+    /// A digest of the wait's name, subject and timeout.
+    pub wait: u64,
+    pub due: EntryTime,
+    /// Until then, `due` is the agent's estimate.
+    pub is_fixed: bool,
+}

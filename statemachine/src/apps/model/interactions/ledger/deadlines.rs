@@ -1,20 +1,10 @@
 //! Passes the deadline of a wait that a rollback withdraws on to the next equal wait.
 
 use rekindle_protocol::image::RoleId;
-use serde::{Deserialize, Serialize};
 
-use super::{round_of, split_id};
+use super::{Deadline, round_of, split_id};
 use crate::apps::model::{Call, Effects, Event, Origin, Rollbacks};
 use crate::ids::EntryTime;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deadline {
-    /// A digest of the wait's name, subject and timeout.
-    pub wait: u64,
-    pub due: EntryTime,
-    /// Until then, `due` is the agent's estimate.
-    pub is_fixed: bool,
-}
 
 impl Effects {
     /// Keeps the deadlines of the waits that the cut with this number has displaced. `removed` are its events.

@@ -1,33 +1,10 @@
 //! Steps that have not succeeded, and may have acted all the same. From feature level 8 on.
 
 use rekindle_protocol::image::RoleId;
-use serde::{Deserialize, Serialize};
 
-use super::{Kind, LeftoverId, Standing};
+use super::{Doubt, DoubtNote, Kind, LeftoverId, Standing};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::{AffectedStep, Call, Effects, Fate, Rollbacks, Verdict, limits};
-
-/// The agent's conclusion about the attempts of a step. A number is that of the last attempt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Doubt {
-    /// It has only raised errors, and waits for a retry. That counts only if a cut or a stop abandons the step.
-    Raised(u32),
-    /// An attempt has timed out, was interrupted, or has returned something that cannot be stored.
-    Unknown(u32),
-    /// A [detached](Standing::Detached) leftover stands for whatever it has done.
-    Detached,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DoubtNote {
-    /// About the call with this key.
-    Call { key: String, doubt: Option<Doubt> },
-    /// About the leftover with this id.
-    Leftover { id: String, doubt: Option<Doubt> },
-    /// The effect of a step is to be undone although no cut has displaced it, so it becomes the leftover with this id. The step itself
-    /// gets a new idempotency key: under the old one, a provider would answer with the effect that no longer exists.
-    Detach { key: String, id: String, call: Box<Call> },
-}
 
 impl DoubtNote {
     pub(super) fn bytes(&self) -> usize {
