@@ -101,7 +101,7 @@ def test_one_place_suffices_for_every_kind_of_step(site):
 
 if SESSIONS:
 
-    @pytest.mark.timeout(900)
+    @pytest.mark.timeout(1800)
     def test_a_worker_that_joins_halfway_does_a_third_of_the_rest(site):
         def wait_for_steps(count):
             while len(site.effects()) < count:

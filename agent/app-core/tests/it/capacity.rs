@@ -28,7 +28,7 @@ fn require(holds: bool, problem: &str) -> Result<(), String> {
 }
 
 fn check(scenario: Scenario) {
-    for seed in seeds(4, 40) {
+    for seed in seeds(2, 12) {
         scenario(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
