@@ -352,16 +352,15 @@ impl Engine {
         self.host.attached.set_stage(process, Stage::Disconnected(disconnection));
     }
 
-    /// Handles a disconnected worker's confirmation that none of its code runs any more.
+    /// Handles a disconnected worker's confirmation that no code of that connection runs. Its process may still hold attempts.
     pub fn confirm_worker(&mut self, process: ProcessId, now: EntryTime) {
         leases::end(&mut self.host, process, true, now);
-        takeovers::confirm(&mut self.host, process, false, now);
     }
 
-    /// Handles proof that the process of a disconnected worker has died.
-    pub fn confirm_death(&mut self, process: ProcessId, now: EntryTime) {
-        leases::end(&mut self.host, process, false, now);
-        takeovers::confirm(&mut self.host, process, true, now);
+    /// Handles the end of a disconnected worker's process, which it has announced or which is proven.
+    pub fn confirm_exit(&mut self, process: ProcessId, has_died: bool, now: EntryTime) {
+        leases::end(&mut self.host, process, !has_died, now);
+        takeovers::confirm(&mut self.host, process, has_died, now);
     }
 
     /// Why [`Effect::Kill`] was requested for a process that still has instances. Completes the sentence "the worker …".

@@ -141,7 +141,7 @@ pub(super) fn take_over(host: &mut Host, now: EntryTime) {
     }
 }
 
-/// Ends the wait for a connection of which no code runs any more.
+/// Ends the wait for a connection whose process has ended.
 pub(super) fn confirm(host: &mut Host, connection: ProcessId, has_died: bool, now: EntryTime) {
     for id in absent(host, |absence| absence.connection == Some(connection)) {
         let mut failure = host.attached.absences.instances.remove(&id).and_then(|absence| absence.failure);

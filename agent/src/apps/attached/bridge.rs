@@ -95,7 +95,8 @@ impl Bridge {
             Change::Gone(ending) => {
                 match ending {
                     Ending::Confirmed => engine.confirm_worker(process, now()),
-                    Ending::Died => engine.confirm_death(process, now()),
+                    Ending::Exited => engine.confirm_exit(process, false, now()),
+                    Ending::Died => engine.confirm_exit(process, true, now()),
                     Ending::Silent => {}
                 }
                 self.processes.remove(&id);

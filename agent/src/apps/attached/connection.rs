@@ -61,7 +61,8 @@ pub(in crate::apps) async fn serve(
             if close.code == Code::Unauthenticated {
                 guard.log_rejection(&connection.peer.name, "a worker's token that is not known, or was revoked");
             }
-            // It has been sent nothing.
+            // It has been sent nothing. The engine may have reclaimed attempts for it, whose last contact must not move back.
+            connection.lease_ends = Instant::now() + connection.lease;
             connection.peer.ended.cancel();
             connection.close(&close);
             Some(close)
@@ -106,6 +107,7 @@ struct Connection {
     lease: Duration,
     lease_ends: Instant,
     is_draining: bool,
+    has_exited: bool,
 }
 
 impl Connection {
@@ -128,7 +130,15 @@ impl Connection {
             ended: <_>::default(),
         });
         let id = roster.add(Arc::clone(&peer), claim)?;
-        Ok(Connection { id, peer, roster, lease: Duration::ZERO, lease_ends: Instant::now(), is_draining: false })
+        Ok(Connection {
+            id,
+            peer,
+            roster,
+            lease: Duration::ZERO,
+            lease_ends: Instant::now(),
+            is_draining: false,
+            has_exited: false,
+        })
     }
 
     /// Waits for the leader's answer, and returns the length of the lease.
@@ -253,7 +263,10 @@ impl Connection {
                         self.roster.leave(self.id, Change::Draining { grace_ms });
                     }
                 }
-                Incoming::Ended { connection } => self.roster.confirm(&connection),
+                Incoming::Ended { connection } => {
+                    self.has_exited |= connection == self.peer.secret;
+                    self.roster.confirm(&connection);
+                }
             }
         }
         Ok(())
@@ -270,7 +283,7 @@ impl Connection {
     async fn await_end(self, neighbour: Option<&Neighbour>) {
         let ending = tokio::select! {
             biased;
-            () = self.peer.ended.cancelled() => Ending::Confirmed,
+            () = self.peer.ended.cancelled() => if self.has_exited { Ending::Exited } else { Ending::Confirmed },
             () = neighbour::death(neighbour) => Ending::Died,
             () = sleep_until(self.lease_ends) => Ending::Silent,
         };

@@ -87,7 +87,10 @@ pub(super) enum Change {
 /// What became known about a worker between the end of its connection and that of its lease.
 #[derive(Clone, Copy)]
 pub(super) enum Ending {
+    /// No code of the connection runs.
     Confirmed,
+    /// The worker has said so on that same connection, so it will not return with any attempt.
+    Exited,
     Died,
     Silent,
 }

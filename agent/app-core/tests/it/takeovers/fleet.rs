@@ -191,6 +191,15 @@ impl Fleet {
             if has_leader && !process.is_draining && self.random.random_bool(0.4) {
                 let id = agent.engine.attach_worker(self.grant.clone());
                 agent.engine.identify_worker(id, &process.identity, now);
+                if self.random.random_bool(0.1) {
+                    // The agent refuses the worker after the leader has admitted it.
+                    let lease_ends = EntryTime(now.0 + LEASE_MS);
+                    agent.engine.disconnect_worker(
+                        id,
+                        Disconnection { cause: "was refused".to_owned(), lease_ends, is_fault: false },
+                    );
+                    return agent.engine.confirm_worker(id, now);
+                }
                 process.links.insert(at, Link::new(agent.host.clone(), id, now.0));
             }
             return;
