@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import time
 from collections import namedtuple
+from unittest import mock
 
 from suites import APPS
 
@@ -18,7 +19,7 @@ class Shop(contextlib.ExitStack):
 
     def __init__(self, directory, language, lease_seconds, *, nodes=1, agents=("a1",), is_relayed=False, takeover="10m"):
         super().__init__()
-        timing = ["--lease-ttl", f"{lease_seconds * 500}ms"]
+        timing = ["--lease-ttl", f"{lease_seconds * 500}ms", "--heartbeat", "100ms", "--election-timeout", "750ms"]
         self.cluster = Cluster(directory, nodes=nodes, agents=(), secure=is_relayed, timing=timing)
         if takeover:
             self.cluster.environment["TAKEOVER"] = takeover
@@ -43,6 +44,8 @@ class Shop(contextlib.ExitStack):
                 self.start_agent(name)
             tls = {"secret_file": self.directory / "tls/secret", "tls_dir": self.directory / "tls/client"}
             self.client = stack.enter_context(cluster.client(**tls if self._is_relayed else {}))
+            if self._is_relayed:
+                until(lambda: not cluster.run("cluster", "token", "create", "pod", "token", "--worker", "outages").returncode)
             self.push(stack.pop_all())
         return self
 
@@ -53,7 +56,10 @@ class Shop(contextlib.ExitStack):
 
     def add_worker(self):
         name, endpoints = f"worker-{len(self.workers)}", ",".join(it.address for it in self._to_nodes)
-        self.workers.append(self.cluster.spawn(name, "worker", self._file, "--endpoints", endpoints))
+        with mock.patch.dict(self.cluster.environment) as environment:
+            if environment.pop("REKINDLE_SECRET_FILE", None):
+                environment["REKINDLE_TOKEN_FILE"] = str(self.directory / "token")
+            self.workers.append(self.cluster.spawn(name, "worker", self._file, "--endpoints", endpoints))
         self.cluster.wait_for(name, lambda: "serving app" in self.cluster.log_tail(name))
         return self.workers[-1]
 

@@ -1,4 +1,4 @@
-"""A healthy attached worker loses no step. `OUTAGE_ORDERS=500` runs all combinations at full size, with the default timing."""
+"""A healthy attached worker loses no step. `OUTAGE_ORDERS=500` runs all combinations at full size, with the default takeover."""
 
 import os
 import random
@@ -13,7 +13,7 @@ from suites import completes
 from tools.cluster import until
 
 FULL_ORDERS = int(os.environ.get("OUTAGE_ORDERS", "0"))
-LEASE_SECONDS = 6 if FULL_ORDERS else 3
+LEASE_SECONDS = 6
 AT_MOST_ONCE = ("once", "stream", "lookup", "reversible")
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -46,7 +46,7 @@ def restart_agent(shop, name, meanwhile):
 
 def lose_quorum(shop, meanwhile):
     shop.cluster.kill(1, 2)
-    time.sleep(30 if FULL_ORDERS else 2 * LEASE_SECONDS)
+    time.sleep(30 if FULL_ORDERS else LEASE_SECONDS + 2)
     meanwhile()
     for number in (1, 2):
         shop.cluster.start_node(number)
@@ -61,8 +61,8 @@ def reset_connections(shop, meanwhile):
 
 @pytest.mark.parametrize(("language", "route"), combinations("direct", "relayed"))
 def test_every_step_runs_once_through_restarts_a_lost_quorum_and_resets(tmp_path, language, route):
-    options = {"nodes": 3, "agents": ("a1", "a2"), "is_relayed": route == "relayed", "takeover": None}
-    with Shop(tmp_path, language, LEASE_SECONDS, **options) as shop:
+    options = {"nodes": 3, "agents": ("a1", "a2"), "is_relayed": route == "relayed"}
+    with Shop(tmp_path, language, LEASE_SECONDS, takeover=None if FULL_ORDERS else "10m", **options) as shop:
         shop.add_worker()
         shop.add_worker()
         faults = [partial(restart_node, shop, number) for number in (1, 2, 3)]
