@@ -87,9 +87,42 @@ def test_a_run_says_what_it_waits_for_and_serves_clients_only_without_a_service(
         assert run.result() == "script"
 
 
+def test_a_run_continues_the_abandoned_session_that_holds_a_permit(name, client):
+    app, calls = rekindle.App(name, evict_after=0.05), []
+    app.limit("mail", concurrent=1)
+    opened = threading.Event()
+
+    @app.workflow
+    async def order(ctx, _=""):
+        await ctx.step("mail", lambda: calls.append(ctx.loaded) or opened.wait(TIMEOUT), limit="mail")
+
+    with ThreadPoolExecutor() as pool:
+        pool.submit(app.run, order, state="first")
+        until(lambda: calls)
+        abandon(app, name)
+        opened.set()
+    app.run(order, state="next", timeout=TIMEOUT)
+    assert calls == ["first", "next", "next"]
+
+
 def test_a_child_that_the_run_lacks_goes_to_the_service(name):
     with shop(name, "order").serve(state="service"):
         assert shop(name, "backfill").run("backfill", "order", state="script") == ["service", "script"]
+
+
+def test_a_workflow_that_only_a_run_has_keeps_its_limit(name, client):
+    script = rekindle.App(name, evict_after=0.05)
+
+    @script.workflow(max_concurrent=1)
+    async def order(ctx, action=""):
+        if action:
+            await ctx.signal("go")
+        return ctx.loaded
+
+    with shop(name, "mail").serve():
+        abandon(script, name)
+        assert script.run(order, state="next") == "next"
+        assert client.session(name).status().status == "completed"
 
 
 @pytest.mark.parametrize(("version", "workflows"), [("1", ["mail"]), ("2", ["mail"]), ("1", ["mail", "new"])])

@@ -173,6 +173,21 @@ def test_a_worker_command_that_stays_blocked_exits_and_its_successor_continues(c
     assert log.read_text().count("the event loop stays blocked") == 1
 
 
+@pytest.mark.slow
+def test_a_step_that_blocked_its_worker_counts_as_timed_out_on_another_agent(tmp_path):
+    (tmp_path / "blocked.py").write_text(BLOCKED)
+    log = tmp_path / "log"
+    with Cluster(tmp_path, nodes=1, timing=["--lease-ttl", "3s"]) as cluster, cluster.client() as client:
+        with Supervisor(cluster, log, tmp_path / "blocked.py"):
+            until(lambda: "serving app" in log.read_text())
+            session = client.start("served-blocked")
+            until(lambda: "not attached to agent" in log.read_text())
+        until(lambda: session.status().status in ("queued", "completed"))
+        cluster.restart_agent()
+        with Supervisor(cluster, log, tmp_path / "blocked.py"):
+            assert session.result(TIMEOUT, or_paused=True) == "timed out"
+
+
 NEIGHBOURS = """
 import os, pathlib, sys, time
 import rekindle
