@@ -133,7 +133,7 @@ def test_a_killed_cluster_is_started_again(project):
     until(lambda: server not in project.processes())
     project.release("b")
     assert finish(script)[0] == "abc\n"
-    assert project.effects() == ["a", "b", "b", "c"]
+    assert project.effects() == ["a", "b", "c"]
 
 
 @pytest.mark.slow
