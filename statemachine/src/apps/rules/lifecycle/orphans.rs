@@ -7,7 +7,8 @@ use rekindle_protocol::image::RoleId;
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::interactions::ledger::Doubt;
 use crate::apps::model::{
-    AffectedStep, AppEffect, AppSession, Attempt, Call, Event, Fate, Journal, Measurement, Status, Verdict, limits,
+    AffectedStep, AppEffect, AppSession, Attempt, Call, Effects, Event, Fate, Journal, Measurement, Status, Verdict,
+    limits,
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::grants;
@@ -40,7 +41,7 @@ fn in_doubt(session: &AppSession, was_stopped: bool) -> Vec<AffectedStep> {
     let mut steps = Vec::new();
     for (role, state) in (0..).map(RoleId).zip(&session.roles) {
         let effects = session.rollbacks.as_ref().and_then(|rollbacks| rollbacks.effects_of(role));
-        let doubted = effects.into_iter().flat_map(|effects| effects.doubted());
+        let doubted = effects.into_iter().flat_map(Effects::doubted);
         let doubted = doubted.filter(|(_, call)| (was_stopped || call.is_unknown()) && !call.is_reported);
         let running = was_stopped.then(|| running_calls(session, role)).into_iter().flatten();
         let mut own: BTreeMap<&str, AffectedStep> =
