@@ -280,15 +280,15 @@ impl StepLog {
         reporter: &mut Reporter,
         calls: &mut CallLog,
         request: u64,
-        (reported, value, error, preview): (Reported, Payload, String, Option<String>),
+        (facts, value, error, preview): (Reported, Payload, String, Option<String>),
     ) -> Result<(), String> {
         let running = instance.steps.find(StepTag::Request(request)).filter(|at| instance.steps[*at].granted.is_some());
         let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
         value.check("the outcome of a step").map_err(|refusal| refusal.to_string())?;
-        let verdict = verdicts::of_attempt(&step, reported, env);
+        let verdict = verdicts::of_attempt(&step, facts, env);
         // A report may end between two records, so a doubt precedes its outcome, and a success precedes the end of a doubt.
         if verdict != Verdict::Ok {
-            calls.assess((track, &step), reported.1, instance.is_rolled_back, env, reporter);
+            calls.assess((track, &step), facts.1, instance.is_rolled_back, env, reporter);
         }
         if env.has_ledger && verdict == Verdict::Unknown && !instance.is_rolled_back {
             calls.ensure_call(track, &step, reporter);

@@ -67,6 +67,20 @@ pub(super) fn accept(
     if instance.matcher.held() > 0 && matches!(header, FromWorker::Checkpoint { .. } | FromWorker::Withdraw { .. }) {
         requests::settle((track, instance), env, reporter, calls)?;
     }
+    dispatch(role, track, env, reporter, calls, header, data)
+}
+
+/// Records the frame, or queues it as an action or a request.
+fn dispatch(
+    role: &mut Role,
+    track: &mut Track,
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+    header: FromWorker,
+    data: Bytes,
+) -> Result<(), Violation> {
+    let instance = &mut role.instance;
     let payload = |content_type: Option<String>| Payload { content_type: content_type.unwrap_or_default(), data };
     let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
     let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());

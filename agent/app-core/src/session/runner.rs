@@ -333,7 +333,7 @@ impl Runner<'_> {
                 }
             }
             Some(Action::Draw(drawn)) => {
-                self.stores.calls.note_draw(self.track, drawn, self.env, &mut self.stores.reporter)
+                self.stores.calls.note_draw(self.track, drawn, self.env, &mut self.stores.reporter);
             }
             Some(Action::Note(mut note)) => {
                 signals::note_rejection(self.track, &note, self.env, &mut self.stores.reporter, &mut self.stores.calls);

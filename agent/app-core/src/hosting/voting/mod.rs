@@ -152,7 +152,7 @@ impl Voter {
         match header {
             FromWorker::Undone { .. } => self.actions.push(Action::Accept(header, body)),
             FromWorker::Memo { .. } | FromWorker::Drawn(_) if is_voting => {
-                self.actions.push(Action::Accept(header, body))
+                self.actions.push(Action::Accept(header, body));
             }
             FromWorker::Log { .. } if self.steps.runs_in(seat) => self.actions.push(Action::Accept(header, body)),
             _ if !is_voting
