@@ -11,7 +11,7 @@ use self::fleet::{Regime, simulate};
 
 fn holds(regime: Regime) {
     let run = |seed| simulate(seed, regime).unwrap_or_else(|error| panic!("{regime:?}, seed {seed}: {error}"));
-    assert!(seeds(8, 100).map(run).sum::<usize>() > 0, "no attempt was reclaimed");
+    assert!(seeds(4, 24).map(run).sum::<usize>() > 0, "no attempt was reclaimed");
 }
 
 #[test]

@@ -130,6 +130,8 @@ impl Fleet {
             }
             if process.is_draining && process.links.is_empty() {
                 self.replace(worker);
+                // Its last outcomes become durable meanwhile.
+                self.next_fault_ms = now.0 + LEASE_MS;
             }
         }
         for (_, link) in self.closing.extract_if(.., |(at_ms, _)| *at_ms <= now.0) {
@@ -267,7 +269,10 @@ impl Fleet {
             (5, _) => self.agents[at].restart(&mut self.cluster),
             (6, _) => {
                 self.leaderless_until_ms = now.0 + self.random.random_range(0..2 * TAKEOVER_MS);
-                self.next_fault_ms = self.leaderless_until_ms + TICK_MS;
+                // One worker's backoff makes it return later than the other.
+                let returns_ms = self.leaderless_until_ms + LEASE_MS;
+                self.processes[worker].cut_until_ms = [returns_ms; 2];
+                self.next_fault_ms = returns_ms + TICK_MS;
                 self.agents.iter_mut().for_each(|agent| agent.reconnect(&self.cluster));
                 assert_eq!(
                     StateMachine::restore(&self.cluster.machine.snapshot()).expect("its snapshot"),
@@ -277,8 +282,9 @@ impl Fleet {
             (7, Regime::Partitioned | Regime::Frozen) => self.replace(worker),
             // A process that exits before the next agent has asked for its outcomes is not a healthy one.
             (7, Regime::Short)
-                if self.agents.iter().map(|it| it.engine.session_count()).sum::<usize>()
-                    == self.cluster.machine.apps().unfinished() =>
+                if self.closing.is_empty()
+                    && self.agents.iter().map(|it| it.engine.session_count()).sum::<usize>()
+                        == self.cluster.machine.apps().unfinished() =>
             {
                 self.processes[worker].is_draining = true;
                 for (at, link) in &self.processes[worker].links {
