@@ -203,7 +203,7 @@ impl Attempt {
         match self.state {
             State::Running { .. } => return,
             State::Succeeded => {
-                link.send(instance, frame(json!({"type": "complete", "request": request, "outcome": "ok"})))
+                link.send(instance, frame(json!({"type": "complete", "request": request, "outcome": "ok"})));
             }
             State::Cancelled => link.send(instance, FromWorker::Unfinished { request, started: true }),
         }
