@@ -48,12 +48,12 @@ class Forwarder:
             self._sockets.discard(client)
 
 
-def is_from(client: socket.socket, pid: int) -> bool:
-    """Whether this process holds the other end of an accepted connection."""
+def is_from(client: socket.socket, *pids: int) -> bool:
+    """Whether one of these processes holds the other end of an accepted connection."""
     ports = [f"{address[1]:04X}" for address in (client.getpeername(), client.getsockname())]
     rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
     names = {f"socket:[{row[9]}]" for row in rows if [row[1][-4:], row[2][-4:]] == ports}
-    for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
+    for descriptor in (path for pid in pids for path in Path(f"/proc/{pid}/fd").glob("*")):
         with contextlib.suppress(OSError):
             if os.readlink(descriptor) in names:
                 return True

@@ -1,6 +1,7 @@
 """A cluster whose attached workers run the app `outages` behind a network that a test controls."""
 
 import contextlib
+import functools
 import itertools
 import time
 from collections import namedtuple
@@ -86,17 +87,19 @@ class Shop(contextlib.ExitStack):
         return [*self._to_nodes, *self._to_agents.values()]
 
     def _delay_to_agent(self, client):
-        if self._is_relayed and any(is_from(client, it.pid) for it in self.workers):
+        if self._is_relayed and is_from(client, *(it.pid for it in self.workers)):
             raise ConnectionRefusedError
         return self._delay_of(client)
 
     def _delay_of(self, client):
-        worker = next((it for it in self.workers if is_from(client, it.pid)), None)
+        @functools.cache
+        def worker():
+            return next((it for it in self.workers if is_from(client, it.pid)), None)
 
         def delay(count):
-            while worker in self.isolated:
+            while self.isolated and worker() in self.isolated:
                 time.sleep(0.05)
-            if worker and (rate := self.bytes_per_second):
+            if (rate := self.bytes_per_second) and worker():
                 time.sleep(count / rate)
 
         return delay

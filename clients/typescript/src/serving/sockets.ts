@@ -66,6 +66,7 @@ class Line {
     this.#lease = new Lease(dial.lease);
     this.#socket = open(dial);
     this.#failAfter(CONNECT_TIMEOUT_MS);
+    this.#socket.once("connect", () => this.#failAfter(ATTACH_TIMEOUT_MS));
     this.#socket.once(dial.ca === undefined ? "connect" : "secureConnect", () => this.#attach());
     this.#socket.on("error", ({ message }) => this.#close(message)).on("close", () => this.#close("the connection was closed"));
     // The first frame is that of instance 0. An HTTP server's answer would pass for the beginning of a huge one.
