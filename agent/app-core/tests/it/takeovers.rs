@@ -36,7 +36,7 @@ fn every_effect_that_a_frozen_worker_repeats_is_listed() {
 
 #[test]
 fn every_mutant_is_caught() {
-    for (mutant, regime, symptom) in [
+    let mut missed = vec![
         (Mutant::GrantIdReused, Regime::Short, "given twice"),
         (Mutant::StreamResentWhole, Regime::Short, "stream item"),
         (Mutant::GrantsDieWithAgent, Regime::Short, "in doubt"),
@@ -48,8 +48,10 @@ fn every_mutant_is_caught() {
         (Mutant::GrantWithoutDeadline, Regime::Partitioned, "twice at once"),
         (Mutant::LapsedOutcomeDropped, Regime::Alone, "in doubt"),
         (Mutant::TakeoverNotListed, Regime::Frozen, "charged"),
-    ] {
+    ];
+    missed.retain(|&(mutant, regime, symptom)| {
         let is_caught = |seed| simulate(seed, regime).is_err_and(|error| error.contains(symptom));
-        assert!(mutants::with(mutant, || (0..200).any(is_caught)), "{mutant:?} was not caught");
-    }
+        !mutants::with(mutant, || (0..200).any(is_caught))
+    });
+    assert!(missed.is_empty(), "not caught: {missed:?}");
 }

@@ -341,7 +341,10 @@ pub(super) fn simulate(seed: u64, regime: Regime) -> Result<usize, String> {
     let mut fleet = Fleet::new(seed, regime);
     for tick in 0..TICKS {
         if tick % TICKS_PER_START == 0 && tick / TICKS_PER_START < SESSIONS {
-            fleet.cluster.start(world::start(&(tick / TICKS_PER_START).to_string())).expect("started");
+            let mut start = world::start(&(tick / TICKS_PER_START).to_string());
+            // A session with a higher priority takes any permit that returns to the queue.
+            start.flow.priority = fleet.random.random_range(0..4);
+            fleet.cluster.start(start).expect("started");
         }
         if tick < FAULTY_TICKS {
             fleet.fault();
