@@ -287,12 +287,13 @@ export class RunningAttempt implements Running {
 
   #reportLate(reference: number, value: unknown): Promise<void> {
     const { instance, plan, identity } = this;
-    let result = NO_VALUE;
+    let result: typeof NO_VALUE;
     try {
       const { contentType, body } = checkSize(exact.encode(value), "it");
       result = { contentType: contentType + this.#describeUndo(), body };
     } catch {
       // Only this process can compensate it.
+      result = NO_VALUE;
     }
     const success = {
       reference,
