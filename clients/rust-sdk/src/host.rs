@@ -121,7 +121,7 @@ impl Host {
         }
         attempts.shutdown().await;
         if matches!(ending, Ending::Failed(_) | Ending::Aborted) {
-            drop(instance.stragglers.write().await);
+            instance.wait_for_stragglers().await;
             instance.threads.report();
         }
         {

@@ -61,7 +61,7 @@ pub(crate) struct Instance {
     pub(crate) start: Arc<Start>,
     pub(crate) port: Port,
     pub(crate) registry: Arc<Registry>,
-    /// Shared by the attempts that have timed out and may yet have to be compensated. A restart waits for them.
+    /// Shared by the attempts that have timed out and may yet have to be compensated.
     pub(crate) stragglers: Arc<RwLock<()>>,
     pub(crate) threads: Arc<Threads>,
     /// Whether the agent accepts `expect`, `unread` and `straggling`.
@@ -154,6 +154,11 @@ impl Instance {
             stragglers: Arc::default(),
             state: Mutex::new(state),
         }
+    }
+
+    /// Waits for the late successes that have to be compensated. The agent can store one only while it has the session.
+    pub(crate) async fn wait_for_stragglers(&self) {
+        drop(self.stragglers.write().await);
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {

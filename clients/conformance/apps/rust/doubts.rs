@@ -38,6 +38,8 @@ async fn act((job, word): (Job, String)) -> Result<Receipt> {
             while !job.directory.join("caught").exists() {
                 std::thread::sleep(Duration::from_millis(10));
             }
+            // Its role returns meanwhile.
+            std::thread::sleep(Duration::from_millis(300));
         }),
         _ => {}
     }

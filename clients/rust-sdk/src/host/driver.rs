@@ -43,6 +43,11 @@ impl Wake for Wakeup {
     }
 }
 
+async fn become_idle(instance: &Instance, delay: Duration) {
+    tokio::time::sleep(delay).await;
+    instance.wait_for_stragglers().await;
+}
+
 /// Runs `life` to its end. `seen` counts the frames that the instance has received so far.
 pub(super) async fn drive(
     instance: &Instance,
@@ -89,7 +94,7 @@ pub(super) async fn drive(
                     tokio::task::coop::consume_budget().await;
                     break None;
                 },
-                () = tokio::time::sleep(idle_delay), if may_report_idle => {
+                () = become_idle(instance, idle_delay), if may_report_idle => {
                     may_report_idle = false;
                     instance.port.write(ToAgent::Idle { seen });
                 }

@@ -56,6 +56,7 @@ pub(super) async fn live(
         instance.threads.advance(Stage::Stopping);
     }
     until(&instance, |state| !state.steps.is_pending()).await;
+    instance.wait_for_stragglers().await;
     if instance.is_extended && returned.is_ok() {
         until(&instance, |state| !state.inbox.is_withdrawing()).await;
         instance.state().inbox.report_unread(&instance.port);
