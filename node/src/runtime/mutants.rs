@@ -6,6 +6,8 @@
 /// An injectable bug. Each changes one line of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
+    /// A restarted leader resumes leading in its old term.
+    LeaderRestored,
     /// Writes are never synced.
     WritesNotSynced,
     /// Votes are not persisted.
@@ -19,7 +21,8 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    pub const ALL: [Mutant; 5] = [
+    pub const ALL: [Mutant; 6] = [
+        Mutant::LeaderRestored,
         Mutant::WritesNotSynced,
         Mutant::VoteForgotten,
         Mutant::StaleReads,

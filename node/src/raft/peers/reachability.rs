@@ -1,6 +1,6 @@
 //! Tracks which nodes respond, and backs off from those that do not.
 //!
-//! openraft retries every heartbeat, vote and append independently, and backs off only for appends.
+//! openraft retries every heartbeat, vote and append independently, and backs off only for streams that it could open.
 //! With a node down, it would retry as fast as connections are refused, so all calls pass through here first.
 //!
 //! Invariants
@@ -19,6 +19,7 @@ use rekindle_net::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::quorum_acks::QuorumAcks;
 use crate::raft::election_timer::LeaderActivity;
 use crate::raft::runtime::NodeRuntime;
 
@@ -38,6 +39,7 @@ pub(crate) const fn backoff() -> Backoff {
 pub(crate) struct Reachability {
     nodes: Arc<Mutex<BTreeMap<u64, Arc<PeerReachability>>>>,
     pub(crate) leader: LeaderActivity,
+    pub(crate) quorum_acks: Arc<QuorumAcks>,
 }
 
 /// The reachability of one node.
