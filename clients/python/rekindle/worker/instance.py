@@ -166,7 +166,7 @@ class Instance:
     # Life cycle
 
     def park(self) -> None:
-        """Leaves the agent for good. The role stays suspended while attempts with a grant run, which may use its resources."""
+        """Detaches permanently. The role stays suspended while attempts with a grant run, which may use its resources."""
         if self.link.id not in self._host.instances:
             return
         self._host.remove(self)

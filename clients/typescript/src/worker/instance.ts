@@ -178,7 +178,7 @@ export class Instance implements Caller {
     else if (this.#phase === "live") this.#unread.push([header, payload]);
   }
 
-  /** Leaves the agent for good. The role stays suspended while attempts with a grant run, which may use its resources. */
+  /** Detaches permanently. The role stays suspended while attempts with a grant run, which may use its resources. */
   park(): void {
     if (this.#isParked) return;
     this.#isParked = true;

@@ -117,7 +117,7 @@ export class Place {
 
   constructor(private readonly places: Places) {}
 
-  /** Frees it: for good, or while the code waits for a session, whose steps may need it. */
+  /** Frees it permanently, or while the code waits for a session, whose steps may need it. */
   release(): void {
     this.#absences += 1;
     if (this.#absences === 1) this.places.addFree(1);
