@@ -1,6 +1,6 @@
 //! A rolling upgrade under load: every process of the cluster is restarted in turn with the new build, then the
 //! previous one, and then the new one again. Finally the feature level is raised, after which a downgrade is
-//! impossible.
+//! impossible. Whenever the nodes run both builds, leadership is transferred from each build to the other.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -47,15 +47,19 @@ pub async fn roll(site: &Cluster, Upgrade { from, to }: &Upgrade, begin: Instant
         note_bite(&bite);
         bites.push(bite);
     };
-    for build in [to, from, to] {
+    for (replaced, build) in [(from, to), (to, from), (from, to)] {
         let bite = |target: &Member, from| {
             let (target, effect) = (target.host.name.clone(), Some(format!("runs the {} build", build.name)));
             FaultRecord { fault: "upgrade".to_owned(), target, from, to: nanos(begin), effect }
         };
-        for node in &site.nodes {
+        for (id, node) in (1..).zip(&site.nodes) {
             let from = nanos(begin);
             replace_node(site, node, build).await?;
             note(bite(node, from));
+            if id < site.nodes.len() as u64 {
+                note(transfer(site, (id + 1, replaced), (id, build), begin).await?);
+                note(transfer(site, (id, build), (id + 1, replaced), begin).await?);
+            }
         }
         for agent in &site.agents {
             let from = nanos(begin);
@@ -94,6 +98,33 @@ async fn replace_node(site: &Cluster, node: &Member, build: &Build) -> Result<()
     node.run_with(build);
     node.start()?;
     follows(site, node).await
+}
+
+/// Transfers leadership between two nodes, each given with its build. The successor must lead in the very next term,
+/// because ordinary elections after a failed transfer may choose it too.
+async fn transfer(
+    site: &Cluster,
+    (leader, leader_build): (u64, &Build),
+    (successor, successor_build): (u64, &Build),
+    begin: Instant,
+) -> Result<FaultRecord> {
+    let (client, from) = (site.contact.client()?, nanos(begin));
+    let lead = async |node: u64| {
+        client.transfer_leader(Some(node)).await.ok()?;
+        let status = client.get_status(GetStatusRequest::default()).await.ok()?;
+        (status.leader_id == node).then_some(status.term)
+    };
+    let mut attempts = 0;
+    let term = within(&format!("node {leader} has not transferred leadership to node {successor}"), async || {
+        attempts += 1;
+        let Some(before) = lead(leader).await else { return Ok(None) };
+        Ok(lead(successor).await.filter(|term| *term == before + 1))
+    })
+    .await?;
+    let target = format!("node {leader} ({} build)", leader_build.name);
+    let effect =
+        Some(format!("node {successor} ({} build) leads in term {term}, at attempt {attempts}", successor_build.name));
+    Ok(FaultRecord { fault: "transfer".to_owned(), target, from, to: nanos(begin), effect })
 }
 
 /// Stops an agent once all its roles have moved, and restarts it with another build.

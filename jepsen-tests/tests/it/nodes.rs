@@ -59,8 +59,7 @@ const SEEDS_FOR_MUTANTS: u64 = 10;
 #[test]
 fn every_mutant_is_caught() {
     // The invariants that may catch each mutant.
-    let mutants: [(&str, &[&str]); 5] = [
-        ("LeaderRestored", &["leaders"]),
+    let mutants: [(&str, &[&str]); 4] = [
         ("WritesNotSynced", &["leaders", "decided", "completeness", "linearizable", "process"]),
         ("VoteForgotten", &["leaders", "decided", "completeness", "linearizable", "progress"]),
         ("StaleReads", &["linearizable"]),

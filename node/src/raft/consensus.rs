@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, future};
-use openraft::BasicNode;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
+use openraft::{BasicNode, ReadPolicy};
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Feature;
@@ -37,7 +37,7 @@ use super::history::lookups::Hold;
 use super::peers::unknown_peers::PeerReports;
 use super::peers::validation::MessageValidator;
 use super::store::log_store::LogStore;
-use super::types::{EntryBytes, Raft, endpoints};
+use super::types::{EntryBytes, Raft, Vote, endpoints};
 use crate::admission::fair_queue::FairQueue;
 use crate::runtime::mutants::Mutant;
 pub(crate) use crate::state::leadership::{Leadership, Member, Progress};
@@ -188,7 +188,7 @@ impl Consensus {
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), RequestError> {
         if let Ok(term) = self.leading() {
             // openraft notifies only the other nodes, but this node's vote may be needed too.
-            self.validator.announce(to.0, term);
+            self.validator.announce(Vote::new_committed(term, self.id.0), to.0);
         }
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| stopping())
     }
@@ -336,7 +336,7 @@ impl Consensus {
 
     /// Whether a majority has confirmed this node as leader so recently that no other can lead yet.
     pub(crate) async fn is_confirmed(&self) -> bool {
-        self.reads.has_lease(&self.raft).await
+        self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await.is_ok()
     }
 
     /// Why this node cannot serve requests now, if it cannot: it needs a leader with a quorum, and must not lag behind it.
@@ -344,7 +344,7 @@ impl Consensus {
         let leadership = self.leadership.borrow().clone();
         match leadership {
             Leadership::Unknown => Err("it knows of no leader".to_owned()),
-            Leadership::Leading { term } if !self.reads.has_quorum(&self.raft, term) => {
+            Leadership::Leading { .. } if !status::has_quorum(&self.raft) => {
                 Err("no quorum: it was the leader, and a majority of the nodes does not answer".to_owned())
             }
             Leadership::Following(leader) if !self.leader_activity.is_in_contact() => {

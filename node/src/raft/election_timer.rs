@@ -209,10 +209,11 @@ pub(super) async fn run_election_timer(
         let suspended = heard.is_suspended();
         let load = crate::runtime::load();
         let may = silence.look(heard.count()) && !silence.is_explained_by(load) && !*hangs.borrow() && !suspended;
-        raft.runtime_config().elect(may);
-        // The library's tick only starts elections, and would wake an idle node five times per election timeout.
+        // Setting the switch wakes the Raft core. On a leader, it allows the election that ends a failed transfer.
+        if raft.runtime_config().is_elect_enabled() != may {
+            raft.runtime_config().elect(may);
+        }
         let leads = matches!(*leadership.borrow_and_update(), Leadership::Leading { .. });
-        raft.runtime_config().tick(may && !leads);
         heard.in_contact.store(contact.poll(silence.checks, heard.committed()), Ordering::Relaxed);
         // Randomized, so that the followers do not all campaign at once.
         let is_free = may && look * silence.checks >= timings.election_max && NodeRuntime::thread_rng().random();

@@ -9,6 +9,7 @@
 mod pacing;
 mod transfer;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,15 +21,12 @@ use openraft::network::{
     Backoff, NetBackoff, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RPCTypes, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use rekindle_net::secret::Credential;
 use rekindle_proto::v1::RaftMessage;
 use rekindle_proto::v1::raft_client::RaftClient;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -40,14 +38,14 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::pacing::Pace;
+use super::encoding::messages::Candidacy;
+use super::encoding::{Encoded, decode, encode};
 use super::history::HistoryStore;
 use super::peers::directory::{Directory, Purpose};
-use super::peers::quorum_acks::{QuorumAcks, Sent};
 use super::peers::reachability::{Call, PeerReachability, Reachability, backoff};
 use super::peers::unknown_peers::PeerReports;
 use super::peers::validation::Answer;
 use super::store::log_store::LogStore;
-use super::store::stale_stream::until_stale;
 use super::types::{TypeConfig, Vote};
 use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
 use crate::config::{NodeConfig, Timings};
@@ -74,7 +72,6 @@ pub(crate) struct Peer {
     purpose: Purpose,
     timings: Timings,
     peer_state: Arc<PeerReachability>,
-    quorum_acks: Arc<QuorumAcks>,
     /// Used to validate responses.
     log: LogStore,
     history: HistoryStore,
@@ -135,7 +132,6 @@ impl Network {
             history: self.history.clone(),
             peer_reports: self.peer_reports.clone(),
             peer_state: self.reachability.of(target),
-            quorum_acks: Arc::clone(&self.reachability.quorum_acks),
             directory: self.directory.clone(),
             stamp,
             heartbeat_stream: Mutex::default(),
@@ -213,8 +209,8 @@ impl Peer {
         call: impl FnOnce(RaftClient<InterceptedService<Channel, TargetStamp>>, RaftMessage) -> F,
     ) -> Result<R, Error>
     where
-        Q: Serialize,
-        R: DeserializeOwned + Answer,
+        Q: Encoded,
+        R: Encoded + Answer,
         F: Future<Output = Result<Response<RaftMessage>, Status>>,
     {
         let client = self.client()?;
@@ -224,9 +220,9 @@ impl Peer {
     }
 
     /// Decodes and validates a response.
-    fn read<T: DeserializeOwned + Answer>(&self, message: &RaftMessage) -> Result<T, Error> {
+    fn read<T: Encoded + Answer>(&self, message: &RaftMessage) -> Result<T, Error> {
         let mut answer: T =
-            MESSAGE.decode(&message.payload).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+            decode(MESSAGE, &message.payload).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let Some(vote) = answer.vote() else { return Ok(answer) };
         let log_status = self.log.log_status();
         if let Err(refusal) = self.peer_reports.check_term(vote, &log_status) {
@@ -246,31 +242,17 @@ impl Peer {
         Ok(answer)
     }
 
-    /// Decodes the response to an append, and records it as an acknowledgement of `sent`.
-    fn read_appended(
-        &self,
-        message: &RaftMessage,
-        sent: Option<Sent>,
-    ) -> Result<StreamAppendResult<TypeConfig>, Error> {
-        let answer = self.read(message)?;
-        if let (Some(sent), Ok(_) | Err(StreamAppendError::Conflict(_))) = (sent, &answer) {
-            self.quorum_acks.accepted(self.target, sent);
-        }
-        Ok(answer)
-    }
-
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Error {
         RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout })
     }
 
     /// Sends one heartbeat. Fails instead of waiting for the backoff, because the next heartbeat follows soon.
-    async fn beat(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<StreamAppendResult<TypeConfig>, Error> {
+    async fn beat(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendResult<TypeConfig>, Error> {
         let turn = self.peer_state.call(self.timings.replication_timeout).ok_or_else(|| self.backing_off())?;
-        let (mut client, time_limit) = (self.client()?, self.timings.election_min);
+        let (mut client, time_limit) = (self.client()?, self.timings.answer_timeout());
         let heartbeat_stream = || self.heartbeat_stream.lock().unwrap_or_else(PoisonError::into_inner);
         // The stream is put back only after its response, so a late response is never matched to the next heartbeat.
         let open = heartbeat_stream().take();
-        let sent = self.quorum_acks.sending(request.vote.leader_id.term);
         let exchange = async {
             let ended = || Status::aborted("the stream of heartbeats has ended");
             let (request_tx, mut answers) = if let Some((request_tx, answers)) = open {
@@ -283,9 +265,11 @@ impl Peer {
             };
             Ok((answers.message().await?.ok_or_else(ended)?, (request_tx, answers)))
         };
-        let (answer, open) =
-            self.outcome(turn, RPCTypes::AppendEntries, time_limit, timeout(time_limit, exchange).await)?;
-        let answer = self.read_appended(&answer, Some(sent))?;
+        // A late heartbeat is abandoned rather than failed: one delay must not start a backoff.
+        let answer =
+            timeout(time_limit, exchange).await.map_err(|_| self.timed_out(RPCTypes::AppendEntries, time_limit))?;
+        let (answer, open) = self.outcome(turn, RPCTypes::AppendEntries, time_limit, Ok(answer))?;
+        let answer: AppendResult<TypeConfig> = self.read(&answer)?;
         *heartbeat_stream() = answer.is_ok().then_some(open);
         Ok(answer)
     }
@@ -294,13 +278,11 @@ impl Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // Bounded by the number of requests in flight, which the connection limits.
-        let (sending, unanswered) = mpsc::unbounded_channel();
-        let quorum_acks = Arc::clone(&self.quorum_acks);
+        let sent = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&sent);
         let pace = Pace::default();
-        let requests = pace.apply(until_stale(input).boxed()).map(move |request| {
-            // The receiver may have been dropped.
-            let _ = sending.send(quorum_acks.sending(request.vote.leader_id.term));
+        let requests = pace.apply(input.boxed()).map(move |request| {
+            counter.fetch_add(1, Ordering::Relaxed);
             message(&request)
         });
         let time_limit = option.hard_ttl().max(self.timings.election_min * crate::runtime::load().slowdown());
@@ -313,26 +295,29 @@ impl Peer {
         let mut client = self.client()?;
         let answers = timeout(time_limit, client.append_entries(requests)).await;
         let answers = self.outcome(turn, RPCTypes::AppendEntries, time_limit, answers)?;
-        Ok(Answers { peer: self, unanswered, pace, stream: answers.into_inner() })
+        Ok(Answers { peer: self, sent, answered: 0, pace, stream: answers.into_inner() })
     }
 }
 
 /// The responses of one replication stream.
 struct Answers<'a> {
     peer: &'a Peer,
-    unanswered: mpsc::UnboundedReceiver<Sent>,
+    /// The number of requests so far.
+    sent: Arc<AtomicU64>,
+    answered: u64,
     pace: Pace,
     stream: Streaming<RaftMessage>,
 }
 
 impl Answers<'_> {
     /// The next response. Times out only while a request is outstanding.
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, Error>> {
+    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, Error>> {
         let time_limit = self.peer.timings.replication_timeout * crate::runtime::load().slowdown();
         loop {
             match timeout(time_limit, self.stream.message()).await {
                 Ok(Ok(Some(answer))) => {
-                    let answer = self.peer.read_appended(&answer, self.unanswered.try_recv().ok());
+                    self.answered += 1;
+                    let answer = self.peer.read::<AppendResult<TypeConfig>>(&answer);
                     if let Ok(Ok(matched)) = &answer {
                         let committed = self.peer.log.log_status().committed;
                         self.pace.acknowledge(matched.map(|id| id.index), committed.map(|id| id.index));
@@ -341,7 +326,7 @@ impl Answers<'_> {
                 }
                 Ok(Ok(None)) => return None,
                 Ok(Err(status)) => return Some(Err(failed(&status))),
-                Err(_) if self.unanswered.is_empty() => {}
+                Err(_) if self.answered >= self.sent.load(Ordering::Relaxed) => {}
                 Err(_) => return Some(Err(self.peer.timed_out(RPCTypes::AppendEntries, time_limit))),
             }
         }
@@ -353,7 +338,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         &mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<StreamAppendResult<TypeConfig>, Error>>, Error>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<AppendResult<TypeConfig>, Error>>, Error>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -382,7 +367,7 @@ impl NetVote<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
         let call = |mut client: RaftClient<_>, message| async move { client.vote(message).await };
-        self.unary(RPCTypes::Vote, &request, &option, call).await
+        self.unary(RPCTypes::Vote, &Candidacy::from(request), &option, call).await
     }
 
     async fn pre_vote(
@@ -391,7 +376,7 @@ impl NetVote<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
         let call = |mut client: RaftClient<_>, message| async move { client.pre_vote(message).await };
-        self.unary(RPCTypes::Vote, &request, &option, call).await
+        self.unary(RPCTypes::PreVote, &Candidacy::from(request), &option, call).await
     }
 }
 
@@ -408,13 +393,12 @@ impl NetTransferLeader<TypeConfig> for Peer {
 
 impl NetBackoff<TypeConfig> for Peer {
     fn backoff(&self) -> Option<Backoff> {
-        // Applies to streams that were opened and then failed.
         Some(Backoff::new(backoff().waits()))
     }
 }
 
-fn message<T: Serialize>(value: &T) -> RaftMessage {
-    RaftMessage { payload: MESSAGE.encode(value).into() }
+fn message<T: Encoded>(value: &T) -> RaftMessage {
+    RaftMessage { payload: encode(MESSAGE, value).into() }
 }
 
 /// Converts a status to openraft's error. `Unreachable`, for a node that is down or the wrong one, makes it back off.

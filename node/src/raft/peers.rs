@@ -1,7 +1,6 @@
 //! The other nodes: their endpoints, which of them respond, and whether their messages are plausible.
 
 pub(super) mod directory;
-pub(super) mod quorum_acks;
 pub(super) mod reachability;
 pub(super) mod unknown_peers;
 pub(super) mod validation;

@@ -12,8 +12,6 @@ use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::Guard;
 use rekindle_proto::v1::raft_server::{self, RaftServer};
 use rekindle_proto::v1::{HistoryStored, RaftMessage, SnapshotChunk, SnapshotFound};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -22,6 +20,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::election_timer::LeaderActivity;
+use super::encoding::{Encoded, decode, encode};
 use super::history::HistoryStore;
 use super::peers::reachability::Reachability;
 use super::peers::validation::MessageValidator;
@@ -174,10 +173,10 @@ impl raft_server::Raft for RaftService {
 
 impl RaftService {
     async fn question(&self, message: &RaftMessage) -> Result<VoteRequest<TypeConfig>, Status> {
-        let question = read(message)?;
-        self.validator.vote(&question)?;
-        self.validator.transferred(&question).await?;
-        Ok(question)
+        let candidacy = read(message)?;
+        self.validator.vote(&candidacy)?;
+        let leadership_transfer_from = self.validator.transferring_leader(&candidacy).await?;
+        Ok(VoteRequest { vote: candidacy.vote, last_log_id: candidacy.last_log_id, leadership_transfer_from })
     }
 
     fn transfer(&self, message: &RaftMessage) -> Result<TransferLeaderRequest<TypeConfig>, Status> {
@@ -291,16 +290,16 @@ fn while_disk_has_space(
     })
 }
 
-fn read<T: DeserializeOwned>(message: &RaftMessage) -> Result<T, Status> {
-    MESSAGE.decode(&message.payload).map_err(|error| Status::invalid_argument(error.to_string()))
+fn read<T: Encoded>(message: &RaftMessage) -> Result<T, Status> {
+    decode(MESSAGE, &message.payload).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn message<T: Serialize>(value: &T) -> RaftMessage {
-    RaftMessage { payload: MESSAGE.encode(value).into() }
+fn message<T: Encoded>(value: &T) -> RaftMessage {
+    RaftMessage { payload: encode(MESSAGE, value).into() }
 }
 
 /// Converts Raft's result to a response. An error means that Raft has stopped.
-fn answer<T: Serialize, E: Display>(result: Result<T, E>) -> Result<Response<RaftMessage>, Status> {
+fn answer<T: Encoded, E: Display>(result: Result<T, E>) -> Result<Response<RaftMessage>, Status> {
     let value = result.map_err(|fatal| stopping(&fatal))?;
     Ok(Response::new(message(&value)))
 }

@@ -7,5 +7,4 @@ pub(crate) mod replay;
 pub(crate) mod restore;
 pub(super) mod snapshot_receiver;
 pub(super) mod snapshots;
-pub(super) mod stale_stream;
 pub(super) mod state_store;

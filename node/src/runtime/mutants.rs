@@ -6,8 +6,6 @@
 /// An injectable bug. Each changes one line of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A restarted leader resumes leading in its old term.
-    LeaderRestored,
     /// Writes are never synced.
     WritesNotSynced,
     /// Votes are not persisted.
@@ -21,8 +19,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    pub const ALL: [Mutant; 6] = [
-        Mutant::LeaderRestored,
+    pub const ALL: [Mutant; 5] = [
         Mutant::WritesNotSynced,
         Mutant::VoteForgotten,
         Mutant::StaleReads,

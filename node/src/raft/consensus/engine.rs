@@ -70,7 +70,6 @@ pub(crate) async fn start(
     let history = HistoryStore::open(Arc::clone(&disk), writer.clone(), Arc::clone(&replica))?;
     let snapshots = Snapshots::new(disk, writer.clone());
     let reachability = Reachability::default();
-    let quorum_acks = Arc::clone(&reachability.quorum_acks);
     let directory = Directory::new(Arc::clone(&environment.connector), config.timings.connect_timeout());
     let peer_reports = PeerReports::default();
     let network = Network::new(
@@ -136,7 +135,7 @@ pub(crate) async fn start(
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));
     let peers = Arc::new(config.peers);
     let fair_queue = FairQueue::new();
-    let (reads, confirming) = Reads::new(raft.clone(), quorum_acks);
+    let (reads, confirming) = Reads::new(raft.clone());
     let (groups, committing) = GroupCommitter::new(raft.clone());
     let purging = tokio::spawn(purge(raft.clone(), purgeable));
     // It fails only if the disk does, which stops the node.

@@ -1,7 +1,8 @@
 //! Membership changes, in openraft's terms.
 //!
 //! Invariants
-//! * voters change through a joint configuration of the old and new sets, so two disjoint quorums never exist;
+//! * two disjoint quorums never exist: unless the old and new quorums all intersect, voters change through a joint
+//!   configuration of both sets;
 //! * the next leader completes a change that was left in the joint configuration: [`Change::Finish`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,10 @@ impl Consensus {
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
             )))) => Err(change_in_progress()),
+            // A new leader has not committed an entry of its own term yet. Clients retry this error.
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::UncommittedLeaderLog(_),
+            )))) => Err(RequestError::NotLeader { leader: None }),
             // Another change happened after the members were read.
             Ok(Err(RaftError::APIError(error @ ClientWriteError::ChangeMembershipError(_)))) => {
                 let message = format!("the membership changed concurrently: {error}");

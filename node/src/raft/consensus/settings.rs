@@ -1,7 +1,6 @@
 //! Every openraft option, each with its reason.
 //!
-//! No option is left at its default. One default (`enable_leader_restore`) made replicas diverge, and an upgrade of the
-//! library must not add or change one unnoticed.
+//! No option is left at its default, so that an upgrade of the library cannot add or change one unnoticed.
 //!
 //! Invariants
 //! * a restarted leader must be elected in a new term before it leads again;
@@ -11,7 +10,6 @@ use openraft::{SnapshotPolicy, StepDownPolicy};
 
 use crate::config::NodeConfig;
 use crate::runtime::clock::millis;
-use crate::runtime::mutants::Mutant;
 
 /// How many maximum election timeouts a leader without a quorum stays silent before it probes again.
 ///
@@ -43,16 +41,14 @@ pub(crate) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         return Err(SettingsError(format!("a heartbeat each {heartbeat} ms, and an election after {election} ms")));
     }
     let election_max = millis(timings.election_max);
-    // One option is deprecated, but still has to be listed.
-    #[expect(deprecated)]
     let settings = openraft::Config {
         // Only for the library's log: calls name their cluster in their metadata.
         cluster_name: config.cluster.clone(),
 
-        // `election_timer::run_election_timer` switches these two on while this node may start an election.
-        enable_tick: true,
+        // `election_timer::run_election_timer` switches this on while this node may start an election.
         enable_elect: true,
         // `heartbeat::beat` sends the heartbeats, so the interval only bounds the wait for an answer.
+        enable_tick: false,
         enable_heartbeat: false,
         heartbeat_interval: millis(timings.answer_timeout()),
         // Send heartbeats even to a follower that has just acknowledged entries. They cost little by comparison, and
@@ -67,9 +63,8 @@ pub(crate) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         // A leader that reaches some followers but no quorum would keep them from electing another one for as long as
         // they receive its heartbeats (openraft #2080).
         quorum_loss_probe_interval: Some(QUIET_TIMEOUTS.saturating_mul(election_max)),
-        // A restarted leader must not resume its old term. Entries that it appended but had not written are lost here,
-        // yet may be committed by the others, and it would reuse their term and indexes for different entries.
-        enable_leader_restore: Some(Mutant::LeaderRestored.is_injected()),
+        // A restarted leader would campaign at once, without a pre-vote, and could depose its successor.
+        enable_leader_restore: Some(false),
         // A follower whose log shrank has lost its disk. Its acknowledgements counted towards quorums that may no
         // longer hold, and silently accepting it again would hide that.
         allow_log_reversion: Some(false),
@@ -77,6 +72,11 @@ pub(crate) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         removed_leader_step_down: StepDownPolicy::After(election_max),
         // The target of a leadership transfer is caught up at once, regardless of its backoff.
         reset_backoff_on_transfer_leader: Some(true),
+
+        // A read waits for everything that was committed before it, and followers do not wait for the leader to apply.
+        enable_relaxed_read: Some(false),
+        // The lease is checked too seldom to be worth publishing after every event.
+        enable_local_lease_read: Some(false),
 
         // Replication.
         max_payload_entries: ENTRIES_PER_MESSAGE,
@@ -86,22 +86,24 @@ pub(crate) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         // Decides only whether a learner that is being added counts as caught up.
         replication_lag_threshold: config.compaction.snapshot_after,
         // Unused: `network::Peer` supplies its own backoff.
-        backoff: "20ms 40ms ..1s".to_owned(),
+        backoff: None,
 
         // Requests never linger to form a batch: under load, they accumulate in the queue anyway.
         api_channel_size: Some(API_QUEUE_CAPACITY),
-        api_batch_capacity: ENTRIES_PER_WRITE,
-        api_batch_linger_ms: 0,
+        api_batch_capacity: Some(ENTRIES_PER_WRITE),
+        api_batch_linger_ms: Some(0),
         notification_channel_size: Some(NOTIFICATION_QUEUE_CAPACITY),
         state_machine_channel_size: Some(APPLY_QUEUE_CAPACITY),
+        enable_unbounded_state_machine_buffer: Some(false),
         // Statistics of the library that are not compiled in.
         log_stage_capacity: None,
 
         // Snapshots and log purging.
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_after.min(SNAPSHOT_CHECK_INTERVAL)),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(
+            config.compaction.snapshot_after.clamp(1, SNAPSHOT_CHECK_INTERVAL),
+        ),
         install_snapshot_timeout: millis(timings.snapshot_timeout),
-        // Neither is used: `network::Peer` sends a snapshot as one stream, in chunks of its own, with one deadline.
-        send_snapshot_timeout: 0,
+        // Unused: `network::Peer` sends a snapshot as one stream, in chunks of its own, with one deadline.
         snapshot_max_chunk_size: 1 << 20,
         max_in_snapshot_log_to_keep: config.compaction.keep,
         purge_batch_size: config.compaction.purge_batch,

@@ -1,5 +1,7 @@
 //! Translates openraft's metrics into leadership and replication progress.
 
+use std::time::Duration;
+
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, Instant as _, ServerState};
@@ -39,6 +41,15 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
         Some((id, node)) => Leadership::Following(LeaderHint { id: NodeId(id), endpoint: node.addr.clone() }),
         None => Leadership::Unknown,
     }
+}
+
+/// Whether a majority has answered this leader within the last few election timeouts.
+pub(super) fn has_quorum(raft: &Raft) -> bool {
+    let recently = Duration::from_millis(4 * raft.config().election_timeout_max);
+    let metrics = raft.metrics();
+    let now = metrics.borrow_watched();
+    let is_only_voter = now.membership_config.voter_ids().eq([now.id]);
+    is_only_voter || now.last_quorum_acked.is_some_and(|at| at.elapsed() < recently)
 }
 
 pub(super) fn progress(raft: &Raft) -> Progress {

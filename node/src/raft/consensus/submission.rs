@@ -15,7 +15,7 @@ use futures::{Stream, StreamExt, stream};
 use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason};
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::command::{Rejection, Reply};
@@ -123,6 +123,6 @@ async fn write(
     raft: &Raft,
     entries: Vec<EntryBytes>,
 ) -> Result<BoxStream<'static, Result<WriteResult<TypeConfig>, RequestError>>, RequestError> {
-    let results = raft.client_write_many(entries).await.map_err(|_| stopping())?;
+    let results = raft.client_write_many(entries, WriteOption::default()).await.map_err(|_| stopping())?;
     Ok(results.map(|result| result.map_err(|_| stopping())).boxed())
 }

@@ -1,7 +1,6 @@
 //! The endpoints of the other nodes, and the connections to them.
 //!
-//! A node keeps its id when it moves. openraft creates one client per id and keeps it, so clients look up the endpoint
-//! here on every call.
+//! A node keeps its id when it moves. Clients look up its endpoint and connection here on every call.
 //!
 //! Invariant: a removed node has no connection and is not called again.
 
@@ -89,7 +88,8 @@ impl Directory {
                 let State { endpoints, channels } = &mut *state;
                 channels.retain(|(id, _), _| endpoints.contains_key(id));
             }
-            if metrics.changed().await.is_err() {
+            // The metrics also change with every message from the leader.
+            if metrics.wait_until(|now| now.membership_config.log_id() != members.log_id()).await.is_err() {
                 return;
             }
         }

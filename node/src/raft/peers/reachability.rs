@@ -1,6 +1,6 @@
 //! Tracks which nodes respond, and backs off from those that do not.
 //!
-//! openraft retries every heartbeat, vote and append independently, and backs off only for streams that it could open.
+//! openraft retries every heartbeat, vote and append independently, and backs off only for appends.
 //! With a node down, it would retry as fast as connections are refused, so all calls pass through here first.
 //!
 //! Invariants
@@ -19,7 +19,6 @@ use rekindle_net::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::quorum_acks::QuorumAcks;
 use crate::raft::election_timer::LeaderActivity;
 use crate::raft::runtime::NodeRuntime;
 
@@ -39,7 +38,6 @@ pub(crate) const fn backoff() -> Backoff {
 pub(crate) struct Reachability {
     nodes: Arc<Mutex<BTreeMap<u64, Arc<PeerReachability>>>>,
     pub(crate) leader: LeaderActivity,
-    pub(crate) quorum_acks: Arc<QuorumAcks>,
 }
 
 /// The reachability of one node.

@@ -14,8 +14,8 @@ use std::time::Duration;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
 };
 use rekindle_statemachine::codec::DecodeError;
 use tokio::sync::watch;
@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::unknown_peers::PeerReports;
+use crate::raft::encoding::messages::Candidacy;
 use crate::raft::store::level_check::SupportedLevel;
 use crate::raft::store::log_store::{LogStatus, LogStore};
 use crate::raft::types::{LogEntry, LogId, Members, Raft, SnapshotMeta, TypeConfig, Vote};
@@ -56,7 +57,7 @@ pub(crate) enum Refusal {
     Long { index: u64, bytes: usize },
     #[error("entry {index} cannot be read ({reason}): run the same release on every node")]
     Unreadable { index: u64, reason: DecodeError },
-    #[error("the membership has a group without voters, or voters without an endpoint")]
+    #[error("the membership has a group without voters, or an invalid number of groups")]
     Membership,
     #[error("no leader has announced a leadership transfer to node {0}")]
     Unannounced(u64),
@@ -91,8 +92,8 @@ pub(crate) struct MessageValidator {
 
 /// A leadership transfer that the leader has announced to this node.
 struct AnnouncedTransfer {
+    from: Vote,
     to: u64,
-    term: u64,
     until: Instant,
 }
 
@@ -119,7 +120,7 @@ impl MessageValidator {
     }
 
     /// Validates a vote or pre-vote request.
-    pub(crate) fn vote(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
+    pub(crate) fn vote(&self, request: &Candidacy) -> Result<(), Refusal> {
         let log_status = self.log.log_status();
         self.sender(&request.vote, false, &log_status)?;
         if let Some(last) = &request.last_log_id {
@@ -194,15 +195,15 @@ impl MessageValidator {
         if log_status.vote.as_ref() != Some(from) || !self.is_member(to) {
             return Err(Refusal::NotTheLeader);
         }
-        self.announce(to, from.leader_id.term);
+        self.announce(*from, to);
         Ok(())
     }
 
-    /// Records that the leader of `term`, possibly this node, is transferring leadership to `to`.
-    pub(crate) fn announce(&self, to: u64, term: u64) {
+    /// Records that the leader `from`, possibly this node, is transferring leadership to `to`.
+    pub(crate) fn announce(&self, from: Vote, to: u64) {
         self.announced.send_replace(Some(AnnouncedTransfer {
+            from,
             to,
-            term,
             until: Instant::now() + self.transfer_timeout,
         }));
     }
@@ -251,21 +252,25 @@ impl MessageValidator {
         if known.is_none_or(|known| known == *id) { Ok(()) } else { other }
     }
 
+    /// The leader that asked this candidate to take over, if any.
+    ///
     /// A vote request that bypasses the leader's lease needs a transfer announced by that leader. The announcement goes
     /// to all nodes at once, so it may arrive shortly after the candidate's request.
-    pub(crate) async fn transferred(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
-        if !request.leadership_transfer {
-            return Ok(());
+    pub(crate) async fn transferring_leader(&self, request: &Candidacy) -> Result<Option<Vote>, Refusal> {
+        if !request.is_transfer {
+            return Ok(None);
         }
         let (candidate, term) = (request.vote.leader_id.node_id, request.vote.leader_id.term);
         let stands = |announced: &Option<AnnouncedTransfer>| {
             announced.as_ref().is_some_and(|announced| {
-                announced.to == candidate && announced.term + 1 == term && Instant::now() <= announced.until
+                announced.to == candidate
+                    && announced.from.leader_id.term + 1 == term
+                    && Instant::now() <= announced.until
             })
         };
         let mut announced = self.announced.subscribe();
         match timeout(ANNOUNCEMENT_TIMEOUT, announced.wait_for(stands)).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(transfer)) => Ok(transfer.as_ref().map(|transfer| transfer.from)),
             Ok(Err(_)) | Err(_) => Err(Refusal::Unannounced(candidate)),
         }
     }
@@ -289,11 +294,11 @@ impl Answer for SnapshotResponse<TypeConfig> {
     }
 }
 
-impl Answer for StreamAppendResult<TypeConfig> {
+impl Answer for AppendResult<TypeConfig> {
     fn vote(&mut self) -> Option<&mut Vote> {
         match self {
-            Ok(_) | Err(StreamAppendError::Conflict(_)) => None,
-            Err(StreamAppendError::HigherVote(vote)) => Some(vote),
+            Ok(_) | Err(AppendError::Conflict { .. }) => None,
+            Err(AppendError::HigherVote(vote)) => Some(vote),
         }
     }
 }
@@ -328,7 +333,6 @@ fn check_payload(entry: &LogEntry, supported: SupportedLevel) -> Result<(), Refu
 
 fn check_members(members: &Members) -> Result<(), Refusal> {
     let groups = members.get_joint_config();
-    let sound = (1..=2).contains(&groups.len())
-        && groups.iter().all(|group| !group.is_empty() && group.iter().all(|id| members.get_node(id).is_some()));
+    let sound = (1..=2).contains(&groups.len()) && groups.iter().all(|group| !group.is_empty());
     if sound { Ok(()) } else { Err(Refusal::Membership) }
 }

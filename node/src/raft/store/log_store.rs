@@ -20,12 +20,10 @@ use bytes::Bytes;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use rekindle_proto::payload::Format;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::stale_stream;
 use crate::raft::TERM_LIMIT;
+use crate::raft::encoding::{Encoded, decode, encode};
 use crate::raft::types::{LogEntry, LogId, TypeConfig, Vote};
 use crate::runtime::mutants::Mutant;
 use crate::runtime::threads::run_blocking;
@@ -302,9 +300,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         let entries = self.read(start, end, READ_BYTES)?;
-        // If the entry at `start` is missing, the entries after the gap must not be replicated.
-        if start < end && entries.first().is_none_or(|first| first.log_id.index != start) {
-            return Err(stale_stream::abandon(start).await);
+        // Entries after a gap must not be replicated. Only a stream that openraft has closed can miss its first entry.
+        if entries.first().is_some_and(|first| first.log_id.index != start) {
+            return Ok(Vec::new());
         }
         Ok(entries)
     }
@@ -356,7 +354,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let last = {
             let mut tail = self.tail();
             for entry in entries {
-                let value = Bytes::from(ENTRY.encode(&entry));
+                let value = Bytes::from(encode(ENTRY, &entry));
                 let bytes = value.len();
                 ops.push(Op::Put { table: Table::Log, key: key(entry.log_id.index), value });
                 tail.push(entry, bytes);
@@ -459,13 +457,13 @@ pub(crate) fn for_each(
     outcome
 }
 
-fn put_mark<T: Serialize>(name: &'static [u8], value: &T) -> Op {
-    Op::Put { table: Table::Meta, key: Bytes::from_static(name), value: MARK.encode(value).into() }
+fn put_mark<T: Encoded>(name: &'static [u8], value: &T) -> Op {
+    Op::Put { table: Table::Meta, key: Bytes::from_static(name), value: encode(MARK, value).into() }
 }
 
-fn mark<T: DeserializeOwned>(disk: &dyn Disk, name: &[u8]) -> io::Result<Option<T>> {
+fn mark<T: Encoded>(disk: &dyn Disk, name: &[u8]) -> io::Result<Option<T>> {
     let Some(bytes) = disk.get(Table::Meta, name)? else { return Ok(None) };
-    MARK.decode(&bytes).map(Some).map_err(corrupt)
+    decode(MARK, &bytes).map(Some).map_err(corrupt)
 }
 
 fn first_index(disk: &dyn Disk) -> io::Result<Option<u64>> {
@@ -478,7 +476,7 @@ fn first_index(disk: &dyn Disk) -> io::Result<Option<u64>> {
 }
 
 fn decode_entry(key: &[u8], value: &[u8]) -> io::Result<LogEntry> {
-    let entry: LogEntry = ENTRY.decode(value).map_err(corrupt)?;
+    let entry: LogEntry = decode(ENTRY, value).map_err(corrupt)?;
     if key != entry.log_id.index.to_be_bytes() {
         return Err(corrupt(format!("the log has entry {} under another index", entry.log_id.index)));
     }

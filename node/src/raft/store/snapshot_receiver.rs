@@ -23,8 +23,8 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::level_check::SupportedLevel;
-use crate::raft::SNAPSHOT_HEADER;
 use crate::raft::types::{LogId, SnapshotMeta, Vote};
+use crate::raft::{SNAPSHOT_HEADER, encoding};
 use crate::runtime::threads::{free_in_background, offload};
 
 /// Size limit of a snapshot; more than the state machine's limits allow.
@@ -35,7 +35,9 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The header that precedes a snapshot's data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
+    #[serde(with = "encoding")]
     pub(crate) vote: Vote,
+    #[serde(with = "encoding")]
     pub(crate) meta: SnapshotMeta,
     pub(crate) bytes: u64,
     /// BLAKE3 of the data.

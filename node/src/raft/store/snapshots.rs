@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use super::log_store::corrupt;
+use crate::raft::encoding;
 use crate::raft::types::{LogId, Snapshot, SnapshotMeta};
 use crate::runtime::threads::{free_in_background, run_low_priority};
 use crate::storage::writer::{Writer, or_exit};
@@ -44,6 +45,7 @@ pub(crate) struct Snapshots {
 pub(crate) struct Description {
     pub(crate) generation: u64,
     pub(crate) bytes: u64,
+    #[serde(with = "encoding")]
     pub(crate) meta: SnapshotMeta,
 }
 

@@ -4,10 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
-use openraft::storage::RaftLogStorage;
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::testing::log_id;
+use openraft::testing::{blank_ent, log_id};
 use openraft::{RaftLogReader, StorageError};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
@@ -21,7 +20,6 @@ use crate::raft::store::level_check::SupportedLevel;
 use crate::raft::store::log_store::LogStore;
 use crate::raft::store::snapshot_receiver::Received;
 use crate::raft::store::snapshots::Snapshots;
-use crate::raft::store::stale_stream::until_stale;
 use crate::raft::store::state_store::StateStore;
 use crate::raft::types::TypeConfig;
 use crate::runtime::clock::SystemClock;
@@ -75,19 +73,15 @@ fn storage_suite_with_a_writer_task() {
 }
 
 #[test]
-fn a_read_of_purged_entries_ends_its_stream_and_is_never_empty() {
+fn a_read_of_purged_entries_returns_no_later_ones() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let thread = runtime.block_on(async {
         let (mut log, _, thread) = open(directory.path(), WriterMode::Thread);
+        log.blocking_append((0..70).map(|index| blank_ent::<TypeConfig>(1, 1, index))).await.expect("appended");
         log.purge(log_id::<TypeConfig>(1, 1, 60)).await.expect("purged");
-        log.limited_get_log_entries(60, 70).await.expect_err("the entry is gone");
-        let read = |(start, end)| {
-            let mut log = log.clone();
-            async move { log.limited_get_log_entries(start, end).await.is_ok() }
-        };
-        let reads = stream::iter([(61, 61), (60, 70), (61, 61)]).then(read).boxed();
-        assert_eq!(until_stale(reads).collect::<Vec<_>>().await, [true]);
+        assert_eq!(log.limited_get_log_entries(60, 70).await.expect("read"), []);
+        assert_eq!(log.limited_get_log_entries(61, 70).await.expect("read").len(), 9);
         thread
     });
     drop(runtime);

@@ -56,6 +56,25 @@ async fn a_connected_majority_elects_a_leader() {
     client.register_protocol(ping("Across")).await.expect("registered by the majority");
 }
 
+/// The successor needs the vote of the leader, which grants it despite its own lease.
+#[tokio::test]
+async fn a_transfer_within_a_bare_majority_takes_one_term() {
+    let (cluster, cuts) = cuttable(3);
+    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    let first = cluster.leader().await;
+    let second = first % 3 + 1;
+    cuts.leave(&[(first, second)]);
+    let client = client(&cluster, &[first, second]);
+    // On a busy machine, an ordinary election may intervene.
+    wait_until("a transfer in one term", async || {
+        client.transfer_leader(Some(first)).await.ok()?;
+        let before = term(&cluster, first).await;
+        client.transfer_leader(Some(second)).await.ok()?;
+        (term(&cluster, second).await == before + 1).then_some(())
+    })
+    .await;
+}
+
 /// Two topologies: both followers reach the leader but not each other, or the leader and one follower reach only the
 /// other follower. In both, the leader reaches a majority, so neither the leader nor the term may change (openraft
 /// #2112).
