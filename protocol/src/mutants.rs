@@ -98,6 +98,12 @@ pub enum Mutant {
     GrantsDieWithAgent,
     /// A worker is told to delete an outcome that is not durable yet.
     RecordedEarly,
+    /// A draining worker may exit before its outcomes are durable.
+    DrainedEarly,
+    /// Sessions move back to an older version as soon as the newer one has no worker.
+    RestartIsUndo,
+    /// Another replica of an older version counts as its return.
+    ReplicaIsReturn,
     /// An attempt that its process never got stays in doubt.
     UnstartedStaysInDoubt,
     /// A reclaimed attempt sends all its stream items again.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::apps::attachment::{RunId, Service};
 use rekindle_statemachine::apps::limits::VERSIONS;
 use rekindle_statemachine::apps::model::{Limit, Rollout};
@@ -32,24 +33,35 @@ fn may_move(events: &str, versions: (&str, &str)) -> bool {
     rollout.allows_move(&BTreeSet::new(), versions, now)
 }
 
+/// Events, and whether sessions then move back to the old version.
+const HISTORIES: &[(&str, bool)] = &[
+    ("+old +new -new 299", false),
+    ("+old +new -new 300", true),
+    ("+old +new -new 200 +new -new 200", false),
+    ("+old +new -old -new 900 +old", true),
+    ("+old +new -old +old 299 -new", true),
+    ("+old +new -old +old 300 -new", false),
+    // None of these is a return: another replica, a restart before the release, a reconnection.
+    ("+old +new +old -new", false),
+    ("+old -old +old +new -new", false),
+    ("+old +new -old -new 900 ~old 4", false),
+    // The release was undone, and then repeated.
+    ("+old +new -old +old -new +new -new", false),
+];
+
 #[test]
 fn sessions_move_back_only_in_an_undo_or_after_five_minutes() {
-    for (events, moves_back) in [
-        ("+old +new -new 299", false),
-        ("+old +new -new 300", true),
-        ("+old +new -new 200 +new -new 200", false),
-        ("+old +new -old -new 900 +old", true),
-        ("+old +new -old +old 299 -new", true),
-        ("+old +new -old +old 300 -new", false),
-        // None of these is a return: another replica, a restart before the release, a reconnection.
-        ("+old +new +old -new", false),
-        ("+old -old +old +new -new", false),
-        ("+old +new -old -new 900 ~old 4", false),
-        // The release was undone, and then repeated.
-        ("+old +new -old +old -new +new -new", false),
-    ] {
+    for &(events, moves_back) in HISTORIES {
         assert_eq!(may_move(events, ("new", "old")), moves_back, "{events}");
         assert!(may_move(events, ("old", "new")), "{events}");
+    }
+}
+
+#[test]
+fn the_histories_catch_each_faulty_rule() {
+    for mutant in [Mutant::RestartIsUndo, Mutant::ReplicaIsReturn] {
+        let differs = |&(events, moves_back): &(&str, bool)| may_move(events, ("new", "old")) != moves_back;
+        assert!(mutants::with(mutant, || HISTORIES.iter().any(differs)), "{mutant:?}");
     }
 }
 

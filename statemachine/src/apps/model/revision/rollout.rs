@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rekindle_protocol::mutants::Mutant;
 use serde::{Deserialize, Serialize};
 
 use super::attached::Service;
@@ -78,7 +79,8 @@ impl Rollout {
     /// Notes a new worker beside the `others` of its app. A worker that only reconnects has not returned.
     pub fn register(&mut self, service: &Service, others: &[Arc<Service>], now: EntryTime) {
         let known = self.versions.iter().position(|version| version.is(service));
-        if service.run.is_some() || known.is_some_and(|at| others.iter().any(|other| self.versions[at].is(other))) {
+        let is_replica = known.is_some_and(|at| others.iter().any(|other| self.versions[at].is(other)));
+        if service.run.is_some() || (is_replica && !Mutant::ReplicaIsReturn.is_injected()) {
             return;
         }
         let older = self.versions.iter_mut().take(known.unwrap_or(usize::MAX));
@@ -116,7 +118,8 @@ impl Rollout {
     pub fn allows_move(&self, roles: &BTreeSet<String>, (from, to): (&str, &str), now: EntryTime) -> bool {
         let Some((from, to)) = self.find(from, roles).zip(self.find(to, roles)) else { return true };
         let is_undo = |left: EntryTime| to.returned.is_some_and(|at| left.0.saturating_sub(at.0) < UNDO_WINDOW_MS);
-        let is_long_ago = |left: EntryTime| now.0.saturating_sub(left.0) >= UNDO_WINDOW_MS;
+        let is_long_ago =
+            |left: EntryTime| now.0.saturating_sub(left.0) >= UNDO_WINDOW_MS || Mutant::RestartIsUndo.is_injected();
         to.rank >= from.rank || from.left.is_some_and(|left| is_undo(left) || is_long_ago(left))
     }
 }
