@@ -1,10 +1,9 @@
-//! The entry point: routes directives and frames to the sessions of one agent, and carries out what the sessions request.
+//! The entry point: routes directives and frames to the sessions of one agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::attachment::{Service, WorkerGrant};
@@ -21,10 +20,12 @@ use super::attached::{Disconnection, Stage, Worker};
 use super::capacity::Lender;
 use super::handover::{Heir, Item, WorkerInfo};
 use super::host::Host;
-use super::hosted::{Copies, HostedSession, Placement};
+use super::hosted::{HostedSession, Placement};
 use super::late::Undoings;
 use super::spread::Spread;
-use super::{Effect, ProcessId, copies, handover, inheritance, leases, places, remote, stalls, stragglers, takeovers};
+use super::{
+    Effect, ProcessId, copies, handover, inheritance, leases, outputs, places, remote, stalls, stragglers, takeovers,
+};
 use crate::recovery::Failure;
 use crate::session::{Output, Session};
 
@@ -457,7 +458,7 @@ impl Engine {
         self.deadlines.extend(deadline.map(|at| (at, generation)));
         let is_over = hosted.conclude_trial(generation, outputs, &mut self.host.effects) || hosted.session.is_over();
         for output in outputs.drain(..) {
-            self.apply_output(generation, output, now);
+            outputs::apply(&mut self.host, generation, output, now);
         }
         stragglers::warn(&mut self.host, generation);
         if is_over {
@@ -465,62 +466,6 @@ impl Engine {
         } else if inheritance::serve_survivors(&mut self.host, generation, now) {
             self.host.dirty.insert(generation);
         }
-    }
-
-    fn apply_output(&mut self, generation: Generation, output: Output, now: EntryTime) -> Option<()> {
-        let hosted = self.host.sessions.get_mut(&generation)?;
-        let timeout_ms = hosted.spec.abort_timeout_ms;
-        match output {
-            Output::Launch(role) => {
-                let placement = &mut hosted.roles[role.index()];
-                placement.new_process =
-                    std::mem::take(&mut placement.needs_new_process).then(|| self.host.pools.new_isolation());
-                let settings = hosted.spec.settings(hosted.session.network().role_name(role))?;
-                if let Some(replicas @ 2..) = settings.replicas.filter(|_| !hosted.session.is_trial()) {
-                    hosted.copies.insert(role, Copies::new(usize::from(replicas)));
-                } else {
-                    let (id, _) = self.host.place(generation, role, None, now)?;
-                    self.host.sessions.get_mut(&generation)?.roles[role.index()].instance = Some(id);
-                }
-            }
-            Output::Write(role, header, body) if hosted.copies.contains_key(&role) => {
-                hosted.copies.get_mut(&role)?.voter.write(header, body);
-                self.host.dirty.insert(generation);
-            }
-            Output::Abort(role, abort) if hosted.copies.contains_key(&role) => {
-                hosted.copies.get_mut(&role)?.voter.write(abort, Bytes::new());
-                self.host.dirty.insert(generation);
-            }
-            Output::Ended(role) if hosted.copies.contains_key(&role) => {
-                for id in hosted.copies.remove(&role)?.instances.into_iter().flatten() {
-                    self.host.abort(id, timeout_ms, now);
-                }
-            }
-            Output::Write(role, header, body) => {
-                let id = hosted.roles[role.index()].instance?;
-                self.host.write(id, header, body);
-            }
-            Output::Abort(role, abort) => {
-                let id = hosted.roles[role.index()].instance?;
-                if Mutant::AbortedInstanceHeard.is_injected() {
-                    hosted.session.lose_instance(role, None, now);
-                    self.host.dirty.insert(generation);
-                }
-                self.host.abort_with(id, (timeout_ms, abort), now);
-            }
-            Output::Ended(role) => {
-                let id = hosted.roles[role.index()].instance?;
-                self.host.forget(id);
-            }
-            Output::Mark(role, mark) => {
-                let id = hosted.roles[role.index()].instance?;
-                self.host.mark(id, mark);
-            }
-            Output::Recorded { process, grant } => self.host.attached.recorded.entry(process).or_default().push(grant),
-            Output::Report(report) => self.host.effects.push(Effect::SendToLeader(ToLeader::Report(report))),
-            Output::Stream(event) => self.host.effects.push(Effect::SendToLeader(ToLeader::Stream(generation, event))),
-        }
-        Some(())
     }
 
     /// Answers [`Effect::Inherit`].

@@ -11,6 +11,7 @@ mod hosted;
 mod inheritance;
 mod late;
 mod leases;
+mod outputs;
 mod places;
 mod pools;
 mod remnants;
