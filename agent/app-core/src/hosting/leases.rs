@@ -57,7 +57,7 @@ pub(super) fn next_check(host: &mut Host, now: EntryTime) -> Option<EntryTime> {
 
 fn drain(host: &mut Host, process: ProcessId, deadline: EntryTime, now: EntryTime) {
     let Some(instances) = host.pools.get(process).map(|it| &it.instances) else { return };
-    if instances.is_empty() {
+    if instances.is_empty() && !takeovers::is_recording(host, process) {
         return host.pools.kill(process);
     }
     for placed in instances.iter().filter_map(|id| host.instances.get(id)) {

@@ -160,6 +160,12 @@ pub(super) fn depart(host: &mut Host, hosted: &HostedSession) {
     host.attached.absences.departed.extend(holdings.filter(|(_, Holdings { attempts, .. })| !attempts.is_empty()));
 }
 
+/// Whether a connection's process must stay, because the next agent would ask it for an outcome.
+pub(super) fn is_recording(host: &Host, connection: ProcessId) -> bool {
+    let process = host.attached.identities.get(&connection).filter(|_| !Mutant::DrainedEarly.is_injected());
+    process.is_some_and(|process| host.sessions.values().any(|hosted| hosted.session.is_recording(process)))
+}
+
 /// Sends one `recorded` frame to each connected process that has some.
 pub(super) fn send_recorded(host: &mut Host) {
     for (process, grants) in std::mem::take(&mut host.attached.recorded) {

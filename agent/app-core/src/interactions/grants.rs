@@ -102,6 +102,11 @@ impl Grants {
         self.ended.pop_front_if(|(ticket, ..)| reporter.is_durable(*ticket)).map(|(_, process, id)| (process, id))
     }
 
+    /// Whether this process has an outcome that a crash of the agent would lose.
+    pub(crate) fn is_recording(&self, process: &str) -> bool {
+        self.ended.iter().any(|(_, holder, _)| holder == process)
+    }
+
     /// Whether the instance is settling or compensating a leftover.
     pub(crate) fn has_duty(&self) -> bool {
         self.held.values().next().is_some_and(|(_, grant)| !matches!(grant.work, Work::Step { .. }))

@@ -304,6 +304,11 @@ impl Session {
         Attempts::of(&mut self.slots[role.index()], &self.env, &mut self.stores).filter(|_| !self.residence.is_closed())
     }
 
+    /// Whether an outcome from this attached process is not durable yet.
+    pub(crate) fn is_recording(&self, process: &str) -> bool {
+        self.slots.iter().filter_map(|slot| slot.role.as_ref()).any(|role| role.grants.is_recording(process))
+    }
+
     /// See [`attempts::holdings`].
     pub(crate) fn holdings(&self, role: RoleId, lease_ms: u64) -> Option<Holdings> {
         attempts::holdings(&self.slots[role.index()], lease_ms, &self.env)

@@ -41,6 +41,7 @@ fn every_mutant_is_caught() {
         (Mutant::StreamResentWhole, Regime::Short, "stream item"),
         (Mutant::GrantsDieWithAgent, Regime::Short, "in doubt"),
         (Mutant::RecordedEarly, Regime::Short, "charged"),
+        (Mutant::DrainedEarly, Regime::Short, "in doubt"),
         (Mutant::UnstartedStaysInDoubt, Regime::Short, "in doubt"),
         (Mutant::TakeoverAfterLease, Regime::Short, "in doubt"),
         (Mutant::LeaderlessTimeCounts, Regime::Short, "in doubt"),

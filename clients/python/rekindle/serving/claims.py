@@ -80,7 +80,7 @@ class Claims:
             instance.receive("abort", header, b"")
         grants = [grant for grant, _ in entries]
         for grant in grants:
-            grant.is_answered = True
+            grant.note_abort()
         if running := [grant for grant in grants if not grant.is_released]:
             self._host.write(id, f'{{"type":"straggling","requests":{[grant.request for grant in running]}}}', ())
             self._write_after(running, id, '{"type":"straggling","requests":[]}')

@@ -101,7 +101,7 @@ class Instance:
         elif kind == "abort":
             if self.link.id in self._host.instances:
                 for step in self.steps.pending.values():
-                    step.note_answer()
+                    step.note_abort()
             if header.get("abandoned") and not header.get("stopping"):
                 self.steps.outlive_round()
             if header.get("stopping") or not header.get("abandoned"):

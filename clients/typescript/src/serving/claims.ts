@@ -68,7 +68,7 @@ export class Claims {
   #abort(id: bigint, header: ToWorker & { type: "abort" }): void {
     const entries = this.#owned(id);
     this.#claimed.delete(id);
-    for (const { grant } of entries) grant.isAnswered = true;
+    for (const { grant } of entries) grant.noteAbort();
     const running = entries.filter(({ grant }) => !grant.released.done);
     const open = running.filter(({ grant }) => !grant.concluded.done);
     for (const instance of new Set(open.map((entry) => entry.instance))) instance?.receive(header, NO_VALUE);

@@ -382,7 +382,7 @@ export class Instance implements Caller {
    * their round is abandoned.
    */
   #abort(isAbandoned: boolean, isStopping: boolean): void {
-    if (!this.#isParked) for (const step of this.#steps.values()) step.noteAnswer();
+    if (!this.#isParked) for (const step of this.#steps.values()) step.noteAbort();
     this.#close("aborting");
     this.#unread.length = 0;
     if (isAbandoned && !isStopping) for (const step of this.#steps.values()) step.outliveRound();

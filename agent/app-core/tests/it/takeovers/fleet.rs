@@ -25,6 +25,8 @@ use crate::world::{self, Cluster};
 const TICK_MS: u64 = 20;
 const AGENT_LEASE_MS: u64 = LEASE_MS / 2;
 const TAKEOVER_MS: u64 = 3 * LEASE_MS;
+/// Outlasts the faults.
+const GRACE_MS: u64 = FAULTY_TICKS as u64 * TICK_MS + 4 * TAKEOVER_MS;
 const SESSIONS: usize = 8;
 const TICKS_PER_START: usize = 60;
 const FAULTY_TICKS: usize = 700;
@@ -128,10 +130,8 @@ impl Fleet {
             if process.frozen_until_ms <= now.0 {
                 process.work(&mut self.outside, now.0);
             }
-            if process.is_draining && process.links.is_empty() {
+            if process.links.is_empty() && !process.needs_agent(now.0) {
                 self.replace(worker);
-                // Its last outcomes become durable meanwhile.
-                self.next_fault_ms = now.0 + LEASE_MS;
             }
         }
         for (_, link) in self.closing.extract_if(.., |(at_ms, _)| *at_ms <= now.0) {
@@ -190,7 +190,7 @@ impl Fleet {
         }
         let Some(link) = process.links.get_mut(&at) else {
             let has_leader = self.leaderless_until_ms.max(self.isolated_until_ms[at]) <= now.0;
-            if has_leader && !process.is_draining && self.random.random_bool(0.4) {
+            if has_leader && process.needs_agent(now.0) && self.random.random_bool(0.4) {
                 let id = agent.engine.attach_worker(self.grant.clone());
                 agent.engine.identify_worker(id, &process.identity, now);
                 if self.random.random_bool(0.1) {
@@ -201,6 +201,9 @@ impl Fleet {
                         Disconnection { cause: "was refused".to_owned(), lease_ends, is_fault: false },
                     );
                     return agent.engine.confirm_worker(id, now);
+                }
+                if process.grace_ends_ms.is_some() {
+                    agent.engine.drain_worker(id, LEASE_MS, now);
                 }
                 process.links.insert(at, Link::new(agent.host.clone(), id, now.0));
             }
@@ -228,6 +231,7 @@ impl Fleet {
         }
         for worker in 0..self.processes.len() {
             if self.processes[worker].links.get(&at).is_some_and(|link| closed.contains(&link.id)) {
+                self.processes[worker].note_drained(at);
                 self.close(worker, at, 0);
             }
         }
@@ -250,9 +254,11 @@ impl Fleet {
     fn fault(&mut self) {
         let now = self.cluster.now;
         let is_short = self.regime == Regime::Short;
-        if now.0 < self.next_fault_ms
-            || (is_short && self.processes.iter().any(|it| it.is_draining || it.links.len() < 2))
-        {
+        let is_recovering = |process: &Process| match process.grace_ends_ms {
+            Some(_) => process.needs_agent(now.0),
+            None => process.links.len() < 2,
+        };
+        if now.0 < self.next_fault_ms || (is_short && self.processes.iter().any(is_recovering)) {
             return;
         }
         let worker = self.random.random_range(0..self.processes.len());
@@ -280,13 +286,12 @@ impl Fleet {
                 );
             }
             (7, Regime::Partitioned | Regime::Frozen) => self.replace(worker),
-            // A process that exits before the next agent has asked for its outcomes is not a healthy one.
-            (7, Regime::Short)
-                if self.closing.is_empty()
-                    && self.agents.iter().map(|it| it.engine.session_count()).sum::<usize>()
-                        == self.cluster.machine.apps().unfinished() =>
-            {
-                self.processes[worker].is_draining = true;
+            (7 | 9, Regime::Short) => {
+                self.processes[worker].grace_ends_ms = Some(now.0 + GRACE_MS);
+                // A slow commit leaves the next fault time to lose the worker's last outcomes.
+                self.isolated_until_ms[at] =
+                    self.isolated_until_ms[at].max(now.0 + self.random.random_range(0..LEASE_MS));
+                self.next_fault_ms = self.isolated_until_ms[at] + TICK_MS;
                 for (at, link) in &self.processes[worker].links {
                     self.agents[*at].engine.drain_worker(link.id, LEASE_MS, now);
                 }

@@ -65,6 +65,16 @@ struct Attempt {
     takeover_ms: Option<u64>,
     /// The agent and instance that wait for its outcome, and the number of items that they have.
     owner: Option<(usize, InstanceId, u64)>,
+    custody: Custody,
+}
+
+/// Which agent is to record an attempt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Custody {
+    Agent(usize),
+    /// Its connection has ended.
+    Lost,
+    Needless,
 }
 
 #[derive(Default)]
@@ -74,7 +84,8 @@ pub(super) struct Process {
     pub(super) links: BTreeMap<usize, Link>,
     pub(super) cut_until_ms: [u64; 2],
     pub(super) frozen_until_ms: u64,
-    pub(super) is_draining: bool,
+    /// Is set during a shutdown.
+    pub(super) grace_ends_ms: Option<u64>,
     table: BTreeMap<String, Attempt>,
 }
 
@@ -87,7 +98,27 @@ impl Process {
         for attempt in self.table.values_mut() {
             attempt.owner.take_if(|(its, ..)| *its == agent);
         }
+        self.end_custody(agent, Custody::Lost);
         self.links.remove(&agent)
+    }
+
+    /// Handles an agent's `close` frame.
+    pub(super) fn note_drained(&mut self, agent: usize) {
+        if self.grace_ends_ms.is_some() {
+            self.end_custody(agent, Custody::Needless);
+        }
+    }
+
+    fn end_custody(&mut self, agent: usize, next: Custody) {
+        for attempt in self.table.values_mut().filter(|attempt| attempt.custody == Custody::Agent(agent)) {
+            attempt.custody = next;
+        }
+    }
+
+    /// During a shutdown, the process connects only to hand over the attempts of a lost connection.
+    pub(super) fn needs_agent(&self, now_ms: u64) -> bool {
+        let has_lost_one = || self.table.values().any(|attempt| attempt.custody == Custody::Lost);
+        self.grace_ends_ms.is_none_or(|end_ms| now_ms < end_ms && has_lost_one())
     }
 
     /// The session and request of each running attempt.
@@ -128,6 +159,7 @@ impl Process {
                     contact_ms: link.renewed_ms,
                     takeover_ms,
                     owner: Some((agent, instance, 0)),
+                    custody: Custody::Agent(agent),
                 };
                 if attempt.repeats {
                     link.send(instance, FromWorker::Repeating { request });
@@ -143,6 +175,7 @@ impl Process {
                     };
                     outside.reclaims += 1;
                     attempt.owner = Some((agent, instance, streamed));
+                    attempt.custody = Custody::Agent(agent);
                     if attempt.repeats {
                         link.send(instance, FromWorker::Repeating { request });
                     }
@@ -155,6 +188,7 @@ impl Process {
                         && attempt.state != State::Succeeded
                     {
                         attempt.state = State::Cancelled;
+                        attempt.custody = Custody::Needless;
                     }
                 }
                 link.instances.remove(&instance);

@@ -114,7 +114,8 @@ class Step:
             self.attempt.true_number += header.get("reruns", 0)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
         elif kind == "result":
-            self.note_answer()
+            if self.attempt is not None and self.attempt.grant is not None:
+                self.attempt.grant.is_answered = True
             is_replayed = self._state == "requested"
             try:
                 if is_replayed:
@@ -129,10 +130,10 @@ class Step:
         else:
             self._request_attempt()
 
-    def note_answer(self) -> None:
+    def note_abort(self) -> None:
         """The agent no longer waits for the current attempt."""
         if self.attempt is not None and self.attempt.grant is not None:
-            self.attempt.grant.is_answered = True
+            self.attempt.grant.note_abort()
 
     def abandon(self) -> None:
         """Lets the current attempt finish, and makes no further one."""

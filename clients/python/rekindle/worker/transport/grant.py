@@ -69,6 +69,10 @@ class Grant(Fence):
         self._has_cancelled_task |= bool(self._tasks)
         super().end()
 
+    def note_abort(self) -> None:
+        """The agent has no use for a later outcome. One that it already has may not be durable."""
+        self.is_answered |= self.is_open
+
     def has_caused(self, error: BaseException) -> bool:
         """Whether a failure is the reaction to the end of the grant."""
         return self._has_cancelled_task or isinstance(error, (Aborted, Interrupted))

@@ -63,8 +63,8 @@ export class Step {
   }
 
   /** The agent no longer waits for the current attempt. */
-  noteAnswer(): void {
-    if (this.#running?.grant !== undefined) this.#running.grant.isAnswered = true;
+  noteAbort(): void {
+    this.#running?.grant?.noteAbort();
   }
 
   /** Lets the current attempt finish, and makes no further one. */
@@ -92,7 +92,7 @@ export class Step {
       this.instance.backlog.noteKey(header.assigned);
     }
     if (header.type === "run") return this.#run(header);
-    this.noteAnswer();
+    if (this.#running?.grant !== undefined) this.#running.grant.isAnswered = true;
     this.pending.delete(this.#request);
     if (header.type === "fired") return this.beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.

@@ -61,6 +61,11 @@ export class Grant {
     return !this.isCancelled;
   }
 
+  /** The agent has no use for a later outcome. One that it already has may not be durable. */
+  noteAbort(): void {
+    this.isAnswered ||= this.#outcome === undefined;
+  }
+
   cancel(): void {
     this.isCancelled = true;
     this.onCancel?.();
