@@ -2,8 +2,8 @@
 
 use std::error::Error;
 
-const PROTO_DIRECTORY: &str = "../../proto/proto";
-const FILE: &str = "rekindle/v1/apps.proto";
+const PROTO_DIRECTORY: &str = "proto";
+const FILE: &str = "apps.proto";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={PROTO_DIRECTORY}/{FILE}");

@@ -12,7 +12,7 @@
 
 mod layout;
 mod model;
-mod names;
+pub mod names;
 mod python;
 mod rust;
 mod shapes;
@@ -21,7 +21,7 @@ pub mod typescript;
 use crate::image::{Image, RoleId};
 use crate::recovery::policy::Mode;
 
-pub use shapes::Types;
+pub use shapes::{Shape, Types};
 
 use model::Model;
 

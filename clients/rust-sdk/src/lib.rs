@@ -9,8 +9,7 @@ mod error;
 mod frames;
 mod host;
 mod instance;
-// Both Rust libraries reject the same values, and neither depends on the other.
-#[path = "../../rust/src/json.rs"]
+// Both Rust libraries reject the same values, and neither depends on the other: the file is a symbolic link.
 #[expect(dead_code, reason = "the worker library uses the rest")]
 mod json;
 mod limit;

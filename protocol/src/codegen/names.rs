@@ -49,11 +49,11 @@ const RESERVED_NAMES: [&str; 25] = [
 
 /// Identifiers of one scope.
 #[derive(Default)]
-pub(super) struct Names(BTreeSet<String>);
+pub struct Names(BTreeSet<String>);
 
 impl Names {
     /// Reserves the name, adding a number if it is taken.
-    pub(super) fn claim(&mut self, name: &str) -> String {
+    pub fn claim(&mut self, name: &str) -> String {
         let separator = if is_class(name) { "" } else { "_" };
         let mut free = name.to_owned();
         let mut number = 1;
@@ -87,12 +87,12 @@ pub(super) fn unreserved(name: &str, kind: &str) -> String {
 }
 
 /// `confirmOrder`, `confirm_order` and `ConfirmOrder` as `confirm_order`. May begin with a digit; never empty.
-pub(super) fn snake(name: &str) -> String {
+pub fn snake(name: &str) -> String {
     words(name).join("_")
 }
 
 /// Like [`snake`], but gives `ConfirmOrder`.
-pub(super) fn pascal(name: &str) -> String {
+pub fn pascal(name: &str) -> String {
     words(name).iter().map(|word| word[..1].to_ascii_uppercase() + &word[1..]).collect()
 }
 

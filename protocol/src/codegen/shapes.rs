@@ -15,7 +15,7 @@ const MAX_DEPTH: usize = 8;
 
 /// The form of a JSON value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
+pub enum Shape {
     Number,
     Integer,
     Text,
@@ -60,7 +60,7 @@ impl Program {
 impl Types {
     /// The shape of a type as an interaction spells it: `T` or `module.T`. An undeclared name is read as a built-in
     /// type.
-    pub(super) fn shape(&self, spelled: &str) -> Shape {
+    pub fn shape(&self, spelled: &str) -> Shape {
         let name = spelled.rsplit('.').next().unwrap_or(spelled);
         self.0.get(name).cloned().unwrap_or_else(|| of_word(name))
     }

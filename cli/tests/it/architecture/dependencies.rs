@@ -177,7 +177,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rekindle-worker", &[]),
-    ("rekindle-sdk", &[]),
+    ("rekindle-macros", &["rekindle-protocol"]),
+    ("rekindle-sdk", &["rekindle-macros"]),
     ("rekindle-examples", &["rekindle-worker"]),
     (
         "rekindle-jepsen",

@@ -1,0 +1,1 @@
+//! The `protocol!` macro. Use it through `rekindle-sdk`, which documents it.
