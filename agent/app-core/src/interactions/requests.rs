@@ -67,6 +67,7 @@ pub(crate) fn accept(
             "it has {MAX_PENDING_REQUESTS} steps, timers, calls and receives pending, which is the limit"
         ));
     }
+    instance.matcher.needs_places = instance.places.are_needed;
     instance.matcher.offer((request, input), track, env, reporter)?;
     queue_matched((track, instance), env, reporter, calls)
 }

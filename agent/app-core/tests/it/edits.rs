@@ -125,7 +125,7 @@ fn every_matching_mutant_is_caught() {
 
 /// Opaque calls are unchecked, so only a batch that has outcomes shows an added call.
 #[test]
-fn a_call_that_joins_a_finished_batch_of_opaque_calls_is_listed() {
+fn a_call_that_joins_a_finished_batch_of_opaque_calls_pauses() {
     let spec = spec();
     let (old, new) = (concurrent(&[Charge(1), Charge(1)]), concurrent(&[Charge(2), Charge(1), Charge(1)]));
     let release = Release { old, new, edit: Edit::Opaque, pauses: false };
@@ -133,7 +133,7 @@ fn a_call_that_joins_a_finished_batch_of_opaque_calls_is_listed() {
         let points = run::run(&spec, &release, None).expect("it ends").crash_points;
         let runs = points.into_iter().filter_map(|crash| run::run(&spec, &release, Some(crash)).ok());
         let waiting = runs.filter(|it| it.outside.has_slept && !it.outside.has_woken);
-        waiting.map(|it| judge::judge(&release, &it).is_ok()).collect::<Vec<_>>()
+        waiting.map(|it| judge::judge(&release, &it).is_ok() && it.pauses.len() == 1).collect::<Vec<_>>()
     };
     assert_eq!(verdicts().into_iter().min(), Some(true));
     assert_eq!(mutants::with(Mutant::ShiftIgnored, verdicts).into_iter().max(), Some(false));
@@ -162,4 +162,14 @@ fn a_changed_request_keeps_its_record_although_a_later_one_equals_it() {
             assert_eq!(evidence.outside.effects.len(), 3, "{evidence:?}");
         }
     }
+}
+
+#[test]
+fn a_deleted_call_is_named_although_the_next_one_has_its_name() {
+    let (old, new) = (sequential(&[Charge(1), Charge(2)]), sequential(&[Charge(2)]));
+    let release = Release { old, new, edit: Edit::Plain, pauses: true };
+    let points = run::run(&spec(), &release, None).expect("it ends").crash_points;
+    let mut runs = points.into_iter().map(|crash| run::run(&spec(), &release, Some(crash)).expect("it ends"));
+    let evidence = runs.find(|it| it.outside.has_slept).expect("a crash after both calls");
+    assert!(evidence.pauses[0].contains("it skips the recorded step `charge(1)`"), "{evidence:?}");
 }

@@ -124,14 +124,16 @@ impl Change {
         )
     }
 
-    pub(super) fn shift(record: &Record) -> Self {
+    /// An added effect always stops: unless it is the last of its batch, another call would run a second time under the new key.
+    pub(super) fn shift(record: &Record, is_added: bool) -> Self {
         let text = format!(
             "its concurrent calls of {} cannot be told apart, and one may have got the outcome of another; declare the step with \
              arguments that differ, or give each call its own name",
             record.describe("")
         );
         let texts = (text, format!("{}, whose concurrent calls may have shifted", record.call.shown));
-        Change::new(record, vec![Deviation::Shift], texts, record.signature().is_some_and(|it| it.pauses))
+        let is_strict = (is_added && record.call.is_effect()) || record.signature().is_some_and(|it| it.pauses);
+        Change::new(record, vec![Deviation::Shift], texts, is_strict)
     }
 
     /// Whether the two differ from their records in the same way, whatever their values.

@@ -44,6 +44,10 @@ pub(crate) struct Matcher {
     pub(crate) deadline: Option<EntryTime>,
     /// That deadline has passed once. The role may have a task that never blocks.
     pub(crate) is_overdue: bool,
+    /// Whether the worker has `max_steps`.
+    pub(crate) needs_places: bool,
+    /// Whether the recorded run ends with an open timer or wait.
+    was_waiting: bool,
 }
 
 impl Matcher {
@@ -53,6 +57,7 @@ impl Matcher {
         if !env.has_matching || track.is_nondeterministic() || track.progress.down {
             return matcher;
         }
+        matcher.was_waiting = !waits.is_empty();
         for record in records::collect(track, calls.state.effects_of(track.role), reruns, waits) {
             let is_owed = record.signature().is_some() && record.state == State::Open && record.call.is_effect();
             if is_owed && !Mutant::OmissionIgnored.is_injected() {
@@ -288,12 +293,19 @@ impl Matcher {
         let has_raced = [signature.order, recorded].contains(&Some(Concurrency::Raced));
         // The recorded run made all calls of a batch before any of them ended.
         let is_added = count.is_none() && signature.order.is_some() && !sibling.is_open() && !request.is_limited();
+        // A call that was waiting for a place has no record either.
+        let is_added = is_added && (!self.needs_places || self.has_passed(sibling));
         if (has_raced || is_added) && sibling.equals(signature) {
-            self.changes.push(Change::shift(sibling));
+            self.changes.push(Change::shift(sibling, is_added && !has_raced && !self.needs_places));
         }
         if count.is_none() {
             self.groups.get_mut(request.group()).into_iter().for_each(|group| group.last_taken = None);
         }
+    }
+
+    /// Whether the recorded run went on to something else after this call.
+    fn has_passed(&self, record: &Record) -> bool {
+        self.was_waiting || self.records().any(|it| it.call.position > record.call.position)
     }
 
     /// The instance will not request the remaining effects that had begun.
@@ -326,11 +338,23 @@ impl Matcher {
     /// Notes that the order of the calls differs at this position, and completes the message.
     pub(crate) fn differ(&mut self, text: &str, position: u64) -> String {
         self.dispute = Some(Box::new((Dispute::Order, self.first_deviation(position))));
-        let change = self.changes.last().map(|it| format!("; before that, {}", it.text)).unwrap_or_default();
+        let skipped = self.skipped().map(|it| format!("it skips the recorded {}", it.describe(&it.call.shown)));
+        let change = skipped.or_else(|| Some(self.changes.last()?.text.clone()));
+        let change = change.map(|it| format!("; before that, {it}")).unwrap_or_default();
         format!(
-            "{text}{change}; {}; `session resume --accept-changes` reuses the outcomes of equal calls, and runs all others",
+            "{text}{change}; {}; `session resume --accept-changes` reuses the outcomes of equal calls, and runs all others, \
+             so first list arguments such as timestamps in `varies`",
             self.advice(false)
         )
+    }
+
+    /// The first record that has gone to a request which equals a later, free one. That is how a deleted call shows.
+    fn skipped(&self) -> Option<&Record> {
+        self.changes.iter().find_map(|change| {
+            let (name, count) = split_key(&change.key);
+            let group = self.groups.get(name)?;
+            group.records.get(&count).filter(|_| group.passed_over.values().any(|at| *at == change.position))
+        })
     }
 
     /// Prepares the cut for an accepted order. Lists the accepted changes, whose requests will claim their leftovers as equal ones, and
