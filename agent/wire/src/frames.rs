@@ -214,6 +214,9 @@ pub enum ToWorker {
         after_ms: Option<u64>,
         /// Part of the compensation's idempotency key.
         execution: String,
+        /// This agent cannot judge a rerouted success now. The worker keeps it, and reports it again later or to another agent.
+        #[serde(default, skip_serializing_if = "is_default")]
+        retry: bool,
     },
     Cancel {
         reason: String,
@@ -296,6 +299,9 @@ pub enum FromWorker {
         /// From feature level 8 on, it takes precedence over an `outcome` other than `ok`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         failure: Option<Miss>,
+        /// A reversible step that is idempotent or has a lookup has succeeded without reading its idempotency key.
+        #[serde(default, skip_serializing_if = "is_default")]
+        unkeyed: bool,
     },
     /// The body is the result. Like `undid`, it counts even after the instance has ended.
     Late(Box<LateSuccess>),
@@ -508,6 +514,11 @@ impl FromWorker {
             FromWorker::Late(late) => Some(&late.content_type),
             _ => None,
         }
+    }
+
+    /// Whether it may carry the id of an instance of an earlier connection. The agent ignores that id.
+    pub fn outlives_connection(&self) -> bool {
+        matches!(self, FromWorker::Late(_) | FromWorker::Undid { .. })
     }
 
     pub fn is_undo_notice(&self) -> bool {

@@ -43,6 +43,7 @@ pub enum Lookup {
 /// An attempt with a compensation has succeeded, and its role does not get the result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent keys of a frame")]
 pub struct LateSuccess {
     /// Unique within the worker.
     pub id: u64,
@@ -60,5 +61,9 @@ pub struct LateSuccess {
     pub has_lookup: bool,
     /// The runtime has ended its round. Otherwise it was reported as timed out.
     pub abandoned: bool,
+    /// As in `complete`.
+    pub unkeyed: bool,
+    /// The attempt's own connection has ended, so the worker asks each of its agents in turn.
+    pub rerouted: bool,
     pub content_type: String,
 }

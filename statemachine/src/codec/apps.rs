@@ -225,7 +225,9 @@ impl Record {
         match &**change {
             Change::Call { call, .. } => call.uses_matching(),
             Change::Ledger(Decision::Claim { call, .. }) => call.uses_matching(),
-            Change::Ledger(Decision::Draw { .. } | Decision::StopRoles(_) | Decision::Skip { .. }) => true,
+            Change::Ledger(
+                Decision::Draw { .. } | Decision::StopRoles(_) | Decision::Skip { .. } | Decision::Unkeyed { .. },
+            ) => true,
             change => matches!(change, Change::Ledger(Decision::Replay { .. } | Decision::Assess { .. })),
         }
     }

@@ -47,9 +47,15 @@ impl Undoings {
         }
         let app = host.attached.workers.get(&process).map(|worker| &worker.grant.service.app);
         let hosted = host.sessions.get_mut(&generation);
-        let undoing = match hosted
-            .filter(|it| !it.session.residence.is_closed() && app.is_none_or(|app| *app == it.spec.app))
-        {
+        let hosted = hosted.filter(|it| !it.session.residence.is_closed() && app.is_none_or(|app| *app == it.spec.app));
+        if late.rerouted && hosted.as_ref().is_none_or(|it| it.session.awaits_timeout_of(late)) {
+            return send(
+                host,
+                process,
+                ToWorker::Undo { id: late.id, after_ms: None, execution: String::new(), retry: true },
+            );
+        }
+        let undoing = match hosted {
             _ if self.0.len() >= MAX_UNDOINGS => None,
             Some(hosted) => {
                 host.dirty.insert(generation);
@@ -112,6 +118,9 @@ impl Undoing {
 }
 
 fn write(host: &mut Host, (process, id): Holder, after_ms: Option<u64>, execution: String) {
-    let header = ToWorker::Undo { id, after_ms, execution };
+    send(host, process, ToWorker::Undo { id, after_ms, execution, retry: false });
+}
+
+fn send(host: &mut Host, process: ProcessId, header: ToWorker) {
     host.effects.push(Effect::Write(process, Frame { instance: InstanceId(0), header, body: Bytes::new() }));
 }

@@ -284,5 +284,5 @@ fn taken_over(call: Call, member: &str, leftover: &Displaced) -> Call {
     let key = earlier.origin.as_ref().unwrap_or(&leftover.key);
     let joined = earlier.joined.filter(|it| *it > 0).map(|it| format!("{it:016x}")).unwrap_or_default();
     let origin = if key.starts_with('@') { key.clone() } else { format!("@{member}@{joined}@{key}") };
-    Call { origin: Some(origin), execution: earlier.execution.clone(), ..call }
+    Call { name: earlier.name.clone(), origin: Some(origin), execution: earlier.execution.clone(), ..call }
 }

@@ -117,7 +117,8 @@ impl CallLog {
             | Change::Ledger(
                 Decision::Replay { note: ReplayNote::Memo { .. }, .. }
                 | Decision::Assess { note: DoubtNote::Call { .. }, .. }
-                | Decision::Draw { .. },
+                | Decision::Draw { .. }
+                | Decision::Unkeyed { is_leftover: false, .. },
             )
             | Change::Stage
             | Change::Commit

@@ -5,7 +5,7 @@ use rekindle_statemachine::apps::journal::Progress;
 use rekindle_statemachine::apps::rollback::ledger::{Batch, Decision};
 use rekindle_wire::draws::{Drawn, UuidInfo};
 
-use super::CallLog;
+use super::{CallLog, Instance};
 use crate::journal::{Env, Reporter, Track};
 
 impl CallLog {
@@ -14,6 +14,37 @@ impl CallLog {
         let batch = Batch { number: drawn.number, position, sent: sent.sum(), joined, is_saved: drawn.saved };
         if !self.state.draws_of(track.role).is_some_and(|draws| draws.knows(&batch)) {
             self.decide(Decision::Draw { role: track.role, batch, begins_fork: drawn.forked }, env, reporter);
+        }
+    }
+
+    /// Records that the call with this key, or the leftover with this id, has succeeded without its idempotency key.
+    pub(crate) fn note_unkeyed(
+        &mut self,
+        role: RoleId,
+        key: &str,
+        is_leftover: bool,
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
+        if env.has_matching && self.state.has_draws() {
+            self.decide(Decision::Unkeyed { role, key: key.to_owned(), is_leftover }, env, reporter);
+        }
+    }
+
+    /// Like [`CallLog::note_unkeyed`], for the step with this request.
+    pub(crate) fn note_unkeyed_step(
+        &mut self,
+        role: RoleId,
+        instance: &Instance,
+        request: u64,
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
+        let Some(key) = instance.step(request).map(|step| step.attempt.step()) else { return };
+        if !instance.is_rolled_back {
+            self.note_unkeyed(role, key, false, env, reporter);
+        } else if let Some(id) = self.last_displaced(role, key).map(|(id, _)| id.clone()) {
+            self.note_unkeyed(role, &id, true, env, reporter);
         }
     }
 

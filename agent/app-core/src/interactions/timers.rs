@@ -9,7 +9,7 @@ use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_statemachine::shared::{Listing, Place};
 use rekindle_wire::frames::ToWorker;
 
-use super::claims::Ruling;
+use super::claims::{Ruling, pool_of};
 use super::instance::{Cause, SleepTag};
 use super::{CallLog, Inbox, Instance, Sleep, describe};
 use crate::journal::{Env, Reporter, Track};
@@ -62,6 +62,9 @@ pub(crate) fn admit(
             let is_callback = calls.has_callbacks.then_some(|name: &str| calls.has_callback(name));
             let mut call = describe::sleep(track, sleep, cause, &reporter.timeline, is_callback);
             call.deadline = describe::deadline(cause, env);
+            if sleep.is_child && env.has_matching && track.is_exposed && !pool_of(role, &env.network).is_empty() {
+                call.joined = Some(track.base().joined);
+            }
             match calls.call(role, &sleep.call) {
                 None => {
                     if calls.was_cut(role) {

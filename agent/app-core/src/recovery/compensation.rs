@@ -193,7 +193,10 @@ pub(crate) fn accept(
             };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }
-        FromWorker::Complete { outcome, error, content_type, failure, .. } => {
+        FromWorker::Complete { outcome, error, content_type, failure, unkeyed, .. } => {
+            if unkeyed {
+                calls.note_unkeyed(track.role, &key, true, env, reporter);
+            }
             let verdict = verdicts::of_settlement((outcome, failure));
             let has_succeeded =
                 calls.state.leftover(&(track.role, key.clone())).is_some_and(|it| it.success().is_some());

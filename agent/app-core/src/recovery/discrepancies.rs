@@ -115,6 +115,8 @@ fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, store
     let unasked = affected
         .iter()
         .filter_map(|id| Some((id.0, calls.state.leftover(id).filter(|it| it.consent != Consent::Given)?)));
+    // Resuming gives up all of them, so the warning about a token cannot depend on which call is shown.
+    let holder = unasked.clone().map(|(_, it)| it).find(|it| holds_token(it, calls));
     let objections = unasked.filter_map(|(role, it)| Some((role, it, objection(role, it, request, env, calls)?)));
     let Some((role, leftover, hint)) = objections.min_by_key(|(_, it, _)| it.call.rank) else {
         return accept(leftovers, &cause, env, stores);
@@ -132,7 +134,10 @@ fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, store
          resume the session, which compensates what it can and lists the rest in `orphaned_steps`; {hint}"
     );
     let choices = if env.has_matching { undone_hint(&affected, env, calls) } else { String::new() };
-    pause(reason + &choices, affected, stores);
+    let warning = holder
+        .filter(|_| !holds_token(leftover, calls))
+        .map(|it| format!("; it also gives up {}: {TOKEN_HINT}", it.call.describe()));
+    pause(reason + &warning.unwrap_or_default() + &choices, affected, stores);
 }
 
 /// Lists the calls that no compensation undoes, as `resume` takes them.

@@ -11,7 +11,8 @@ use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, DoubtNote, 
 use rekindle_wire::outcomes::LateSuccess;
 
 use super::{Slot, Stores};
-use crate::journal::{Env, Ticket};
+use crate::interactions::CallLog;
+use crate::journal::{Env, Reporter, Ticket};
 
 /// A late success that its worker has to compensate.
 #[derive(Debug)]
@@ -28,6 +29,11 @@ pub(crate) fn is_unshared(late: &LateSuccess) -> bool {
     late.abandoned || !(late.idempotent || late.has_lookup)
 }
 
+/// Whether the report of the attempt's timeout has yet to arrive, because its connection was lost.
+pub(crate) fn is_early(slot: &Slot, late: &LateSuccess) -> bool {
+    slot.role.as_ref().is_some_and(|role| role.steps.is_open(&format!("{}/{}", late.key, late.attempt)))
+}
+
 pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuccess, value: Payload) -> Option<Held> {
     let Stores { calls, reporter, .. } = stores;
     let (role, key) = (slot.track.role, &late.key);
@@ -38,13 +44,19 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
     let order = calls.next_order();
     let outcome =
         StepOutcome { attempt, verdict: Verdict::Ok, value, error: String::new(), order, time: env.real_time() };
+    let complete = |calls: &mut CallLog, id: &str, outcome, reporter: &mut Reporter| {
+        if late.unkeyed {
+            calls.note_unkeyed(role, id, true, env, reporter);
+        }
+        calls.complete(role, id, outcome, reporter);
+    };
     if let Some(leftover) = calls.state.leftover(&(role, id.clone())) {
         // A cut has displaced the step, and the ledger's rules apply to it.
         if leftover.success().is_some() {
             return None;
         }
         if outcome.value.describes_undo() && leftover.needs_settling() {
-            calls.complete(role, &id, outcome, reporter);
+            complete(calls, &id, outcome, reporter);
             return None;
         }
     }
@@ -54,7 +66,8 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
     let doubted = effects.doubted().find(is_its).filter(|(key, _)| !runs_again(key));
     let displaced = effects.displaced.get(&id).map(|leftover| (&leftover.key, &leftover.call));
     let is_displaced = displaced.is_some();
-    let (key, call) = if let Some((key, call)) = doubted.or(displaced) {
+    let (key, call) = if let Some((key, call)) = doubted.or(displaced).or_else(|| effects.listed_doubts().find(is_its))
+    {
         (key.clone(), call.clone())
     } else {
         let known = effects.calls.iter().find(is_its);
@@ -67,13 +80,15 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
         }
         // The recorded outcome of a lost round is this same effect. Any other run has its own, with its own compensation.
         let execution = if late.abandoned { late.execution.clone() } else { format!("{}+{order}", late.execution) };
-        let shown = known.map(|(_, call)| call.shown.clone()).unwrap_or_default();
+        let Call { shown, arguments, signature, .. } = known.map(|(_, call)| call.clone()).unwrap_or_default();
         let kind = Some(Kind::Step);
         (
             key.clone(),
             Call {
                 name,
                 shown,
+                arguments,
+                signature,
                 execution,
                 kind,
                 origin: late.origin.clone(),
@@ -86,7 +101,7 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
     let call = Box::new(Call { doubt: Some(Doubt::Unknown(late.attempt)), ..call });
     let id = if is_displaced { id } else { call.id(&key) };
     calls.decide(Decision::Assess { role, note: DoubtNote::Detach { key, id: id.clone(), call } }, env, reporter);
-    calls.complete(role, &id, outcome, reporter);
+    complete(calls, &id, outcome, reporter);
     calls.held.insert((role, id.clone()));
     Some(Held { leftover: (role, id), execution, ticket: reporter.flush() })
 }

@@ -11,7 +11,7 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record};
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, ReplayNote};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, ReplayNote};
 use rekindle_statemachine::apps::rollback::plan::Bound;
 use rekindle_statemachine::apps::rollback::{
     Change, Cut, Origin, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
@@ -153,7 +153,10 @@ fn roll_back(
     let ended = losses::ended_roles(slots, &rollback.cuts, &stores.calls);
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
-        release_callbacks(&slots[cut.role.index()].track, cut, stores);
+        let track = &slots[cut.role.index()].track;
+        for change in stores.calls.state.release_callbacks(cut, track.base().position, track.events()) {
+            stores.calls.change(change, &mut stores.reporter);
+        }
         if let Slot { track, role: Some(role), .. } = &slots[cut.role.index()] {
             stores.calls.suspect_running((track, &role.steps.reruns), cut.to, env, &mut stores.reporter);
         }
@@ -200,26 +203,6 @@ fn roll_back(
         stores.calls.change(change, &mut stores.reporter);
     }
     Ok(applied.cuts)
-}
-
-/// Moves the callbacks past the line whose tokens only calls past the line have handed out, so that they share the fate of those calls.
-fn release_callbacks(track: &Track, cut: &Cut, stores: &mut Stores) {
-    let Some(calls) = stores.calls.state.effects_of(cut.role).map(|it| &it.calls) else { return };
-    let is_private = |callback: &Call| {
-        let mut holders = calls.values().filter(|it| it.callbacks.contains(&callback.name)).peekable();
-        let mut kept = (track.base().position..cut.to).zip(track.events()).filter(|(at, _)| *at >= callback.position);
-        holders.peek().is_some()
-            && holders.all(|it| it.position >= cut.to)
-            && kept.all(|(_, event)| match event {
-                Event::Signal(signal) => signal.label != callback.name,
-                event => !matches!(event, Event::Sent { .. } | Event::Output),
-            })
-    };
-    let private = calls.iter().filter(|(_, it)| it.kind() == Kind::Callback && it.position < cut.to && is_private(it));
-    let moved: Vec<_> = private.map(|(key, it)| (key.clone(), Call { position: cut.to, ..it.clone() })).collect();
-    for (key, call) in moved {
-        stores.calls.record(cut.role, &key, call, &mut stores.reporter);
-    }
 }
 
 /// Returns the removed events, and the attempts without an outcome, each with whether it may have run.

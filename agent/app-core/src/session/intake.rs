@@ -85,7 +85,10 @@ fn dispatch(
     let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
     let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
     let action = match header {
-        FromWorker::Complete { request, outcome, error, content_type, preview, failure } => {
+        FromWorker::Complete { request, outcome, error, content_type, preview, failure, unkeyed } => {
+            if unkeyed {
+                calls.note_unkeyed_step(track.role, instance, request, env, reporter);
+            }
             let outcome = ((outcome, failure), payload(content_type), error.unwrap_or_default(), preview);
             return role.steps.complete((track, instance), env, reporter, calls, request, outcome);
         }

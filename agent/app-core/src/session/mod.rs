@@ -349,6 +349,11 @@ impl Session {
         late::accept(&self.slots[role.index()], &self.env, &mut self.stores, late, value)
     }
 
+    /// See [`late::is_early`].
+    pub(crate) fn awaits_timeout_of(&self, late: &LateSuccess) -> bool {
+        self.env.network.role(&late.role).is_some_and(|role| late::is_early(&self.slots[role.index()], late))
+    }
+
     pub(crate) fn has_stored(&self, held: &late::Held) -> bool {
         self.stores.reporter.is_durable(held.ticket)
     }
@@ -421,11 +426,11 @@ impl Session {
         self.slots.iter().map(expectation).collect()
     }
 
-    /// The protocol, instantiated with the session's family sizes.
     pub(crate) fn id(&self) -> &SessionId {
         &self.env.id
     }
 
+    /// The protocol, instantiated with the session's family sizes.
     pub(crate) fn network(&self) -> &Network {
         &self.env.network
     }

@@ -119,6 +119,14 @@ fn the_promise_holds_for_random_programs() {
 }
 
 #[test]
+fn a_pause_warns_of_a_callback_url_in_any_call_that_it_gives_up() {
+    let (program, scenario) = random::generate(2596, &random::templates());
+    let mut findings = Findings::default();
+    findings.check("seed 2596", &program, &scenario);
+    findings.assert_none();
+}
+
+#[test]
 fn every_ledger_mutant_is_caught() {
     let cases = [
         (Mutant::ChoiceNotStored, Saved, (Mail, Mail), Reversed, "a checkpoint that preceded an effect is lost"),

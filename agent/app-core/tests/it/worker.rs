@@ -307,6 +307,7 @@ impl Instance {
                 content_type: None,
                 preview: None,
                 failure: None,
+                unkeyed: false,
             },
             value,
         );

@@ -70,7 +70,7 @@ impl Bridge {
             Change::Frames(frames, _permit) => {
                 let now = now();
                 for frame in frames {
-                    if engine.is_foreign(process, frame.instance) {
+                    if !frame.header.outlives_connection() && engine.is_foreign(process, frame.instance) {
                         peer.close(foreign(frame.instance));
                     } else {
                         engine.accept(process, frame, now);

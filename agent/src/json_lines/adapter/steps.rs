@@ -163,6 +163,7 @@ impl Steps {
             content_type,
             preview: None,
             failure: None,
+            unkeyed: false,
         };
         out.frame(header, to_raw_value(&std::mem::take(&mut open.inner)).ok().as_deref());
         Ok(true)

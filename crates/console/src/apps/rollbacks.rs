@@ -39,6 +39,10 @@ pub fn lines(it: &v1::AppRollback) -> Vec<String> {
             }
             "kept" => "keeps its outcome for the same call",
             "repeated" => "runs again",
+            "unsettled" => "has no outcome yet: it is compensated if it succeeds, and listed if that stays unknown",
+            "withdrawn" => {
+                return format!("a delivered callback of {} is withdrawn, and its value is lost", shown(&step.role));
+            }
             "borrowed" => "is borrowed",
             "revocable" => "is borrowed, and the original may still undo it",
             _ => "is NOT compensated, and may run again",

@@ -14,6 +14,8 @@ const STEP_FATES = {
   kept: "keeps its outcome",
   repeated: "runs again",
   uncompensated: "is NOT compensated, and may run again",
+  unsettled: "is compensated if it succeeds",
+  withdrawn: "is withdrawn, and its delivered value is lost",
 };
 
 /**

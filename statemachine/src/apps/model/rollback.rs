@@ -85,7 +85,9 @@ impl Rollbacks {
             }
             Change::Late { role, outcome } => self.of(*role).complete(outcome),
             Change::Forget { role, key } | Change::DropChild { role, key } => {
-                self.of(*role).displaced.remove(key);
+                if let Some(leftover) = self.of(*role).displaced.remove(key) {
+                    self.note_compensated(*role, leftover);
+                }
             }
             Change::Blocked { role, key } => {
                 self.of(*role).displaced.get_mut(key).into_iter().for_each(|step| step.consent = Consent::Asked);
@@ -196,7 +198,13 @@ impl Rollbacks {
         let calls = self
             .effects
             .values()
-            .flat_map(|effects| effects.calls.values().chain(effects.passed_doubts.values()))
+            .flat_map(|effects| {
+                effects
+                    .calls
+                    .values()
+                    .chain(effects.passed_doubts.values())
+                    .chain(effects.listed_doubts().map(|(_, call)| call))
+            })
             .map(Call::bytes);
         let replies = self.replies.iter().filter_map(|held| held.reply.as_ref().ok());
         let memos = self.effects.values().flat_map(|it| &it.replays).flat_map(|it| &it.memos);

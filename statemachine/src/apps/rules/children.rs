@@ -14,7 +14,7 @@ use rekindle_protocol::network::Network;
 use super::context::ApplyContext;
 use super::lifecycle::{scheduling, starting};
 use crate::apps::model::interactions::children::ChildStage;
-use crate::apps::model::interactions::ledger::STARTED_KEY;
+use crate::apps::model::interactions::ledger::{LeftoverId, STARTED_KEY};
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{
     AppEffect, AppSession, Change, Child, ChildOutcome, ChildRequest, Decision, FiredTimer, Parent, Payload, Record,
@@ -47,6 +47,32 @@ pub(crate) fn drop_child(session: &mut AppSession, role: RoleId, key: &str) {
     session.timers.remove(role, |timer| is_its(&timer.key));
     let dropped = session.children.unfinished.extract(|it| it.role == role && it.request.keys().any(|own| is_its(own)));
     session.children.dropped.extend(dropped.iter().filter_map(|child| child.generation));
+}
+
+/// Gives a leftover child, and its outcomes so far, to another member of the pool, which waits for it under this id.
+pub(crate) fn transfer_child(
+    session: &mut AppSession,
+    (owner, old_id): &LeftoverId,
+    role: RoleId,
+    id: &str,
+    child: &str,
+) {
+    for suffix in [STARTED_KEY, ""] {
+        let old_key = format!("{old_id}{suffix}");
+        if let Some(timer) = session.timers.get(*owner, &old_key).cloned() {
+            session.timers.remove_key(*owner, &old_key);
+            session
+                .timers
+                .add_fired(role, FiredTimer { key: format!("{id}{suffix}"), time: timer.due, outcome: timer.outcome });
+        }
+    }
+    let unfinished = session.children.unfinished.with_key(child).find(|(_, it)| it.role == *owner).map(|(at, _)| at);
+    if let Some(at) = unfinished {
+        let mut child = session.children.unfinished.get_mut(at);
+        child.role = role;
+        child.request.on_start = child.request.on_start.as_ref().map(|_| format!("{id}{STARTED_KEY}"));
+        child.request.on_finish = child.request.on_finish.as_ref().map(|_| id.to_owned());
+    }
 }
 
 fn tell_parent(session: &mut AppSession, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {

@@ -9,6 +9,7 @@ use crate::apps::model::revision::unknown_role;
 use crate::apps::model::{
     Attempt, Call, Cut, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
 };
+use crate::apps::rules::recovery::cuts::repeat_signals;
 use crate::apps::rules::recovery::plan::Bound;
 use crate::apps::rules::recovery::trace::Trace;
 use crate::ids::EntryTime;
@@ -71,13 +72,23 @@ impl Saved {
         let trace = Trace::of(spec, &self.network, &journals);
         let bounds = self.bounds(spec, &trace, rewind, is_running)?;
         let mut rollback = self.line(spec, &trace, &bounds, (rewind, now))?;
+        let mut rollbacks = self.rollbacks();
+        let mut signals = self.signals.clone();
+        for cut in &rollback.cuts {
+            let journal = journals[cut.role.index()];
+            let base = trace.timelines[cut.role.index()].base.position;
+            for change in rollbacks.release_callbacks(cut, base, &journal.events) {
+                rollbacks.apply(&change);
+            }
+            repeat_signals(&mut signals, cut, &journal.events[journal.index_of(cut.to)..], rollback.origin);
+        }
         let cut_journal = |cut: &Cut| {
             let journal = journals[cut.role.index()];
             (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.iter().cloned().collect())
         };
         let links = trace.links(&rollback.cuts);
-        let withdrawn = self.rollbacks().displace(&mut rollback, "", (journals.len(), &links), cut_journal);
-        rollback.name_earlier(&withdrawn);
+        let withdrawn = rollbacks.displace(&mut rollback, "", (journals.len(), &links), cut_journal);
+        rollback.name_withdrawn(&withdrawn, &signals);
         Ok(rollback)
     }
 

@@ -191,6 +191,7 @@ impl Ctx {
                 content_type: content_type(),
                 preview: None,
                 failure: None,
+                unkeyed: false,
             },
             &result,
         );
@@ -260,6 +261,7 @@ impl Ctx {
                             content_type: None,
                             preview: None,
                             failure: None,
+                            unkeyed: false,
                         },
                         &Value::Null,
                     );

@@ -177,8 +177,8 @@ impl Instance {
                 execution: running.execution,
                 idempotent: action.is_idempotent(),
                 has_lookup: !action.is_idempotent(),
-                abandoned: false,
                 content_type: content_type(true),
+                ..LateSuccess::default()
             });
         self.complete(request, failure, action.kind == Kind::Book, effect);
         if let Some(late) = late {
@@ -221,7 +221,15 @@ impl Instance {
         let outcome = if failure.is_none() { Verdict::Ok } else { Verdict::Error };
         let content_type = Some(content_type(has_undo && failure.is_none()));
         self.emit(
-            FromWorker::Complete { request, outcome, error: None, content_type, preview: None, failure },
+            FromWorker::Complete {
+                request,
+                outcome,
+                error: None,
+                content_type,
+                preview: None,
+                failure,
+                unkeyed: false,
+            },
             &effect,
         );
     }

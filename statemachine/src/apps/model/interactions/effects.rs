@@ -41,6 +41,9 @@ pub struct Effects {
     /// The reversible steps in doubt from before the role's checkpoint, by key.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) passed_doubts: BTreeMap<String, Call>,
+    /// The reversible leftovers in doubt that were reported and withdrawn, with their keys. Their code may still succeed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) listed_doubts: Vec<(String, Call)>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) draws: Option<Box<Draws>>,
     /// Those of withdrawn waits, each with the last round that the role had reached.
@@ -236,6 +239,9 @@ pub struct Call {
     /// Absent below level 8.
     #[serde(skip_serializing_if = "is_default")]
     pub doubt: Option<Doubt>,
+    /// It has succeeded after a draw and without its idempotency key, so its provider may know it by a UUID. Unset below level 8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_unkeyed: bool,
 }
 
 /// The numbers of a session's rollbacks and of a role's messages so far.
@@ -259,6 +265,7 @@ impl Call {
             || self.rejected.is_some()
             || self.hidden.is_some()
             || self.doubt.is_some()
+            || self.is_unkeyed
     }
 
     pub(crate) fn signature_bytes(&self) -> usize {
@@ -436,6 +443,10 @@ pub enum Fate {
     Uncompensated,
     /// No rollback is involved: a replay has requested it differently, and has continued.
     Changed,
+    /// It has no outcome yet. A rewind compensates it if it succeeds, and lists it if its outcome stays unknown.
+    Unsettled,
+    /// A rewind takes back this delivered callback, and its value is lost.
+    Withdrawn,
 }
 
 impl Fate {
@@ -447,6 +458,8 @@ impl Fate {
             Fate::Repeated => "repeated",
             Fate::Uncompensated => "uncompensated",
             Fate::Changed => "changed",
+            Fate::Unsettled => "unsettled",
+            Fate::Withdrawn => "withdrawn",
         }
     }
 }

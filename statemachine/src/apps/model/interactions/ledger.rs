@@ -16,6 +16,7 @@ mod draws;
 mod renewals;
 mod replays;
 mod reports;
+mod spent;
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
@@ -106,6 +107,8 @@ pub enum Decision {
     StopRoles(Vec<RoleId>),
     /// A stopping role cannot replay the step or child with this key, so neither its cleanup nor a compensation covers that.
     Skip { role: RoleId, key: String },
+    /// Sets [`Call::is_unkeyed`] for the call with this key, or for the leftover with this id.
+    Unkeyed { role: RoleId, key: String, is_leftover: bool },
 }
 
 impl Decision {
@@ -122,6 +125,7 @@ impl Decision {
             | Decision::Sweep { role, .. }
             | Decision::Draw { role, .. }
             | Decision::Skip { role, .. }
+            | Decision::Unkeyed { role, .. }
             | Decision::Replay { role, .. }
             | Decision::Assess { role, .. }
             | Decision::Return { role, .. } => vec![*role],
@@ -135,7 +139,7 @@ impl Decision {
             Decision::Accept(leftovers) => leftovers.iter().map(|(_, id)| id.len()).sum(),
             Decision::Draw { batch, .. } => size_of_val(batch),
             Decision::StopRoles(roles) => size_of_val(&roles[..]),
-            Decision::Skip { key, .. } => key.len(),
+            Decision::Skip { key, .. } | Decision::Unkeyed { key, .. } => key.len(),
             Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
             Decision::Replay { note, .. } => note.bytes(),
             Decision::Assess { note, .. } => note.bytes(),

@@ -10,7 +10,7 @@ use crate::apps::model::{
     AppEffect, AppSession, Attempt, BACKOFF_KEY, Change, Cut, Decision, Event, FiredTimer, Origin, Recovery,
     RevisionSpec, Rollback, Signal, limits,
 };
-use crate::apps::rules::children::drop_child;
+use crate::apps::rules::children::{drop_child, transfer_child};
 use crate::apps::rules::signals::waits::withdraw_waits;
 use crate::apps::rules::timeline::note_rollback;
 use crate::cluster::features::Feature;
@@ -38,6 +38,12 @@ pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Chan
         }
         Change::DropChild { role, key } => drop_child(session, *role, key),
         Change::Ledger(Decision::Sweep { role, kept }) => withdrawals::sweep(session, *role, kept),
+        Change::Ledger(Decision::Claim { role, key, leftover, call, .. })
+            if call.is_child && call.joined.is_some() && *role != leftover.0 =>
+        {
+            transfer_child(session, leftover, *role, &call.id(key), &call.name);
+            session.notify(effects);
+        }
         Change::Ledger(_) | Change::Forget { .. } | Change::Blocked { .. } | Change::Refused => {}
     }
 }
@@ -61,7 +67,7 @@ fn cut(
             (removed, open)
         });
         if session.placement.level.has(Feature::Matching) {
-            rollback.name_earlier(&withdrawn);
+            rollback.name_withdrawn(&withdrawn, &session.signals.buffered);
         }
         withdrawals::withdraw(session, withdrawn);
     } else {

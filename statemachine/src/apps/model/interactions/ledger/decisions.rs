@@ -53,10 +53,11 @@ impl Rollbacks {
                 // The agent may not know it.
                 let started_as = claimed.as_ref().and_then(|it| it.call.started_as.clone());
                 let doubt = claimed.as_ref().filter(|it| it.success().is_none()).and_then(|it| it.call.doubt);
+                let is_unkeyed = claimed.as_ref().is_some_and(|it| it.call.is_unkeyed);
                 if let Some(claimed) = claimed.filter(|it| it.is_disturbed || *is_unverified || call.is_reported) {
                     self.report(leftover.0, &claimed);
                 }
-                self.of(*role).calls.insert(key.clone(), Call { started_as, doubt, ..(**call).clone() });
+                self.of(*role).calls.insert(key.clone(), Call { started_as, doubt, is_unkeyed, ..(**call).clone() });
                 Vec::new()
             }
             Decision::Accept(leftovers) => self.accept(leftovers),
@@ -84,6 +85,10 @@ impl Rollbacks {
             }
             Decision::Draw { role, batch, begins_fork } => {
                 self.note_draw(*role, *batch, *begins_fork);
+                Vec::new()
+            }
+            Decision::Unkeyed { role, key, is_leftover } => {
+                self.note_unkeyed(*role, key, *is_leftover);
                 Vec::new()
             }
             Decision::Sweep { .. } => Vec::new(),
@@ -262,6 +267,7 @@ impl Rollbacks {
         self.discrepancies += u64::from(is_abandoned && leftover.standing != Standing::Orphaned);
         if leftover.standing == Standing::Orphaned || is_abandoned {
             self.report(*role, &leftover);
+            self.of(*role).keep_listed_doubt(&leftover);
         }
         self.hold_draws(&leftover);
         Some(Withdrawn { role: *role, id: id.clone(), leftover })

@@ -7,11 +7,32 @@ use rekindle_protocol::image::RoleId;
 use super::causality::{Point, Points};
 use super::{Class, Kind, Link, STARTED_KEY, Standing, Withdrawn, round_of};
 use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
 use crate::apps::model::{
-    AffectedStep, Attempt, Call, Cut, Effects, Event, Fate, Origin, Reason, Rollback, Rollbacks, Status,
+    AffectedStep, Attempt, Call, Change, Cut, Effects, Event, Fate, Origin, Reason, Rollback, Rollbacks, Signal, Status,
 };
 
 impl Rollbacks {
+    /// Returns the changes that move the callbacks past the line whose tokens only calls past the line have handed out, so that they share
+    /// the fate of those calls. The role's `events` begin at the position `base`.
+    pub fn release_callbacks(&self, cut: &Cut, base: u64, events: &[Event]) -> Vec<Change> {
+        let Some(Effects { calls, .. }) = self.effects_of(cut.role) else { return Vec::new() };
+        let is_private = |callback: &Call| {
+            let mut holders = calls.values().filter(|it| it.callbacks.contains(&callback.name)).peekable();
+            let mut kept = (base..cut.to).zip(events).filter(|(at, _)| *at >= callback.position);
+            holders.peek().is_some()
+                && holders.all(|it| it.position >= cut.to)
+                && kept.all(|(_, event)| match event {
+                    Event::Signal(signal) => signal.label != callback.name,
+                    event => !matches!(event, Event::Sent { .. } | Event::Output),
+                })
+        };
+        let private =
+            calls.iter().filter(|(_, it)| it.kind() == Kind::Callback && it.position < cut.to && is_private(it));
+        let moved = private.map(|(key, it)| (key.clone(), Call { position: cut.to, ..it.clone() }));
+        moved.map(|(key, call)| Change::Call { role: cut.role, key, attempt: String::new(), call }).collect()
+    }
+
     /// Applies a cut under the ledger's rules. `roles` is the size of the session, and `links` are its messages in causal order.
     /// `cut_journal` cuts a role's journal, and returns the removed events and its open attempts.
     pub fn displace(
@@ -50,6 +71,7 @@ impl Rollbacks {
             }
         }
         let mut points = Points::new();
+        let mut forked = Vec::new();
         for cut in &rollback.cuts {
             let (removed, open) = cut_journal(cut);
             self.cut_outputs(cut, origin, &removed);
@@ -61,6 +83,8 @@ impl Rollbacks {
             {
                 step.open = step.open.take().or_else(|| step.outcomes.is_empty().then(|| format!("{key}/1")));
             }
+            let unkeyed = fresh.values().filter(|it| origin == Origin::Fork && it.call.is_unkeyed);
+            forked.extend(unkeyed.map(|it| (cut.role, it.call.clone())));
             points.insert(cut.role, effects.admit(fresh, cut, &removed, number));
             effects.reconsider(origin, inherited);
             effects.keep_deadlines(number, origin, &removed);
@@ -71,6 +95,7 @@ impl Rollbacks {
         self.trace_draws();
         rollback.steps = self.fates();
         if origin == Origin::Fork {
+            self.note_forked_calls(&forked);
             for role in (0..=u16::MAX).map(RoleId).take(roles) {
                 execution.clone_into(&mut self.of(role).execution);
                 self.of(role).disown_doubts();
@@ -101,6 +126,10 @@ impl Rollbacks {
                 _ if it.call.is_child || it.is_kept_for_draws(&held) => Fate::Kept,
                 Class::Reversible if it.is_discarded || !it.precedes(role, &foundation) => Fate::Compensated,
                 _ if !it.is_discarded && it.call.arguments.is_some() && it.success().is_some() => Fate::Kept,
+                // Only the calls of level 8 have signatures.
+                Class::Irreversible if it.is_discarded && it.may_yet_succeed() && it.call.signature.is_some() => {
+                    Fate::Unsettled
+                }
                 Class::Irreversible if it.has_effect() => Fate::Uncompensated,
                 Class::Inert if it.is_in_doubt() && (!it.call.is_idempotent || it.call.has_compensation) => {
                     Fate::Uncompensated
@@ -120,6 +149,11 @@ impl Rollbacks {
 }
 
 impl Displaced {
+    /// Whether the pivot waits for its running attempt, to compensate a success.
+    fn may_yet_succeed(&self) -> bool {
+        self.standing == Standing::Pending && self.open.is_some() && self.call.has_compensation
+    }
+
     /// Whether no request may claim it, and nothing has to be undone.
     pub(super) fn is_void(&self) -> bool {
         match self.call.kind() {
@@ -127,11 +161,7 @@ impl Displaced {
             Kind::Timer | Kind::Callback => self.is_discarded,
             Kind::Child => self.is_discarded && self.child_status.is_some_and(|status| status != Status::Completed),
             Kind::Step if self.standing == Standing::Detached => false,
-            Kind::Step => {
-                let may_yet_succeed =
-                    self.standing == Standing::Pending && self.open.is_some() && self.call.has_compensation;
-                self.is_discarded && self.class() != Class::Reversible && !may_yet_succeed
-            }
+            Kind::Step => self.is_discarded && self.class() != Class::Reversible && !self.may_yet_succeed(),
         }
     }
 }
@@ -228,11 +258,20 @@ impl Effects {
 }
 
 impl Rollback {
-    /// Adds the effects of earlier rollbacks that a rewind has withdrawn, and so may repeat.
-    pub(crate) fn name_earlier(&mut self, withdrawn: &[Withdrawn]) {
-        let is_rewind = self.origin == Origin::Rewind;
-        let earlier = withdrawn.iter().filter(|it| is_rewind && it.leftover.standing == Standing::Orphaned);
-        self.steps.extend(earlier.map(|it| it.leftover.call.as_uncompensated(it.role, &it.leftover.key)));
+    /// Adds what a rewind has withdrawn: the effects of earlier rollbacks, which it may repeat, and the callbacks that one of these
+    /// signals has delivered.
+    pub(crate) fn name_withdrawn(&mut self, withdrawn: &[Withdrawn], signals: &[Signal]) {
+        if self.origin != Origin::Rewind {
+            return;
+        }
+        for Withdrawn { role, leftover, .. } in withdrawn {
+            let step = leftover.call.as_uncompensated(*role, &leftover.key);
+            if leftover.call.is_delivered(signals) {
+                self.steps.push(AffectedStep { name: CALLBACK_LABEL.to_owned(), fate: Fate::Withdrawn, ..step });
+            } else if leftover.standing == Standing::Orphaned {
+                self.steps.push(step);
+            }
+        }
     }
 }
 

@@ -63,9 +63,26 @@ impl Effects {
         self.passed_doubts.iter().chain(&self.calls).filter(|(_, call)| call.doubted_attempt().is_some())
     }
 
+    /// The role's steps in doubt that a cut has displaced and that were given up, with their keys.
+    pub fn listed_doubts(&self) -> impl Iterator<Item = (&String, &Call)> {
+        self.listed_doubts.iter().map(|(key, call)| (key, call))
+    }
+
+    /// Remembers a reported leftover that a late success would make reversible.
+    pub(super) fn keep_listed_doubt(&mut self, leftover: &Displaced) {
+        let Displaced { call, key, .. } = leftover;
+        if leftover.is_in_doubt() && call.is_unknown() && call.has_compensation && !call.is_reported {
+            if self.listed_doubts.len() >= limits::PASSED_DOUBTS {
+                self.listed_doubts.remove(0);
+            }
+            self.listed_doubts.push((key.clone(), Call { intent: String::new(), ..call.clone() }));
+        }
+    }
+
     /// A fork leaves the effects in doubt to its original.
     pub(super) fn disown_doubts(&mut self) {
         self.passed_doubts.clear();
+        self.listed_doubts.clear();
         for call in self.calls.values_mut() {
             call.doubt = call.doubt.and(Some(Doubt::Detached));
         }
@@ -97,7 +114,17 @@ impl Rollbacks {
                     ..Displaced::default()
                 };
                 effects.displaced.insert(id.clone(), leftover);
+                self.unlist_doubt(role, id);
             }
+        }
+    }
+
+    /// Removes the report of a step that has returned to the ledger.
+    fn unlist_doubt(&mut self, role: RoleId, id: &str) {
+        let listed = self.of(role).listed_doubts.extract_if(.., |(key, call)| call.id(key) == id).next();
+        let report = listed.map(|(key, call)| call.as_uncompensated(role, &key));
+        if let Some(at) = self.reports.iter().position(|it| Some(it) == report.as_ref()) {
+            self.reports.remove(at);
         }
     }
 

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::spent::SpentCall;
+
 /// Beyond this, the middle one is dropped. A restored role repeats only its first draws and its recent ones.
 const MAX_RENEWALS: usize = 1024;
 
@@ -42,18 +44,14 @@ pub struct Batch {
     pub is_saved: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SpentCall {
-    pub(super) name: String,
-    pub(super) arguments: Option<u64>,
-    /// The last round that its role had reached.
-    pub(super) round: u64,
-}
-
 impl Draws {
     /// In a fork that has yet to draw past its line, the number of the last batch that it is known to borrow.
     pub fn borrowed(&self) -> Option<u64> {
         self.is_forked.then(|| self.batches.last().map_or(0, |batch| batch.number))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.displaced.is_empty() && self.renewals.is_empty() && self.held == 0
     }
 
     /// Whether a report adds nothing, as in a replay.
@@ -83,7 +81,7 @@ impl Draws {
 
     pub(super) fn pass_checkpoint(&mut self, position: u64, round: u64) {
         self.batches.drain(..self.batches.partition_point(|it| it.position < position).saturating_sub(1));
-        self.spent.retain(|call| call.round >= round);
+        self.spent.retain(|call| call.counts_in(round));
     }
 
     /// Renews none of the draws that the last cut has displaced.

@@ -2,10 +2,10 @@
 
 use rekindle_protocol::image::RoleId;
 
-use super::draws::{Batch, Draws, Holdings, SpentCall};
-use super::{Class, Doubt, Standing, round_of};
+use super::draws::{Batch, Draws, Holdings};
+use super::{Class, Doubt, Standing};
 use crate::apps::model::interactions::effects::Displaced;
-use crate::apps::model::{AffectedStep, Call, Cut, Fate, Origin, Rollbacks};
+use crate::apps::model::{Cut, Origin, Rollbacks};
 
 impl Draws {
     pub(super) fn cut(&mut self, cut: &Cut, origin: Origin) {
@@ -25,8 +25,18 @@ impl Rollbacks {
         self.effects.iter().filter_map(|(role, effects)| Some((*role, effects.draws.as_deref()?)))
     }
 
-    fn draws_mut(&mut self, role: RoleId) -> &mut Draws {
+    pub(super) fn draws_mut(&mut self, role: RoleId) -> &mut Draws {
         self.of(role).draws.get_or_insert_default()
+    }
+
+    /// Whether any role has drawn a UUID.
+    pub fn has_draws(&self) -> bool {
+        self.all_draws().any(|(_, draws)| !draws.is_empty())
+    }
+
+    /// Whether any role has drawn a UUID that no cut has displaced.
+    pub(super) fn has_standing_draws(&self) -> bool {
+        self.all_draws().any(|(_, draws)| !draws.batches.is_empty())
     }
 
     /// Whether a cut has displaced draws, which need a pivot even if there is no leftover.
@@ -45,8 +55,9 @@ impl Rollbacks {
 
     /// Makes a fork renew all of a role's draws past its line.
     pub(crate) fn fork_draws(&mut self, role: RoleId) {
-        let Draws { renewals, batches, .. } = std::mem::take(self.draws_mut(role));
-        *self.draws_mut(role) = Draws { renewals, batches, is_forked: true, ..Draws::default() };
+        let Draws { renewals, batches, mut spent, .. } = std::mem::take(self.draws_mut(role));
+        spent.retain(|call| call.counts_in(u64::MAX));
+        *self.draws_mut(role) = Draws { renewals, batches, spent, is_forked: true, ..Draws::default() };
     }
 
     /// Notes which of the displaced draws had reached each effect that the last cut has displaced.
@@ -94,33 +105,6 @@ impl Rollbacks {
             }
         }
     }
-
-    /// Notes the steps that are compensated although their roles draw the same UUIDs again.
-    pub(super) fn note_spent_calls(&mut self, held: &Holdings) {
-        for id in self.select(|_, it| it.standing == Standing::Undoing && it.repeats_draws(held)) {
-            let Some(Displaced { call, round, holdings, .. }) = self.leftover_mut(&id) else { continue };
-            holdings.clear();
-            let spent = SpentCall { name: call.name.clone(), arguments: call.arguments, round: *round };
-            self.draws_mut(id.0).spent.push(spent);
-        }
-    }
-
-    /// Lists a new call that equals such a step, because its provider may answer with the effect that no longer exists.
-    pub(crate) fn report_spent_call(&mut self, role: RoleId, key: &str, call: &Call) {
-        let Some(draws) = &mut self.of(role).draws else { return };
-        let is_equal =
-            |it: &SpentCall| it.name == call.name && it.arguments == call.arguments && it.round >= round_of(key);
-        if let Some(at) = draws.spent.iter().position(is_equal) {
-            let name = draws.spent.remove(at).name;
-            self.list(AffectedStep {
-                role,
-                key: key.to_owned(),
-                name,
-                fate: Fate::Compensated,
-                arguments: call.shown.clone(),
-            });
-        }
-    }
 }
 
 impl Displaced {
@@ -139,12 +123,13 @@ impl Displaced {
         !self.holdings.is_empty() && self.holdings.iter().all(|(role, number)| held.get(role) >= Some(number))
     }
 
-    /// Whether it is kept for that reason: after a compensation, an equal request would name the effect that no longer exists.
+    /// Whether it is kept for that reason, or because its key may be a UUID from before the line: after a compensation, an equal request
+    /// would name the effect that no longer exists.
     pub(super) fn is_kept_for_draws(&self, held: &Holdings) -> bool {
         self.standing == Standing::Pending
             && self.class() == Class::Reversible
             && !self.is_discarded
             && self.call.callbacks.is_empty()
-            && self.repeats_draws(held)
+            && (self.repeats_draws(held) || (self.call.is_unkeyed && self.holdings.is_empty() && !self.call.is_opaque))
     }
 }

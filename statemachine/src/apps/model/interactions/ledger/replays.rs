@@ -90,6 +90,12 @@ impl Rollbacks {
                 it.replays.is_some() || !it.passed_doubts.is_empty() || it.draws.is_some() || !it.deadlines.is_empty()
             })
             || self.reports.iter().any(|it| it.fate == Fate::Changed)
+            || self.effects.values().any(|it| !it.listed_doubts.is_empty())
+            || self
+                .history
+                .iter()
+                .flat_map(|it| &it.steps)
+                .any(|it| matches!(it.fate, Fate::Unsettled | Fate::Withdrawn))
     }
 
     pub(super) fn note_replay(&mut self, role: RoleId, note: ReplayNote) {

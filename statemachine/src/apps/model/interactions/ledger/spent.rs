@@ -1,0 +1,116 @@
+//! Lists the calls that may reuse the UUID of a compensated step, because their provider may answer with an effect that no longer exists.
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::draws::Holdings;
+use super::{Standing, round_of};
+use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::{AffectedStep, Call, Fate, Rollbacks};
+
+/// Beyond this, a role's oldest one is dropped.
+const MAX_SPENT_CALLS: usize = 4096;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SpentCall {
+    name: String,
+    digest: u64,
+    /// Its key, if it has got no new UUID. A call in that place may pass the old one with other arguments.
+    place: Option<String>,
+    /// The last round that its role had reached. Absent if its UUID may be from any earlier round, and so may outlast that one.
+    round: Option<u64>,
+    fate: Fate,
+}
+
+impl SpentCall {
+    fn of(call: &Call, fate: Fate) -> Self {
+        SpentCall { name: call.name.clone(), digest: digest(call), place: None, round: None, fate }
+    }
+
+    pub(super) fn counts_in(&self, round: u64) -> bool {
+        self.round.is_none_or(|last| last >= round)
+    }
+
+    fn is_reused_by(&self, key: &str, call: &Call) -> bool {
+        let is_in_its_place = call.is_unkeyed && self.place.as_deref() == Some(key);
+        self.name == call.name && self.counts_in(round_of(key)) && (is_in_its_place || self.digest == digest(call))
+    }
+}
+
+/// Combines the digests of a call's values.
+fn digest(call: &Call) -> u64 {
+    let signed = call.signature.iter().flat_map(|it| &it.arguments).map(|argument| argument.1);
+    signed.fold(call.arguments.unwrap_or(0), |digest, value| digest.rotate_left(7).wrapping_add(value))
+}
+
+impl Rollbacks {
+    fn spend(&mut self, role: RoleId, call: SpentCall) {
+        let spent = &mut self.draws_mut(role).spent;
+        if spent.len() >= MAX_SPENT_CALLS {
+            spent.remove(0);
+        }
+        spent.push(call);
+    }
+
+    /// Notes the steps that are compensated although their roles draw the same UUIDs again.
+    pub(super) fn note_spent_calls(&mut self, held: &Holdings) {
+        for id in self.select(|_, it| it.standing == Standing::Undoing && it.repeats_draws(held)) {
+            let Some(Displaced { call, round, holdings, .. }) = self.leftover_mut(&id) else { continue };
+            holdings.clear();
+            let spent = SpentCall { round: Some(*round), ..SpentCall::of(call, Fate::Compensated) };
+            self.spend(id.0, spent);
+        }
+    }
+
+    pub(super) fn note_unkeyed(&mut self, role: RoleId, key: &str, is_leftover: bool) {
+        let effects = self.of(role);
+        if is_leftover {
+            effects.displaced.get_mut(key).into_iter().for_each(|leftover| leftover.call.is_unkeyed = true);
+        } else if let Some(call) = effects.calls.get_mut(key) {
+            call.is_unkeyed = true;
+            let call = call.clone();
+            self.report_spent_call(role, key, &call);
+        }
+    }
+
+    /// Notes the compensation of a leftover.
+    pub(crate) fn note_compensated(&mut self, role: RoleId, Displaced { call, key, holdings, cut, .. }: Displaced) {
+        let is_renewed = !holdings.is_empty();
+        let has_older_draws = || self.has_standing_draws() || self.held_draws().values().any(|number| *number > 0);
+        // Despite a new UUID, an equal call may hold an older one. The digests of an opaque call cannot show that.
+        if !call.is_unkeyed || (is_renewed && (call.is_opaque || !has_older_draws())) {
+            return;
+        }
+        let is_late = cut == 0;
+        let place = (!is_renewed && !is_late).then(|| key.clone());
+        let spent = SpentCall { place, ..SpentCall::of(&call, Fate::Compensated) };
+        // The role may have repeated the call before the late success.
+        let mut calls = self.of(role).calls.iter().take_while(|_| is_late);
+        let repeat = calls.find(|(its, other)| **its != key && other.is_unkeyed && spent.is_reused_by(its, other));
+        match repeat.map(|(its, other)| other.as_uncompensated(role, its)) {
+            Some(step) => self.list(AffectedStep { fate: spent.fate, ..step }),
+            None => self.spend(role, spent),
+        }
+    }
+
+    /// Notes the original's unkeyed steps past the line of a fork. An equal call of the fork would share the original's effect.
+    pub(super) fn note_forked_calls(&mut self, calls: &[(RoleId, Call)]) {
+        let borrows_draws = self.has_standing_draws();
+        for (role, call) in calls.iter().filter(|(_, call)| borrows_draws && !call.is_opaque) {
+            self.spend(*role, SpentCall::of(call, Fate::Repeated));
+        }
+    }
+
+    /// Lists a new call that may reuse a spent UUID. In a pool, another member may have spent it.
+    pub(crate) fn report_spent_call(&mut self, role: RoleId, key: &str, call: &Call) {
+        let mut fate = None;
+        for draws in self.effects.values_mut().filter_map(|effects| effects.draws.as_mut()) {
+            for spent in draws.spent.extract_if(.., |it| it.is_reused_by(key, call)) {
+                fate = Some(spent.fate);
+            }
+        }
+        if let Some(fate) = fate {
+            self.list(AffectedStep { fate, ..call.as_uncompensated(role, key) });
+        }
+    }
+}
