@@ -22,7 +22,7 @@ use super::role::Setback;
 use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, losses, reordering, stability};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
-use crate::journal::{Env, Track};
+use crate::journal::Env;
 
 pub(crate) fn trace<'a>(slots: &'a [Slot], network: &'a Network, channels: &'a Channels) -> Trace<'a> {
     let timelines = slots.iter().map(|Slot { track, role, .. }| Timeline {

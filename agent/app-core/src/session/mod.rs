@@ -2,11 +2,13 @@
 //!
 //! On one agent, a role's next instance starts only after the previous one has confirmed `abort` or its process has exited.
 
+mod advance;
 mod attachment;
 mod attempts;
 mod departure;
 mod external;
 mod inheritance;
+mod instances;
 mod intake;
 mod launch;
 mod lineage;
@@ -17,24 +19,19 @@ mod reshaping;
 mod residence;
 mod review;
 mod runner;
+mod setup;
 mod trial;
-
-use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
-use rekindle_statemachine::apps::directive::{Assignment, Finding, Notices};
-use rekindle_statemachine::apps::flow::permits::Grant;
+use rekindle_statemachine::apps::directive::{Finding, Notices};
 use rekindle_statemachine::apps::journal::{Event, Record, Release, Report};
-use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::reshaping::borders;
-use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
-use rekindle_wire::frames::{FromWorker, Restart, RestartKind, ToWorker};
+use rekindle_wire::frames::Restart;
 use rekindle_wire::outcomes::LateSuccess;
 
 pub(crate) use self::attempts::{Attempts, Holdings};
@@ -43,13 +40,10 @@ pub(crate) use self::output::Output;
 pub(crate) use self::places::Demand;
 use self::residence::{Residence, Stage};
 use self::trial::Trial;
-use crate::channels::{Channels, Drain};
-use crate::interactions::{CallLog, Expected, Inbox, Permits, Relocation};
-use crate::journal::{Env, Recorder, Reporter, Stamp, Track};
-use crate::recovery::{
-    Checkpointer, Failure, Gate, Lifecycle, NEVER, Role, Slot, Stores, branches, coded_roles, compensation,
-    dependencies, discrepancies, doubts, failures, late, rollback, stability,
-};
+use crate::channels::Drain;
+use crate::interactions::{Expected, Relocation};
+use crate::journal::{Env, Stamp};
+use crate::recovery::{Lifecycle, NEVER, Slot, Stores, compensation, late, stability};
 
 /// Notices repeat a fired timer until its event is reported. Beyond this many, that report is no longer delayed.
 const MAX_REPEATED_TIMERS: usize = 64;
@@ -74,100 +68,6 @@ pub(crate) struct PendingRestart {
 }
 
 impl Session {
-    pub(crate) fn new(mut assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime, lag_ms: u64) -> Self {
-        let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
-        let network = assignment.network.unwrap_or_else(|| spec.network.clone());
-        let restart = assignment.loss.map(|cause| Restart::new(RestartKind::Agent, &cause));
-        let mut channels = Channels::restore(&journals);
-        let rollbacks = *assignment.rollbacks.unwrap_or_default();
-        let returned = |role| rollbacks.effects_of(role).and_then(|it| it.returned.clone());
-        let table = spec.recovery_table_for(&network);
-        let roles = network.role_ids().zip(&network.roles).zip(journals);
-        let slots = roles.map(|((id, machine), mut journal)| {
-            let past = (std::mem::take(&mut journal.begun).into_iter().collect(), journal.failures);
-            let interval_ms = spec.settings(&machine.name).and_then(|settings| settings.checkpoint_interval_ms);
-            let mut track = Track::new(id, machine, journal, started);
-            (track.policy, track.is_exposed) = (spec.policy(&machine.name), table.records_intents(id));
-            if let Some(returned) =
-                returned(id).filter(|it| !track.base().down && it.progress.joined == track.base().joined)
-            {
-                track.set_returned(Some(returned));
-                track.rewind();
-                channels.skip_received(&track);
-            }
-            let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(past, interval_ms, epoch.0 > 1, now));
-            match &mut role {
-                Some(role) if track.progress.down && track.describes_undo() => role.restart_at(NEVER),
-                Some(role) if track.progress.down => role.lifecycle = Lifecycle::Finished,
-                Some(role) if machine.on_demand && track.len() == 0 && track.saved().is_none() => {
-                    role.restart_at(NEVER);
-                }
-                Some(role) => {
-                    role.restart = restart.clone().or_else(|| lineage::first_restart(id, &rollbacks, &network, epoch));
-                    role.repeats_logs = assignment.follows_eviction;
-                    role.waits = assignment.waits.remove(&id).unwrap_or_default();
-                    role.steps.reruns = assignment.reruns.of_role(id);
-                    let was_in_step = role.steps.has_open_attempts() || role.steps.reruns.is_pending(track.events());
-                    // A lost agent cannot tell, but roles spend nearly all their time waiting.
-                    let was_lost = restart.is_some() && track.len() > 0;
-                    role.waited_at = (role.repeats_logs || was_in_step || was_lost).then(|| track.end());
-                }
-                None => {}
-            }
-            if let Some(role) = &mut role {
-                role.grants.earlier = assignment.grants.extract_if(.., |_, grant| grant.role == id).collect();
-                role.providers = dependencies::providers(spec.settings(&machine.name), &network);
-            }
-            // Higher than any before: each earlier instance ended with a recovery or with its assignment.
-            let incarnation = epoch.0.saturating_sub(1) + assignment.recoveries;
-            Slot { track, candidate: None, role, incarnation, deadline: None }
-        });
-        let slots: Vec<Slot> = slots.collect();
-
-        // The last checkpoint of a role whose return is stable holds its result.
-        let result = slots.get(spec.result_role_in(&network).index()).map(|slot| &slot.track);
-        let result =
-            result.filter(|track| track.policy != Policy::Replay && track.base().down && !track.describes_undo());
-        let result = returned(spec.result_role_in(&network))
-            .map(|it| it.state)
-            .or_else(|| result?.saved().cloned())
-            .unwrap_or_default();
-        let timeline = Recorder::new(assignment.level, &spec);
-        let stores = Stores {
-            reporter: Reporter::new(epoch, sequence, timeline, result),
-            channels,
-            checkpointer: Checkpointer::new(&spec, rollbacks.held_outputs().collect()),
-            calls: CallLog::new(rollbacks, assignment.children, steps),
-            inbox: Inbox::default(),
-            permits: Permits::default(),
-        };
-        let env = Env {
-            has_grants: assignment.level.has(Feature::Grants) && spec.is_attached(),
-            holds_key: assignment.holds_key,
-            generation,
-            revision: assignment.revision,
-            spec,
-            id,
-            network,
-            now,
-            lag_ms,
-            stop: None,
-            cuts_replay: false,
-            has_extensions: assignment.level.has(Feature::Extensions),
-            has_ledger: assignment.level.has(Feature::Ledger),
-            has_matching: assignment.level.has(Feature::Matching),
-            reshape: None,
-            borders: Vec::new(),
-        };
-        let seed = format!("{:032x}", u128::from_be_bytes(seed));
-        let (stable_keys, public_url) = (assignment.stable_keys, assignment.public_url);
-        let identity = Identity { seed, input, started, trace: assignment.trace, stable_keys, public_url };
-        let mut session = Session { identity, slots, env, stores, residence: Residence::default(), trial: None };
-        session.notify(assignment.notices);
-        session.slots.iter().for_each(|slot| session.stores.inbox.skip_journaled(&slot.track));
-        session
-    }
-
     pub(crate) fn notify(&mut self, notices: Notices) {
         if notices.version < self.stores.inbox.version {
             return;
@@ -326,14 +226,6 @@ impl Session {
         self.attempts(role, now)?.adopt(&gate)
     }
 
-    /// Handles the end of an instance's connection. Its attempts count as running.
-    pub(crate) fn suspend(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
-        self.take_last_frames(id, failure, now);
-        if let Some(mut attempts) = self.attempts(id, now) {
-            attempts.suspend();
-        }
-    }
-
     /// Keeps the permits of a role's attempts for as long as the session has stragglers.
     pub(crate) fn hold_permits(&mut self, role: RoleId, is_running: impl Fn(u64) -> bool, now: EntryTime) {
         if let Some(role) = &mut self.slots[role.index()].role {
@@ -445,53 +337,6 @@ impl Session {
         self.slots[role.index()].track.achievement()
     }
 
-    /// Handles a frame from a role's current instance, other than `failed` and `aborted`.
-    pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
-        self.env.now = now;
-        let Some(role) = &mut self.slots[id.index()].role else { return };
-        if let Some((header, body)) = dependencies::defer_step_failure(role, header, body, now) {
-            self.forward(id, header, body);
-        }
-    }
-
-    fn forward(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
-        if self.attempts(id, self.env.now).is_some_and(|mut attempts| attempts.accept(&header)) {
-            return;
-        }
-        let completed =
-            if let FromWorker::Complete { request, outcome, .. } = header { Some((request, outcome)) } else { None };
-        self.dispatch(id, header, body);
-        if let Some(((request, verdict), mut attempts)) = completed.zip(self.attempts(id, self.env.now)) {
-            attempts.complete(request, verdict);
-        }
-    }
-
-    fn dispatch(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
-        // Nothing may follow the last record, such as the outcome of a step that outlived its role.
-        if self.residence.is_closed() {
-            return;
-        }
-        let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
-        let Stores { reporter, calls, .. } = &mut self.stores;
-        if role.compensation.is_some() {
-            let Some(header) = role.instance.places.admit(header) else { return };
-            if let Some(failure) = compensation::accept(role, track, &self.env, reporter, calls, (header, body)) {
-                self.fail(id, failure);
-            }
-        } else if let Err(violation) = intake::accept(role, track, &self.env, reporter, calls, header, body) {
-            self.reject(id, violation);
-        }
-    }
-
-    /// Handles a running instance that has violated the protocol or diverged from its journal.
-    fn reject(&mut self, id: RoleId, violation: String) {
-        if self.slots[id.index()].role.as_ref().is_some_and(|role| role.instance.expects.is_some()) {
-            self.disinherit(id, self.env.now);
-        } else if !failures::cut_replay(&mut self.slots[id.index()], &self.env, &mut self.stores, &violation) {
-            self.fail(id, Failure::Violation(violation));
-        }
-    }
-
     /// The role's instance leaves its process at its next checkpoint.
     pub(crate) fn relocate(&mut self, id: RoleId, restart: Restart) {
         if let Some(role) = self.slots[id.index()].role.as_mut().filter(|role| role.instance.relocation.is_none()) {
@@ -569,224 +414,5 @@ impl Session {
         if !self.residence.is_closed() {
             self.stores.reporter.report_recovery(role, cause, self.stores.channels.is_closed(role), &self.env);
         }
-    }
-
-    /// Handles the loss of a role's instance. The frames that it has already sent are still processed.
-    pub(crate) fn lose_instance(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
-        self.take_last_frames(id, failure, now);
-        if let Some(mut attempts) = self.attempts(id, now) {
-            attempts.release();
-        }
-        if let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] {
-            role.lose_instance(track, &self.env, &mut self.stores.reporter);
-        }
-    }
-
-    fn take_last_frames(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
-        self.env.now = now;
-        let slot @ Slot { role: Some(_), .. } = &mut self.slots[id.index()] else { return };
-        let is_running = self.residence.is_running();
-        let drained = if is_running { runner::drain(slot, &mut self.env, &mut self.stores) } else { Ok(()) };
-        let violation = drained.err().map(Failure::Violation);
-        if let Some(failure) = violation.or(failure) {
-            self.fail(id, failure);
-        }
-    }
-
-    fn fail(&mut self, id: RoleId, failure: Failure) {
-        if !self.residence.is_running() {
-            return;
-        }
-        let failure = failures::blame_changes(&mut self.slots[id.index()], &self.env, failure);
-        // The crash of a shared process may be another session's fault, so the instance is replaced as usual.
-        if let Some(trial) = self.trial.as_mut().filter(|_| !matches!(failure, Failure::Process { charged: false, .. }))
-        {
-            return trial.note_failure(&mut self.slots[id.index()], &self.env, failure);
-        }
-        dependencies::observe(&mut self.slots);
-        if let Some(pause) = failures::handle(&mut self.slots[id.index()], &self.env, &mut self.stores, failure) {
-            self.residence.release(pause);
-        }
-    }
-
-    /// Does everything that can be done now, and returns when to call it again if nothing else happens.
-    pub(crate) fn advance(&mut self, now: EntryTime, out: &mut Vec<Output>) -> Option<EntryTime> {
-        self.env.now = now;
-        self.settle_dependencies();
-        // This comes before the roles, which may be waiting to request such a permit again.
-        let expiry = if self.residence.is_closed() { None } else { self.settle_held_permits() };
-        if self.residence.is_running() {
-            // The second pass covers the instances that the first one launches.
-            for _ in 0..=usize::from(self.residence.departure.is_some()) {
-                self.residence.departure.iter_mut().for_each(|it| it.request_checkpoints(&mut self.slots, &self.env));
-                self.run(out);
-            }
-            stability::commit_checkpoints(&mut self.slots, &self.env, &mut self.stores);
-            if !self.stores.checkpointer.needs.is_empty() {
-                self.run(out);
-                self.stores.checkpointer.needs.clear();
-            }
-            if self.residence.departure.is_none() {
-                self.slots.iter_mut().for_each(|slot| relocation::complete(slot, &self.env, &mut self.stores.reporter));
-            }
-            self.residence.decide(&mut self.slots, &self.env, &mut self.stores);
-        }
-        if self.env.has_grants && !self.residence.is_closed() {
-            attempts::grant(&mut self.slots, &self.env, &mut self.stores);
-        }
-        self.residence.abort(&mut self.slots, &self.env, &mut self.stores, out);
-        for Slot { track, role, .. } in &mut self.slots {
-            let Some(role) =
-                role.as_mut().filter(|role| matches!(role.lifecycle, Lifecycle::Running | Lifecycle::Draining(_)))
-            else {
-                continue;
-            };
-            inheritance::send_marks(role, track, &self.stores.reporter, out);
-            while let Some((header, body)) = role.instance.outbox.next_frame(&self.stores.reporter) {
-                if let ToWorker::Run { request, .. } = header {
-                    role.instance.note_start(request, now);
-                }
-                if !role.grants.is_suspended {
-                    out.push(Output::Write(track.role, header, body));
-                }
-            }
-        }
-        attempts::confirm(&mut self.slots, &self.stores, out);
-        let is_open = !self.residence.is_closed();
-        let next_start = is_open.then(|| self.settle_permits()).flatten();
-        out.extend(self.stores.reporter.take_streams().into_iter().map(Output::Stream));
-        out.extend(self.stores.reporter.next(self.env.generation, now).map(Output::Report));
-        self.deadline().into_iter().chain(next_start).chain(expiry).min()
-    }
-
-    /// Returns when to call it again.
-    fn settle_held_permits(&mut self) -> Option<EntryTime> {
-        let Stores { permits, reporter, .. } = &mut self.stores;
-        let expiry = permits.settle_held(self.residence.has_stragglers, &self.env, reporter);
-        self.residence.holds_permits = permits.has_held();
-        expiry
-    }
-
-    /// Returns when to call it again.
-    fn settle_permits(&mut self) -> Option<EntryTime> {
-        let Stores { permits, reporter, .. } = &mut self.stores;
-        let instance_of = |id: RoleId| {
-            let role = self.slots[id.index()].role.as_ref()?;
-            Some((&role.instance, matches!(role.lifecycle, Lifecycle::Draining(_) | Lifecycle::Aborting(_))))
-        };
-        let now = self.env.now;
-        let next_start = permits.settle(instance_of, now, reporter);
-        let keeps =
-            |it: &Grant| self.slots.get_mut(it.role.index()).is_some_and(|slot| slot.keeps_permit(&it.attempt, now));
-        permits.release_unused(keeps, reporter);
-        next_start
-    }
-
-    fn settle_dependencies(&mut self) {
-        // The roles of a session that is leaving are not down, and their failed steps count.
-        if self.residence.is_running() {
-            dependencies::observe(&mut self.slots);
-        }
-        for at in 0..self.slots.len() {
-            for (header, body) in
-                dependencies::settle(&mut self.slots[at], &self.env, &mut self.stores.reporter, &self.stores.channels)
-            {
-                self.forward(self.slots[at].track.role, header, body);
-            }
-        }
-    }
-
-    /// Advances the roles until none of them makes progress.
-    fn run(&mut self, out: &mut Vec<Output>) {
-        let state = |session: &Self| {
-            let positions: u64 = session.slots.iter().map(|slot| slot.track.progress.position).sum();
-            (positions, session.env.stop.is_some(), session.compensation_turn())
-        };
-        let mut before = state(self);
-        loop {
-            rollback::advance(&mut self.slots, &self.env, &mut self.stores);
-            if self.trial.is_none() {
-                doubts::advance(&mut self.slots, &self.env, &mut self.stores);
-            }
-            compensation::advance(&mut self.slots, &self.env, &mut self.stores);
-            discrepancies::await_members(&mut self.slots, &self.env, &mut self.stores.calls);
-            before.2 = self.compensation_turn();
-            reshaping::hold_instead_of_restarts(&mut self.slots, &self.env);
-            launch::launch(&mut self.slots, &self.identity, self.trial.is_some(), &self.env, &self.stores, out);
-            for at in 0..self.slots.len() {
-                let slot = &mut self.slots[at];
-                if slot.role.is_none() {
-                    external::advance(slot, &self.env, &mut self.stores);
-                    continue;
-                }
-                branches::advance(slot, &self.env, &mut self.stores);
-                if slot.role.as_ref().is_some_and(|it| {
-                    it.lifecycle == Lifecycle::Running && it.compensation.is_none() && !it.grants.is_suspended
-                }) {
-                    let id = slot.track.role;
-                    match (runner::advance(slot, &mut self.env, &mut self.stores, before.2), &mut slot.role) {
-                        (Ok(()), Some(role)) if role.lifecycle == Lifecycle::Finished => {
-                            inheritance::send_marks(role, &slot.track, &self.stores.reporter, out);
-                            out.push(Output::Ended(id));
-                        }
-                        (Ok(()), _) => relocation::restart_at_checkpoint(slot, &self.env, &mut self.stores),
-                        (Err(violation), _) => self.reject(id, violation),
-                    }
-                }
-            }
-            if let Some(reason) = self.stores.calls.pause.clone() {
-                self.residence.release(Release::Paused { reason: truncated(reason), retry: None });
-            } else if self.stores.calls.awaits_upgrade() {
-                self.residence.release(Release::Moved);
-            }
-            let has_moved = std::mem::replace(&mut before, state(self)) != before;
-            let Session { slots, env, stores, .. } = self;
-            let is_settled = !has_moved
-                && coded_roles(slots).all(|role| role.setback.is_none())
-                && !stability::store_choices(slots, env, stores)
-                && !discrepancies::resolve(slots, env, stores, |slots, stores| {
-                    residence::is_finished(slots, env, &stores.channels)
-                })
-                && !stability::release_awaited(slots, env, stores)
-                && !external::skip_outvoted(slots, env, &mut stores.reporter, &mut stores.channels)
-                && !reshaping::release_laggards(slots, env, stores)
-                && !reshaping::suspend_stuck_drain(slots, env, &mut stores.reporter, &mut stores.channels)
-                && !failures::cut_starved_replays(slots, env, stores);
-            if is_settled || !self.residence.is_running() {
-                return;
-            }
-        }
-    }
-
-    /// Compensations start when every role has finished its own cleanup, and run one at a time, newest first.
-    fn compensation_turn(&self) -> Option<u64> {
-        self.env.stop.as_ref().filter(|_| !compensation::is_pending(&self.stores.calls, &self.env))?;
-        let mut unfinished = coded_roles(&self.slots).filter(|role| role.lifecycle != Lifecycle::Finished);
-        unfinished.try_fold(0, |newest, role| Some(role.compensation_order()?.max(newest)))
-    }
-
-    fn deadline(&self) -> Option<EntryTime> {
-        // A start that is overdue waits for a rollback's compensations.
-        let is_open = matches!(compensation::gate(&self.slots, &self.stores.calls), Gate::Open);
-        let restarts = coded_roles(&self.slots).filter_map(Role::start_time).filter(|at| is_open || *at > self.env.now);
-        let commit = self.stores.checkpointer.schedule.deadline().filter(|_| !self.stores.reporter.is_behind());
-        // A held role produces no event that would trigger another check of its pending checkpoint, so that needs a deadline.
-        let held = self.slots.iter().filter(|slot| slot.is_held() || slot.has_stopped());
-        let checkpoints = held.filter_map(|slot| slot.candidate.as_ref()?.deadline(self.env.now));
-        let evacuations = coded_roles(&self.slots).filter_map(|role| role.instance.evacuation_deadline());
-        let reviews = coded_roles(&self.slots).filter_map(|role| role.instance.matcher.deadline);
-        let own = restarts
-            .chain(checkpoints)
-            .chain(commit)
-            .chain(coded_roles(&self.slots).filter_map(compensation::deadline))
-            .chain(discrepancies::deadline(&self.slots, &self.env))
-            .chain(self.residence.drain_time(&self.env))
-            .chain(self.residence.eviction_time(&self.slots, &self.env, &self.stores.calls))
-            .chain(evacuations.chain(reviews).filter(|at| *at > self.env.now))
-            .min()
-            .filter(|_| self.residence.is_running());
-        let suspects = coded_roles(&self.slots).filter_map(|role| role.outage_state.deadline());
-        let interruptions = coded_roles(&self.slots).filter_map(|role| role.instance.interruption_time());
-        own.into_iter().chain(suspects).chain(interruptions).chain(self.stores.reporter.deadline()).min()
     }
 }

@@ -1,0 +1,104 @@
+//! Routes the frames of a role's instance, and handles its failure or loss.
+
+use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::FromWorker;
+
+use super::{Session, intake, runner};
+use crate::recovery::{Failure, Slot, Stores, compensation, dependencies, failures};
+
+impl Session {
+    /// Handles a frame from a role's current instance, other than `failed` and `aborted`.
+    pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
+        self.env.now = now;
+        let Some(role) = &mut self.slots[id.index()].role else { return };
+        if let Some((header, body)) = dependencies::defer_step_failure(role, header, body, now) {
+            self.forward(id, header, body);
+        }
+    }
+
+    pub(super) fn forward(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
+        if self.attempts(id, self.env.now).is_some_and(|mut attempts| attempts.accept(&header)) {
+            return;
+        }
+        let completed =
+            if let FromWorker::Complete { request, outcome, .. } = header { Some((request, outcome)) } else { None };
+        self.dispatch(id, header, body);
+        if let Some(((request, verdict), mut attempts)) = completed.zip(self.attempts(id, self.env.now)) {
+            attempts.complete(request, verdict);
+        }
+    }
+
+    fn dispatch(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
+        // Nothing may follow the last record, such as the outcome of a step that outlived its role.
+        if self.residence.is_closed() {
+            return;
+        }
+        let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
+        let Stores { reporter, calls, .. } = &mut self.stores;
+        if role.compensation.is_some() {
+            let Some(header) = role.instance.places.admit(header) else { return };
+            if let Some(failure) = compensation::accept(role, track, &self.env, reporter, calls, (header, body)) {
+                self.fail(id, failure);
+            }
+        } else if let Err(violation) = intake::accept(role, track, &self.env, reporter, calls, header, body) {
+            self.reject(id, violation);
+        }
+    }
+
+    /// Handles a running instance that has violated the protocol or diverged from its journal.
+    pub(super) fn reject(&mut self, id: RoleId, violation: String) {
+        if self.slots[id.index()].role.as_ref().is_some_and(|role| role.instance.expects.is_some()) {
+            self.disinherit(id, self.env.now);
+        } else if !failures::cut_replay(&mut self.slots[id.index()], &self.env, &mut self.stores, &violation) {
+            self.fail(id, Failure::Violation(violation));
+        }
+    }
+
+    /// Handles the end of an instance's connection. Its attempts count as running.
+    pub(crate) fn suspend(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
+        self.take_last_frames(id, failure, now);
+        if let Some(mut attempts) = self.attempts(id, now) {
+            attempts.suspend();
+        }
+    }
+
+    /// Handles the loss of a role's instance. The frames that it has already sent are still processed.
+    pub(crate) fn lose_instance(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
+        self.take_last_frames(id, failure, now);
+        if let Some(mut attempts) = self.attempts(id, now) {
+            attempts.release();
+        }
+        if let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] {
+            role.lose_instance(track, &self.env, &mut self.stores.reporter);
+        }
+    }
+
+    fn take_last_frames(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
+        self.env.now = now;
+        let slot @ Slot { role: Some(_), .. } = &mut self.slots[id.index()] else { return };
+        let is_running = self.residence.is_running();
+        let drained = if is_running { runner::drain(slot, &mut self.env, &mut self.stores) } else { Ok(()) };
+        let violation = drained.err().map(Failure::Violation);
+        if let Some(failure) = violation.or(failure) {
+            self.fail(id, failure);
+        }
+    }
+
+    fn fail(&mut self, id: RoleId, failure: Failure) {
+        if !self.residence.is_running() {
+            return;
+        }
+        let failure = failures::blame_changes(&mut self.slots[id.index()], &self.env, failure);
+        // The crash of a shared process may be another session's fault, so the instance is replaced as usual.
+        if let Some(trial) = self.trial.as_mut().filter(|_| !matches!(failure, Failure::Process { charged: false, .. }))
+        {
+            return trial.note_failure(&mut self.slots[id.index()], &self.env, failure);
+        }
+        dependencies::observe(&mut self.slots);
+        if let Some(pause) = failures::handle(&mut self.slots[id.index()], &self.env, &mut self.stores, failure) {
+            self.residence.release(pause);
+        }
+    }
+}

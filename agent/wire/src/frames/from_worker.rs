@@ -1,0 +1,362 @@
+//! The frames that a worker sends.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rekindle_statemachine::apps::flow::Flow;
+use rekindle_statemachine::apps::flow::permits::StepLimit;
+use rekindle_statemachine::apps::journal::Verdict;
+use rekindle_statemachine::apps::rollback::signature::Signature;
+use rekindle_statemachine::apps::trace::TraceContext;
+use serde::{Deserialize, Serialize};
+
+use super::is_default;
+use crate::draws::Drawn;
+use crate::outcomes::{LateSuccess, Miss};
+
+/// The credit that a frame costs in addition to the size of its body.
+const FRAME_CREDIT: u64 = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub enum FromWorker {
+    Hello {
+        protocol: u32,
+    },
+    Send {
+        to: String,
+        label: String,
+        content_type: Option<String>,
+        /// The line of the app that sends, for the error if a replay differs.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        place: Option<String>,
+    },
+    Receive {
+        request: u64,
+        from: Option<String>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        take: Take,
+    },
+    Step {
+        request: u64,
+        key: String,
+        name: String,
+        attempt: u32,
+        begin: bool,
+        compensates: Option<u64>,
+        /// How long a stopping session waits for the attempt. Without it, there is no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        grace_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timeout_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        call: Option<Box<CallInfo>>,
+        /// Describes the arguments, for the timeline.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        preview: Option<String>,
+        /// The attempt waits for a permit of this limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        limit: Option<Box<StepLimit>>,
+    },
+    Complete {
+        request: u64,
+        outcome: Verdict,
+        error: Option<String>,
+        content_type: Option<String>,
+        /// Describes a result that is not JSON, for the timeline.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        preview: Option<String>,
+        /// From feature level 8 on, it takes precedence over an `outcome` other than `ok`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        failure: Option<Miss>,
+        /// A reversible step that is idempotent or has a lookup has succeeded without reading its idempotency key.
+        #[serde(default, skip_serializing_if = "is_default")]
+        unkeyed: bool,
+    },
+    /// The body is the result. Like `undid`, it counts even after the instance has ended.
+    Late(Box<LateSuccess>),
+    /// The compensation that `undo` has asked for has ended.
+    Undid {
+        id: u64,
+        error: Option<String>,
+    },
+    /// Replaces `complete` for an attempt with a grant that has ended without an outcome.
+    Unfinished {
+        request: u64,
+        started: bool,
+    },
+    /// An attempt with a grant calls the step's function, although an earlier run may have taken effect.
+    Repeating {
+        request: u64,
+    },
+    /// The worker no longer has the stream items of a reclaimed attempt that precede this index.
+    Skipped {
+        request: u64,
+        next: u64,
+    },
+    Sleep {
+        request: u64,
+        key: String,
+        ms: u64,
+        /// The time at which the timer fires, if the role has named one. It takes precedence over `ms`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        at: Option<u64>,
+    },
+    Call {
+        /// The ids of the requests that are answered when the child starts and when it ends.
+        started: Option<u64>,
+        request: Option<u64>,
+        key: String,
+        name: String,
+        app: String,
+        timeout_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        sizes: BTreeMap<String, u32>,
+        /// The trace context of the span that makes the call.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        trace: Option<Box<TraceContext>>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        flow: Flow,
+        #[serde(default, skip_serializing_if = "is_default")]
+        signature: Option<Box<Signature>>,
+        content_type: Option<String>,
+    },
+    Listen {
+        request: u64,
+        key: String,
+        /// The signal's name or, with `callback`, the callback's token.
+        name: String,
+        #[serde(default, skip_serializing_if = "is_default")]
+        callback: bool,
+        timeout_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        type_name: String,
+        /// The body is the subject of the question, and only an answer to this specific question is accepted.
+        #[serde(default, skip_serializing_if = "is_default")]
+        exclusive: bool,
+        /// The checkpoint before this frame brings the role back to this same question.
+        #[serde(default, skip_serializing_if = "is_default")]
+        saved: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        signature: Option<Box<Signature>>,
+        content_type: Option<String>,
+    },
+    /// Ends the `listen` with this key as its timeout would, unless it is answered already.
+    Withdraw {
+        key: String,
+    },
+    Publish {
+        content_type: Option<String>,
+    },
+    Label {
+        key: String,
+        value: String,
+    },
+    Reply {
+        signal: u64,
+        error: Option<String>,
+        /// The request has the wrong type. Every run of the role rejects it, so no rollback can change the reply.
+        #[serde(default, skip_serializing_if = "is_default")]
+        mistyped: bool,
+        content_type: Option<String>,
+    },
+    /// The number of messages that the role has dead-lettered since it started.
+    #[serde(rename = "dead_letters")]
+    DeadLetters {
+        total: u64,
+    },
+    Callback {
+        token: String,
+        /// The key from which the token derives. Without it, no rollback can withdraw the callback.
+        #[serde(default, skip_serializing_if = "is_default")]
+        key: Option<String>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        closed: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        public_url: String,
+    },
+    /// Describes the callback with this token, or the waits for this name and type.
+    Expect {
+        name: String,
+        #[serde(default)]
+        callback: bool,
+        /// The role judges each delivery of the callback with a `reply`.
+        #[serde(default)]
+        web: bool,
+        #[serde(default)]
+        type_name: String,
+        form: String,
+    },
+    /// The role returns without having read the signal with this number.
+    Unread {
+        signal: u64,
+    },
+    Drawn(Drawn),
+    /// A fact for the role's later instances. The first value of a key stays.
+    Memo {
+        key: String,
+        #[serde(default)]
+        value: String,
+        /// It outlives checkpoints.
+        #[serde(default, skip_serializing_if = "is_default")]
+        lasting: bool,
+        /// It is stored only if an operator accepts the difference with which the instance fails next.
+        #[serde(default, skip_serializing_if = "is_default")]
+        disputed: bool,
+    },
+    /// Answers `reserve`, wholly or in part.
+    Reserved {
+        count: usize,
+    },
+    /// The attempts whose code runs on although nothing waits for them. It counts even after the instance has ended.
+    Straggling {
+        requests: Vec<u64>,
+    },
+    Output {
+        content_type: Option<String>,
+    },
+    Stream {
+        step: Option<u64>,
+        content_type: Option<String>,
+    },
+    Checkpoint {
+        content_type: Option<String>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        stopped: bool,
+        /// The checkpoint stays in the agent's memory, and only shortens the replay of a role that restarts on the same agent.
+        #[serde(default, skip_serializing_if = "is_default")]
+        local: bool,
+    },
+    Log {
+        level: String,
+        text: String,
+        /// The form that [`FromWorker::Undone`] has below feature level 7. Agents forward it unchanged, for those of that release.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        undone: Option<String>,
+    },
+    /// The worker has compensated the late success of the step with this key. It counts even if the instance's other frames are ignored.
+    Undone {
+        key: String,
+    },
+    Idle {
+        seen: u64,
+    },
+    Done {
+        content_type: Option<String>,
+        #[serde(default)]
+        compensations: bool,
+        error: Option<String>,
+    },
+    Failed {
+        error: String,
+        traceback: Option<String>,
+        /// The instance had a process of its own, which has ended. `error` completes the sentence "the worker …".
+        #[serde(default, skip_serializing_if = "is_default")]
+        crashed: bool,
+        /// The instance's replay has diverged from the recorded run.
+        #[serde(default, skip_serializing_if = "is_default")]
+        diverged: bool,
+    },
+    Cancelled,
+    Aborted,
+}
+
+impl FromWorker {
+    /// Removes the `undone` frame that a `log` frame carries.
+    pub fn split_off_undone(&mut self) -> Option<FromWorker> {
+        let FromWorker::Log { undone, .. } = self else { return None };
+        undone.take().map(|key| FromWorker::Undone { key })
+    }
+
+    /// The content type of the frame's body, if it has one.
+    pub fn content_type(&self) -> Option<&str> {
+        match self {
+            FromWorker::Send { content_type, .. }
+            | FromWorker::Complete { content_type, .. }
+            | FromWorker::Call { content_type, .. }
+            | FromWorker::Listen { content_type, .. }
+            | FromWorker::Publish { content_type, .. }
+            | FromWorker::Reply { content_type, .. }
+            | FromWorker::Output { content_type, .. }
+            | FromWorker::Stream { content_type, .. }
+            | FromWorker::Checkpoint { content_type, .. }
+            | FromWorker::Done { content_type, .. } => content_type.as_deref(),
+            FromWorker::Late(late) => Some(&late.content_type),
+            _ => None,
+        }
+    }
+
+    /// Whether it may carry the id of an instance of an earlier connection. The agent ignores that id.
+    pub fn outlives_connection(&self) -> bool {
+        matches!(self, FromWorker::Late(_) | FromWorker::Undid { .. })
+    }
+
+    pub fn is_undo_notice(&self) -> bool {
+        matches!(self, FromWorker::Undone { .. })
+    }
+}
+
+/// The properties of a step that a rollback depends on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent keys of a frame")]
+pub struct CallInfo {
+    /// A digest of the step's arguments. Absent if the worker cannot see them.
+    pub digest: Option<String>,
+    pub idempotent: bool,
+    pub compensable: bool,
+    /// A digest of the function, its receiver, its captured values and its arguments.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: Option<String>,
+    /// The digests omit a value that cannot be encoded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub opaque: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub readonly: bool,
+    /// The step does nothing, and only marks a place in the journal. The agent may answer it without `run`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub marker: bool,
+    /// The journal may be from an SDK that did not record this call. The agent skips it if a replay cannot continue otherwise.
+    #[serde(skip_serializing_if = "is_default")]
+    pub optional: bool,
+    /// The call in a form that an instance can settle without the role. One that exceeds [`super::INTENT_BYTES`] is ignored.
+    #[serde(skip_serializing_if = "is_default")]
+    pub intent: String,
+    /// The role is a member of a family, and can run the step under the key of another member.
+    #[serde(skip_serializing_if = "is_default")]
+    pub portable: bool,
+    /// The callback tokens in the request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tokens: Vec<String>,
+    /// A replay may make this call under another key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unordered: bool,
+    /// The role uses sets whose order differs between processes, so a replay must repeat the recorded `digest`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hashed: bool,
+    /// A digest of the attributes that `request` omits as a client's bookkeeping. From feature level 8 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hidden: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub signature: Option<Box<Signature>>,
+}
+
+/// How many messages answer a `receive`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Take {
+    #[default]
+    One,
+    /// One from each member of a family, or a quorum of them.
+    Each,
+    /// At least one from a family, and those that have arrived with it.
+    Available,
+}
+
+pub fn credit_cost(header: &FromWorker, body: &Bytes) -> u64 {
+    let costs = matches!(
+        header,
+        FromWorker::Send { .. } | FromWorker::Output { .. } | FromWorker::Stream { .. } | FromWorker::Publish { .. }
+    );
+    if costs { body.len() as u64 + FRAME_CREDIT } else { 0 }
+}
