@@ -9,7 +9,6 @@ use anyhow::{Context, Result};
 use rekindle_console::apps::describe::Language;
 use rekindle_console::apps::python::Python;
 use rekindle_console::apps::target::Target;
-use rekindle_console::exit;
 use rekindle_console::terminal::output::Output;
 use tokio::process::Command;
 
@@ -24,7 +23,10 @@ pub(crate) fn run(args: &Worker, global: &Global, output: &Output) -> Result<Exi
         Some(Language::Python) | None => python(&args.app)?,
         Some(Language::Node) => super::typescript::command(&args.app, "serve")?,
         Some(Language::Executable) => {
-            return Err(exit::usage("`worker` cannot serve this kind of app\nhint: upload it with `rekindle deploy`"));
+            // A bare name would be looked up in `PATH`.
+            let mut command = Command::new(Path::new(".").join(&args.app));
+            command.arg("serve");
+            command
         }
     };
     command.args(args.version.iter().map(|version| format!("--version={version}")));
