@@ -230,7 +230,7 @@ compose: build venv
 	    tools/scripts/skip.sh "there is no container engine"; \
 	fi
 
-# The release: a wheel, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
+# The release: a wheel, the crates, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
 dist: setup venv $(if $(filter npm,$(or $(PACKAGES),npm)),setup-node)
 	$(CARGO) build --locked --release -p rekindle --bin rekindle
 	$(IN_VENV) tools/packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Usage: dist.sh BINARY DIRECTORY [wheel] [pure] [npm] [tarball] [deb] [image]
-# Packages a built `rekindle` binary, by default in all six ways, and writes SHA256SUMS. Compiles no Rust.
-# Needs maturin, npm and tsc in PATH. The image needs the wheel, and is tagged $IMAGE (default: rekindle:VERSION).
+# Usage: dist.sh BINARY DIRECTORY [wheel] [pure] [npm] [crates] [tarball] [deb] [image]
+# Packages a built `rekindle` binary, with the SDKs, by default in every way, and writes SHA256SUMS. Compiles no Rust.
+# Needs cargo, maturin, npm and tsc in PATH. The image needs the wheel, and is tagged $IMAGE (default: rekindle:VERSION).
 set -euo pipefail
 [ $# -ge 2 ] || { sed -n 's/^# //; 2,4p' "$0" >&2; exit 2; }
 umask 022
@@ -59,6 +59,13 @@ make_npm() {
     (cd "$work/npm" && node bin/install.js && npm pack --silent --ignore-scripts --pack-destination "$out" > /dev/null)
 }
 
+# The Rust SDK and the two crates that it needs.
+make_crates() {
+    cargo package --quiet --manifest-path "$root/Cargo.toml" --locked --no-verify --allow-dirty --target-dir "$work/crates" \
+        --package rekindle-protocol --package rekindle-macros --package rekindle-sdk
+    cp "$work"/crates/package/*.crate "$out"
+}
+
 make_tarball() {
     local name
     name=rekindle-$version-$(uname -m)-linux
@@ -106,7 +113,7 @@ make_image() {
     docker save "$image" | gzip > "$out/rekindle-$version-$(uname -m)-image.tar.gz"
 }
 
-[ $# -gt 0 ] || set -- wheel pure npm tarball deb image
+[ $# -gt 0 ] || set -- wheel pure npm crates tarball deb image
 for part; do
     "make_$part"
 done
