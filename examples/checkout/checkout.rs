@@ -7,8 +7,11 @@
 
 use std::process::ExitCode;
 
-use rekindle_sdk::{App, Context, Result, Retry};
+use rekindle_sdk::{Context, Result, Retry, typed::End};
 use serde::{Deserialize, Serialize};
+
+rekindle_sdk::protocol!(mod checkout = "../../examples/checkout/checkout.scr");
+use checkout::{Bank, Shop, bank, shop};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Order {
@@ -22,20 +25,20 @@ struct Receipt {
     payment: String,
 }
 
-async fn shop(ctx: Context, order: Order) -> Result<Option<Receipt>> {
-    ctx.send("bank", "charge", &order).await?;
-    let reply = ctx.receive("bank").await?;
-    Ok(if reply.label == "paid" { Some(reply.decode()?) } else { None })
+async fn shop(_: Context, start: shop::Start, order: Order) -> Result<End<Option<Receipt>>> {
+    Ok(match start.send_charge(Bank, &order).await?.receive().await? {
+        shop::DeclinedOrPaid::Paid(receipt, end) => end.with(Some(receipt)),
+        shop::DeclinedOrPaid::Declined(end) => end.with(None),
+    })
 }
 
-async fn bank(ctx: Context) -> Result {
-    let order: Order = ctx.receive("shop").await?.decode()?;
+async fn bank(ctx: Context, start: bank::Start) -> Result<End> {
+    let (order, reply) = start.receive().await?;
     let charge = ctx.step("charge", move || async move { charge_card(order) });
-    match charge.idempotent().retry(Retry::default()).await? {
-        Some(receipt) => ctx.send("shop", "paid", &receipt).await?,
-        None => ctx.send("shop", "declined", &()).await?,
-    }
-    Ok(())
+    Ok(match charge.idempotent().retry(Retry::default()).await? {
+        Some(receipt) => reply.send_paid(Shop, &receipt).await?,
+        None => reply.send_declined(Shop).await?,
+    })
 }
 
 /// Stands in for a payment provider, which charges once per idempotency key.
@@ -46,9 +49,5 @@ fn charge_card(order: Order) -> Result<Option<Receipt>> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    App::new("checkout", concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/checkout/checkout.scr"))
-        .role("shop", shop)
-        .role("bank", bank)
-        .run()
-        .await
+    checkout::app("checkout").play(shop).play(bank).run().await
 }

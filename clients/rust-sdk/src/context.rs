@@ -149,7 +149,7 @@ impl Context {
         self.send_at(Location::caller(), to, label, payload)
     }
 
-    async fn send_at<T: Encode + ?Sized>(
+    pub(crate) async fn send_at<T: Encode + ?Sized>(
         &self,
         location: &'static Location<'static>,
         to: &str,
@@ -232,13 +232,17 @@ impl Context {
     /// Waits. The cluster holds the timer, so it survives crashes.
     #[track_caller]
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = Result<(), Error>> + Send + '_ {
-        self.timer(duration, None)
+        self.timer(Location::caller(), duration, None)
     }
 
-    #[track_caller]
-    fn timer(&self, duration: Duration, at: Option<u64>) -> impl Future<Output = Result<(), Error>> + Send + '_ {
+    pub(crate) fn timer(
+        &self,
+        location: &'static Location<'static>,
+        duration: Duration,
+        at: Option<u64>,
+    ) -> impl Future<Output = Result<(), Error>> + Send + '_ {
         let duration_ms = if at.is_some() { 0 } else { milliseconds(duration) };
-        self.instance.note_call("a sleep", Some(duration_ms), Some(Location::caller()));
+        self.instance.note_call("a sleep", Some(duration_ms), Some(location));
         // Keys follow the order of the calls, because `select!` may poll futures in a random order.
         let key = self.instance.state_for("sleep").map(|mut state| state.requests.key("sleep".to_owned()));
         async move {
@@ -257,7 +261,11 @@ impl Context {
     pub fn sleep_until(&self, time: SystemTime) -> impl Future<Output = Result<(), Error>> + Send + '_ {
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.state().now_ms);
         let at = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
-        self.timer(time.duration_since(now).unwrap_or_default(), self.instance.start.ledger.is_some().then_some(at))
+        self.timer(
+            Location::caller(),
+            time.duration_since(now).unwrap_or_default(),
+            self.instance.start.ledger.is_some().then_some(at),
+        )
     }
 
     /// Limits a call with a durable timer, as in `ctx.timeout(day, ctx.receive("manager"))`.

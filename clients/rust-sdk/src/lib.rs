@@ -19,6 +19,7 @@ mod retry;
 mod role;
 mod schedule;
 mod step;
+pub mod typed;
 
 pub use app::{App, OnChange, OnOrphan};
 pub use child::{Child, ChildCall};
@@ -30,6 +31,7 @@ pub use instance::cancellation::Cancellation;
 pub use instance::mailbox::Message;
 pub use limit::Limit;
 pub use payload::{Decode, Encode, Payload};
+pub use rekindle_macros::protocol;
 pub use retry::Retry;
 pub use role::{RoleFn, RoleSettings};
 pub use schedule::Schedule;
