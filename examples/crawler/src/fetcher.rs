@@ -1,6 +1,6 @@
 //! Roles F1 and F2: fetch pages over HTTP, one at a time.
 
-use std::cell::OnceCell;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -30,13 +30,17 @@ const DELAY_MS: u64 = 100;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(worker: &mut Worker, parser: &str) -> anyhow::Result<()> {
-    let fetcher = Fetcher::new(Cache::new(worker.session(), worker.role()))?;
+    let fetcher = Fetcher::new()?;
+    let cache = Cache::new(worker.session(), worker.role());
+    // Not a path, so no page has this key.
+    let robots = || cache.remember("robots", || fetcher.robots());
     loop {
         let message = worker.receive_from("M")?;
         match message.label.as_str() {
             "fetch" => {
                 let job: Job = message.decode()?;
-                let page: Page = job.map(|path| fetcher.page(&path)).transpose()?;
+                let page: Page =
+                    job.map(|path| cache.remember(&path, || fetcher.page(&path, &robots()?))).transpose()?;
                 worker.send(parser, "page", &page)?;
             }
             "stop" => {
@@ -44,25 +48,24 @@ pub(crate) fn run(worker: &mut Worker, parser: &str) -> anyhow::Result<()> {
                 // The index is written, so these pages are no longer needed. If a crash at this moment rolls the session back, they are
                 // fetched again.
                 worker.receive_from("M")?.expect::<()>("done")?;
-                return fetcher.cache.clear();
+                return cache.clear();
             }
             other => bail!("a fetcher does not know the message `{other}`"),
         }
     }
 }
 
-struct Fetcher {
+pub(crate) struct Fetcher {
     site: Site,
-    cache: Cache,
     agent: Agent,
     /// The delay before each request.
     delay: Duration,
     /// The site's actual address. It is set lazily, so a fetcher that finds everything in its cache starts no server.
-    server: OnceCell<Url>,
+    server: OnceLock<Url>,
 }
 
 impl Fetcher {
-    fn new(cache: Cache) -> anyhow::Result<Self> {
+    pub(crate) fn new() -> anyhow::Result<Self> {
         let site = Site::from_env()?;
         let mut config = Agent::config_builder()
             .user_agent(format!("{USER_AGENT}/{} (an example of Rekindle)", env!("CARGO_PKG_VERSION")))
@@ -76,44 +79,39 @@ impl Fetcher {
         }
         let delay = if site.is_own() { 0 } else { DELAY_MS };
         let delay = Duration::from_millis(setting::number("DELAY_MS", delay)?);
-        Ok(Self { site, cache, agent: config.build().into(), delay, server: OnceCell::new() })
+        Ok(Self { site, agent: config.build().into(), delay, server: OnceLock::new() })
     }
 
-    /// Fetches a page, or returns the cached one if this session has fetched it before.
-    fn page(&self, path: &str) -> anyhow::Result<Fetched> {
+    /// Fetches a page, if the rules allow it.
+    pub(crate) fn page(&self, path: &str, robots: &Robots) -> anyhow::Result<Fetched> {
         let address = self.site.join(path)?;
-        self.cache.remember(path, || {
-            let mut page = Fetched {
-                path: path.to_owned(),
-                address: address.to_string(),
-                status: None,
-                problem: None,
-                location: None,
-                html: String::new(),
-            };
-            if self.robots()?.allow(path) {
-                std::thread::sleep(self.delay);
-                self.fetch(&mut page)?;
-            } else {
-                page.problem = Some("not for robots".to_owned());
-            }
-            Ok(page)
-        })
+        let mut page = Fetched {
+            path: path.to_owned(),
+            address: address.to_string(),
+            status: None,
+            problem: None,
+            location: None,
+            html: String::new(),
+        };
+        if robots.allow(path) {
+            std::thread::sleep(self.delay);
+            self.fetch(&mut page)?;
+        } else {
+            page.problem = Some("not for robots".to_owned());
+        }
+        Ok(page)
     }
 
     /// The site's rules for robots.
-    fn robots(&self) -> anyhow::Result<Robots> {
-        // Not a path, so no page has this key.
-        self.cache.remember("robots", || {
-            let address = self.server()?.join("/robots.txt")?;
-            let request = self.agent.get(address.as_str()).config().max_redirects(5).build();
-            let Ok(mut response) = request.call() else { return Ok(Robots::nothing()) };
-            let body = response.body_mut().with_config().limit(ROBOTS_LIMIT).lossy_utf8(true).read_to_string();
-            Ok(match (response.status().as_u16(), body) {
-                (200..=299, Ok(text)) => Robots::parse(&text, USER_AGENT),
-                (400..=499, _) => Robots::default(),
-                _ => Robots::nothing(),
-            })
+    pub(crate) fn robots(&self) -> anyhow::Result<Robots> {
+        let address = self.server()?.join("/robots.txt")?;
+        let request = self.agent.get(address.as_str()).config().max_redirects(5).build();
+        let Ok(mut response) = request.call() else { return Ok(Robots::nothing()) };
+        let body = response.body_mut().with_config().limit(ROBOTS_LIMIT).lossy_utf8(true).read_to_string();
+        Ok(match (response.status().as_u16(), body) {
+            (200..=299, Ok(text)) => Robots::parse(&text, USER_AGENT),
+            (400..=499, _) => Robots::default(),
+            _ => Robots::nothing(),
         })
     }
 

@@ -8,9 +8,11 @@
 
 use std::collections::BTreeSet;
 
+use rekindle_examples::setting;
 use serde::{Deserialize, Serialize};
 
 use crate::message::Links;
+use crate::site::Site;
 
 /// Longer paths are not followed, because they tend to be crawler traps.
 const MAX_PATH_BYTES: usize = 500;
@@ -31,6 +33,11 @@ impl Frontier {
     /// A frontier of the front page only, which will admit `limit` pages.
     pub(crate) fn new(front_page: String, limit: usize) -> Self {
         Self { limit, level: BTreeSet::from([front_page]), further: BTreeSet::new(), visited: BTreeSet::new() }
+    }
+
+    /// The frontier that the variables `SITE` and `MAX_PAGES` describe.
+    pub(crate) fn from_env() -> anyhow::Result<Self> {
+        Ok(Self::new(Site::from_env()?.front_page(), setting::number("MAX_PAGES", 200)?))
     }
 
     /// Whether nothing is left to visit.

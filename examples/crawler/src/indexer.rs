@@ -11,7 +11,6 @@ use crate::index::Index;
 use crate::message::{Document, Progress, Summary};
 
 pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
-    let file = setting::text("INDEX").unwrap_or_else(|| "crawler-index.json".to_owned());
     let mut index: Index = worker.checkpoint()?.unwrap_or_default();
     loop {
         worker.at_border(&index)?;
@@ -29,18 +28,23 @@ pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
                 for parser in &PARSERS[1..] {
                     worker.receive_from(parser)?.expect::<()>("stop")?;
                 }
-                index.write(Path::new(&file)).with_context(|| format!("writing the index to {file}"))?;
-                let summary = Summary {
-                    pages: index.pages(),
-                    broken: index.broken(),
-                    words: index.words(),
-                    links: index.links(),
-                    index: file,
-                };
-                worker.send("M", "summary", &summary)?;
+                worker.send("M", "summary", &write(&index)?)?;
                 return Ok(());
             }
             other => bail!("the indexer does not know the message `{other}`"),
         }
     }
+}
+
+/// Writes the index to the file that the variable `INDEX` names.
+pub(crate) fn write(index: &Index) -> anyhow::Result<Summary> {
+    let file = setting::text("INDEX").unwrap_or_else(|| "crawler-index.json".to_owned());
+    index.write(Path::new(&file)).with_context(|| format!("writing the index to {file}"))?;
+    Ok(Summary {
+        pages: index.pages(),
+        broken: index.broken(),
+        words: index.words(),
+        links: index.links(),
+        index: file,
+    })
 }

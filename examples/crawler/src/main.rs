@@ -1,9 +1,10 @@
-//! The crawler's worker: plays whichever role of `crawler.scr` it is started as.
+//! The crawler, as an [`app`] and as the worker of a deployment file, which plays whichever role it is started as.
 //!
 //! The index must be byte-identical despite crashes and however messages interleave. So a role's messages depend only on the messages that
 //! it has received: not on a clock, the order of arrival or an unordered map. Only the network could respond differently during a replay;
 //! see [`cache`].
 
+mod app;
 mod cache;
 mod fetcher;
 mod frontier;
@@ -15,6 +16,7 @@ mod parser;
 mod robots;
 mod site;
 
+use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use anyhow::bail;
@@ -26,7 +28,15 @@ static FETCHERS: LazyLock<Vec<String>> = LazyLock::new(|| family::members("F", 2
 /// One for each fetcher.
 static PARSERS: LazyLock<Vec<String>> = LazyLock::new(|| family::members("P", 2));
 
-fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<ExitCode> {
+    // Rekindle starts an app with a command, and the worker of a deployment file without one.
+    match std::env::args().nth(1).as_deref() {
+        Some("describe" | "worker" | "serve") => Ok(app::run()),
+        _ => work().map(|()| ExitCode::SUCCESS),
+    }
+}
+
+fn work() -> anyhow::Result<()> {
     let mut worker = Worker::from_stdio()?;
     if let Some(place) = family::place(&FETCHERS, worker.role()) {
         return fetcher::run(&mut worker, &PARSERS[place]);

@@ -1,18 +1,16 @@
 //! Role M: hands out pages, round by round, until there is none left.
 
 use anyhow::{Context, ensure};
-use rekindle_examples::setting;
 use rekindle_worker::{Error, Worker};
 
 use crate::frontier::Frontier;
 use crate::message::{Job, Links, Progress, Summary};
-use crate::site::Site;
 use crate::{FETCHERS, PARSERS};
 
 pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
     let mut frontier = match worker.checkpoint()? {
         Some(saved) => saved,
-        None => Frontier::new(Site::from_env()?.front_page(), setting::number("MAX_PAGES", 200)?),
+        None => Frontier::from_env()?,
     };
     while !frontier.is_empty() {
         save(worker, &frontier)?;

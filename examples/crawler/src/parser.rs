@@ -44,7 +44,7 @@ pub(crate) fn run(worker: &mut Worker, fetcher: &str) -> anyhow::Result<()> {
 }
 
 /// Extracts a page's title, links and words.
-fn parse(page: Fetched) -> anyhow::Result<Parsed> {
+pub(crate) fn parse(page: Fetched) -> anyhow::Result<Parsed> {
     let address = Url::parse(&page.address).with_context(|| format!("no address: `{}`", page.address))?;
     let html = Html::parse_document(&page.html);
     let good = page.status.is_some_and(|status| (200..300).contains(&status));

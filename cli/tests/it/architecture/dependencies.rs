@@ -179,7 +179,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rekindle-worker", &[]),
     ("rekindle-macros", &["rekindle-protocol"]),
     ("rekindle-sdk", &["rekindle-macros"]),
-    ("rekindle-examples", &["rekindle-worker"]),
+    ("rekindle-examples", &["rekindle-sdk", "rekindle-worker"]),
     (
         "rekindle-jepsen",
         &[
