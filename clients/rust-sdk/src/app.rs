@@ -1,25 +1,28 @@
-//! The declaration of an app, and the commands of its executable.
+//! The declaration of an app.
+
+mod manifest;
+mod sources;
 
 use std::collections::HashMap;
-use std::ffi::OsString;
-use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::fmt::Display;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+pub(crate) use self::manifest::Revision;
+use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result};
+use crate::host::{Program, role_key};
 use crate::instance::compensations::{Registry, Undo};
 use crate::instance::functions::Function;
 use crate::limit::Limit;
 use crate::payload::{Decode, Encode, milliseconds};
 use crate::role::{Role, RoleFn, RoleSettings};
 use crate::schedule::Schedule;
-use crate::{host, panics};
+use crate::workflow::Workflow;
 
 /// What happens if a role does not repeat an effect that a rollback could not undo.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -51,6 +54,8 @@ pub enum OnChange {
 pub struct App {
     name: String,
     protocol: Option<PathBuf>,
+    /// The paths and texts of the protocol and its imports, if the executable contains them.
+    sources: Vec<(String, String)>,
     workflows: Vec<App>,
     /// Keys of the manifest.
     settings: Map<String, Value>,
@@ -67,7 +72,7 @@ pub struct App {
 impl App {
     /// Declares an app. `name` has 1 to 64 letters, digits, `-`, `_` or `.`.
     ///
-    /// `protocol` is the Scribble file, which is read at deployment. A relative path is looked up in the directory of the
+    /// `protocol` is the Scribble file, which is read when the app is served or deployed. A relative path is looked up in the directory of the
     /// executable and then in those above it, so a file beside `Cargo.toml` is found from `target/debug`. Workers run in
     /// the protocol's directory.
     pub fn new(name: &str, protocol: impl Into<PathBuf>) -> Self {
@@ -79,6 +84,7 @@ impl App {
         App {
             name: name.to_owned(),
             protocol: None,
+            sources: Vec::new(),
             workflows: Vec::new(),
             settings: Map::new(),
             environment: Map::new(),
@@ -94,6 +100,21 @@ impl App {
     /// Declares a session with one role and no protocol, which is started as `APP.NAME`.
     pub fn workflow<Arguments>(self, name: &str, function: impl RoleFn<Arguments>) -> Self {
         self.add_workflow(App::without_protocol(name).role(name, function))
+    }
+
+    /// Like [`workflow`](Self::workflow), and the compiler checks the function against the types that callers use.
+    pub fn register<I, O, F, Fut>(mut self, workflow: Workflow<I, O>, function: F) -> Self
+    where
+        I: Decode,
+        O: Encode + 'static,
+        F: Fn(Context, I) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<O>> + Send + 'static,
+    {
+        if let Some(name) = self.local_name(workflow.name()) {
+            return self.workflow::<(I,)>(name, function);
+        }
+        self.mistake.get_or_insert(format!("the workflow `{}` must be called `{}.NAME`", workflow.name(), self.name));
+        self
     }
 
     /// Adds another app as the workflow `APP.NAME`, which shares this app's revision and workers, and inherits the settings that it
@@ -182,6 +203,13 @@ impl App {
         self
     }
 
+    /// Compiles the protocol in, so that a process can serve it without the file: `&[("shop.scr", include_str!("../shop.scr"))]`.
+    ///
+    /// The protocol comes first, and then the modules that it imports, by their paths relative to its directory.
+    pub fn protocol_sources(self, sources: &[(&str, &str)]) -> Self {
+        App { sources: sources.iter().map(|&(path, text)| (path.to_owned(), text.to_owned())).collect(), ..self }
+    }
+
     /// Selects a global protocol of the file, if it has several.
     pub fn global_protocol(self, name: &str) -> Self {
         self.set("global_protocol", name)
@@ -241,6 +269,11 @@ impl App {
     /// A worker whose runtime is blocked for this long is killed. Default: no limit.
     pub fn stall_timeout(self, timeout: Duration) -> Self {
         self.set("stall_timeout_ms", milliseconds(timeout))
+    }
+
+    /// How long a step that must not run twice stays with an attached worker that has lost contact. Default: 60 s.
+    pub fn takeover(self, time: Duration) -> Self {
+        self.set("takeover_ms", milliseconds(time))
     }
 
     /// Stores each message in the Raft log before it is delivered.
@@ -307,28 +340,34 @@ impl App {
         self
     }
 
-    /// Runs the command that the process was started with, and returns its exit status.
-    ///
-    /// `rekindle run`, `dev` and `deploy` start the executable with `describe --out PATH`, and agents start it with
-    /// `worker`. A worker hosts roles on the current Tokio runtime, and exits the process when its agent has gone.
-    pub async fn run(self) -> ExitCode {
-        let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-        let result = match (&self.mistake, &arguments[..]) {
-            (Some(mistake), _) => Err(format!("app `{}`: {mistake}", self.name).into()),
-            (_, [command]) if command == "worker" => self.serve().await,
-            (_, [command]) if command == "describe" => self.describe(None),
-            (_, [command, flag, out]) if command == "describe" && flag == "--out" => self.describe(Some(out.as_ref())),
-            _ => {
-                let program = std::env::args_os().next().unwrap_or_default();
-                Err(format!("this program is a Rekindle app\nhint: run `rekindle run {}`", program.display()).into())
-            }
-        };
-        exit_code(result)
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 
-    /// Hosts roles for the agent that has started this process, whatever its arguments are. For a program with its own command line.
-    pub async fn work(self) -> ExitCode {
-        exit_code(self.serve().await)
+    /// The `NAME` of `APP.NAME`, if `APP` is this app.
+    pub(crate) fn local_name<'a>(&self, workflow: &'a str) -> Option<&'a str> {
+        workflow.strip_prefix(&self.name)?.strip_prefix('.')
+    }
+
+    /// Fails with the first mistake in the declaration.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        self.mistake.as_ref().map_or(Ok(()), |mistake| Err(self.invalid(mistake)))
+    }
+
+    pub(crate) fn into_program(self) -> Program {
+        let workflows = self.workflows.into_iter().map(|workflow| (workflow.name, workflow.roles, workflow.on_change));
+        let mut hosted = HashMap::new();
+        for (workflow, roles, on_change) in workflows.chain([(String::new(), self.roles, None)]) {
+            let pauses_on_change = on_change.or(self.on_change) == Some(OnChange::Pause);
+            for (name, role) in roles {
+                hosted.insert(role_key(&workflow, &name), Arc::new(Role { pauses_on_change, ..role }));
+            }
+        }
+        Program { roles: hosted, registry: self.registry.into() }
+    }
+
+    fn invalid(&self, problem: impl Display) -> Error {
+        Error::new(ErrorKind::InvalidApp, format!("app `{}`: {problem}", self.name))
     }
 
     fn set(mut self, key: &str, value: impl Serialize) -> Self {
@@ -342,79 +381,4 @@ impl App {
         }
         self
     }
-
-    fn describe(self, out: Option<&Path>) -> Result {
-        let text = format!("{:#}\n", self.manifest(&std::env::current_exe()?)?);
-        let Some(out) = out else { return Ok(io::stdout().write_all(text.as_bytes())?) };
-        Ok(std::fs::write(out, text).map_err(|error| format!("cannot write {}: {error}", out.display()))?)
-    }
-
-    /// The settings, protocol and roles of an app or a workflow.
-    fn own_keys(&self, executable: &Path) -> Result<Map<String, Value>, Error> {
-        let (name, mut keys) = (&self.name, self.settings.clone());
-        let invalid = |problem: String| Error::new(ErrorKind::InvalidApp, format!("app `{name}`: {problem}"));
-        if self.role_settings.is_empty() && self.protocol.is_none() && !self.workflows.is_empty() {
-            return Ok(keys);
-        }
-        if self.roles.is_empty() {
-            return Err(invalid("it has no role\nhint: declare one with `App::role` or `App::workflow`".to_owned()));
-        }
-        keys.insert("roles".to_owned(), self.role_settings.clone().into());
-        let Some(protocol) = &self.protocol else { return Ok(keys) };
-        let mut candidates = executable.ancestors().skip(1).map(|directory| directory.join(protocol));
-        let Some(protocol) = candidates.find_map(|path| path.canonicalize().ok()) else {
-            let (protocol, hint) = (protocol.display(), r#"pass `concat!(env!("CARGO_MANIFEST_DIR"), "/NAME.scr")`"#);
-            return Err(invalid(format!("{protocol} is not beside or above {}\nhint: {hint}", executable.display())));
-        };
-        keys.insert("protocol".to_owned(), json!(protocol.to_string_lossy()));
-        Ok(keys)
-    }
-
-    fn manifest(self, executable: &Path) -> Result<Value, Error> {
-        let (name, mut settings) = (&self.name, self.own_keys(executable)?);
-        for workflow in &self.workflows {
-            settings.entry("workflows").or_insert(Value::Null)[&workflow.name] = workflow.own_keys(executable)?.into();
-        }
-        let program = Path::new(".").join(executable.file_name().unwrap_or_default());
-        settings.extend([
-            ("name".to_owned(), json!(name)),
-            ("command".to_owned(), json!([program.to_string_lossy(), "worker"])),
-            ("environment".to_owned(), self.environment.into()),
-            ("schedules".to_owned(), self.schedules.into()),
-        ]);
-        Ok(settings.into())
-    }
-
-    async fn serve(self) -> Result {
-        if std::env::var_os("REKINDLE_WORKER_FD").is_none_or(|descriptor| descriptor != "0") {
-            return Err(
-                "only an agent can start a worker\nhint: use `rekindle run FILE` or `rekindle deploy FILE`".into()
-            );
-        }
-        let socket = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-        // Child processes of steps must not inherit the socket.
-        nix::unistd::dup2_stdin(std::fs::File::open("/dev/null")?)?;
-        socket.set_nonblocking(true)?;
-        let (reader, writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
-        panics::record_locations();
-        let workflows = self.workflows.into_iter().map(|workflow| (workflow.name, workflow.roles, workflow.on_change));
-        let mut hosted = HashMap::new();
-        for (workflow, roles, on_change) in workflows.chain([(String::new(), self.roles, None)]) {
-            let pauses_on_change = on_change.or(self.on_change) == Some(OnChange::Pause);
-            for (name, role) in roles {
-                hosted.insert(host::role_key(&workflow, &name), Arc::new(Role { pauses_on_change, ..role }));
-            }
-        }
-        match host::serve(hosted, self.registry, reader, writer).await {
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(format!("malformed frame: {error}").into()),
-            // Dropping the runtime would wait for steps that block a thread.
-            _ => std::process::exit(0),
-        }
-    }
-}
-
-fn exit_code(result: Result) -> ExitCode {
-    let Err(error) = result else { return ExitCode::SUCCESS };
-    let _ = writeln!(io::stderr(), "error: {error}");
-    ExitCode::FAILURE
 }

@@ -2,50 +2,43 @@
 //!
 //! Every call follows the leader and retries until the client's timeout, so a failover is invisible. Waiting is by push.
 
-mod durations;
+pub(crate) mod durations;
 mod feeds;
 mod handle;
 mod models;
 mod rollback;
-mod routing;
-mod settings;
+pub(crate) mod routing;
+pub(crate) mod settings;
 mod signals;
-mod tls;
-
-#[allow(clippy::pedantic, clippy::large_enum_variant, unreachable_pub, dead_code, reason = "generated")]
-mod v1 {
-    tonic::include_proto!("rekindle.v1");
-}
+pub(crate) mod tls;
+pub(crate) mod v1;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::Value;
 
+pub use self::feeds::Items;
 pub use self::handle::Handle;
 pub use self::models::{LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent};
 pub use self::rollback::{AffectedStep, Cut, Rewind, Rollback};
 use self::routing::{Attempts, Router};
 pub use self::settings::ClientBuilder;
 use crate::error::Error;
-use crate::instance::progress::uuid;
 use crate::payload::{Encode, VALUE_BYTES, milliseconds};
-
-/// The items of a call. The stream ends after an error.
-pub type Items<T> = BoxStream<'static, Result<T, Error>>;
+use crate::uuid::uuid;
 
 /// A client of a cluster. Clones share the connections, which are opened on first use.
 #[derive(Clone)]
 pub struct Client {
-    router: Arc<Router>,
+    pub(crate) router: Arc<Router>,
 }
 
 /// The options of [`Client::start_with`].
 #[derive(Clone, Debug, Default)]
 #[must_use]
-pub struct StartOptions(v1::AppStartRequest);
+pub struct StartOptions(pub(crate) v1::AppStartRequest);
 
 impl StartOptions {
     /// The session's id: 1 to 256 bytes. An id never runs twice while the session is kept. Default: a random UUID.

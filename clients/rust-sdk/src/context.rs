@@ -27,6 +27,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::frames::{Restart, Take, ToAgent};
 use crate::instance::checkpoint::Unsent;
 use crate::instance::choices::{Precaution, SMALL_CHECKPOINT_BYTES};
+use crate::instance::credit::Emission;
 use crate::instance::mailbox::{Message, family_of, index_of};
 use crate::instance::matching::decodings::{self, Source};
 use crate::instance::progress::Dispatching;
@@ -177,8 +178,8 @@ impl Context {
 
     /// Runs a side effect in its own task and records its result or error. A replay returns the record instead.
     ///
-    /// `name` may be used repeatedly. `function` is called once per attempt. Only the text of an error is recorded, so
-    /// return outcomes that the role must tell apart as values, such as an enum or a nested `Result`.
+    /// `name` may be used repeatedly. `function` is called once per attempt. Only the text of an error is recorded,
+    /// unless [`Step::catch`] names its type.
     ///
     /// ```
     /// # use rekindle_sdk::{Context, Result, Retry};
@@ -331,7 +332,7 @@ impl Context {
         let own = &mut *self.instance.state_for("uuid").unwrap_or_else(|error| panic!("{error}"));
         let number = own.requests.progress.draw(Site { location: Location::caller(), is_held: false });
         let renewal = own.uuids.draw(number, start, &mut own.requests, &own.lineage);
-        progress::uuid(progress::derive(start, &format!("draw/{number}{renewal}")))
+        crate::uuid::uuid(progress::derive(start, &format!("draw/{number}{renewal}")))
     }
 
     /// Whether to take the new branch of a change to the code. It is false while the role repeats what it did before the change, and
@@ -374,6 +375,11 @@ impl Context {
         let attempt = attempt::CURRENT.try_get().ok().filter(|it| it.port.instance == self.instance.port.instance);
         if attempt.is_none() {
             self.instance.enter("stream")?.requests.progress.note_call();
+        }
+        if let Some(grant) = attempt.as_ref().and_then(|attempt| attempt.grant.clone()) {
+            // Without a connection there is no backpressure, and a loop that never yields could not be cancelled.
+            tokio::task::coop::consume_budget().await;
+            return self.spend(Emission::Item(grant), payload).await;
         }
         self.emit(ToAgent::Stream { step: attempt.map(|attempt| attempt.request) }, payload).await
     }
@@ -499,7 +505,11 @@ impl Context {
     }
 
     async fn emit(&self, kind: ToAgent, payload: Payload) -> Result<(), Error> {
-        let waiting = self.instance.state().credit.emit(&self.instance.port, kind, payload);
+        self.spend(Emission::Frame(kind.into()), payload).await
+    }
+
+    async fn spend(&self, emission: Emission, payload: Payload) -> Result<(), Error> {
+        let waiting = self.instance.state().credit.emit(emission, payload);
         match waiting {
             Some(written) => self.instance.answer(written).await,
             None => Ok(()),

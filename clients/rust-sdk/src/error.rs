@@ -2,7 +2,11 @@
 
 use std::error::Error as StdError;
 use std::fmt;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 use std::time::Duration;
+
+use nix::libc::{SIGINT, SIGTERM};
 
 /// The error of a role, a step or a compensation. `?` converts any error to it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
@@ -116,6 +120,8 @@ pub struct Error {
     code: String,
     message: String,
     retry_after: Option<Duration>,
+    /// The error of a step as JSON, for [`Step::catch`](crate::Step::catch).
+    caught: Option<Box<str>>,
 }
 
 impl Error {
@@ -149,7 +155,15 @@ impl Error {
     }
 
     pub(crate) fn coded(code: &str, message: impl fmt::Display, retry_after: Option<Duration>) -> Self {
-        Error { code: code.to_owned(), message: message.to_string(), retry_after }
+        Error { code: code.to_owned(), message: message.to_string(), retry_after, caught: None }
+    }
+
+    pub(crate) fn with_caught(self, json: Option<&str>) -> Self {
+        Error { caught: json.map(Box::from), ..self }
+    }
+
+    pub(crate) fn caught(&self) -> Option<&str> {
+        self.caught.as_deref()
     }
 
     pub(crate) fn context(self, context: impl fmt::Display) -> Self {
@@ -171,6 +185,32 @@ impl StdError for Error {
             _ => None,
         }
     }
+}
+
+/// The error for a step whose subprocess has failed. If that died of the signal which also shuts the worker down, the step counts as
+/// interrupted and not as failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommandFailed(pub ExitStatus);
+
+impl fmt::Display for CommandFailed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a command failed ({})", self.0)
+    }
+}
+
+impl StdError for CommandFailed {}
+
+/// Whether the error or one of its sources is that of a subprocess which SIGINT or SIGTERM has ended.
+pub(crate) fn died_of_signal(error: &(dyn StdError + 'static)) -> bool {
+    // A shell reports the death of its command as 128 plus the signal.
+    let signal = find::<CommandFailed>(error)
+        .and_then(|CommandFailed(status)| status.signal().or(status.code().map(|code| code - 128)));
+    matches!(signal, Some(SIGINT | SIGTERM))
+}
+
+/// The first of the error and its sources that is an `E`.
+pub(crate) fn find<'a, E: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a E> {
+    chain(error).find_map(|cause| cause.downcast_ref())
 }
 
 /// The source of an error that the runtime has to recognise. Wrappers such as `anyhow` hide the type of an error but keep its source.

@@ -1,39 +1,58 @@
-//! Routes the agent's frames to the instances of one process.
+//! Routes the agent's frames to the instances of one connection.
 
+mod attempts;
 mod driver;
 mod life;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncRead, BufReader};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tracing::Instrument;
 
-use self::driver::Ending;
+pub(crate) use self::attempts::Attachment;
+use self::attempts::Attempts;
+use self::driver::{Ending, Input};
 use self::life::Past;
-use crate::frames::{self, Frame, FromAgent, Outbox, ToAgent};
+use crate::frames::{self, Close, Frame, FromAgent, Outbox, Start, ToAgent};
+use crate::grants::places::Place;
 use crate::instance::Instance;
 use crate::instance::compensations::Registry;
 use crate::instance::mailbox::family_of;
-use crate::panics;
 use crate::payload::Payload;
 use crate::role::Role;
+use crate::{logging, panics};
 
 const REMEMBERED_FAILURES: usize = 1024;
 
-struct Host {
-    roles: HashMap<String, Arc<Role>>,
-    registry: Arc<Registry>,
+/// The code of an app.
+pub(crate) struct Program {
+    /// By [`role_key`].
+    pub(crate) roles: HashMap<String, Arc<Role>>,
+    pub(crate) registry: Arc<Registry>,
+}
+
+/// Dropping it aborts its instances.
+pub(crate) struct Host {
+    shared: Arc<Shared>,
+    tasks: JoinSet<()>,
+}
+
+struct Shared {
+    program: Arc<Program>,
     outbox: Outbox,
+    attachment: Option<Attachment>,
     routes: Mutex<Routes>,
 }
 
 #[derive(Default)]
 struct Routes {
     /// The agent only answers requests, which bounds these queues.
-    inboxes: HashMap<u64, mpsc::UnboundedSender<Frame>>,
+    inboxes: HashMap<u64, mpsc::UnboundedSender<Input>>,
     /// Of the instances whose `start` has not arrived.
     pasts: HashMap<u64, Past>,
     /// The last frames of the instances that failed last.
@@ -45,37 +64,41 @@ pub(crate) fn role_key(workflow: &str, role: &str) -> String {
     if workflow.is_empty() { role.to_owned() } else { format!("{workflow}/{role}") }
 }
 
-/// Hosts instances until the agent closes the socket.
+/// Hosts instances that end with their connection. Returns its `close` frame, if any.
 pub(crate) async fn serve(
-    roles: HashMap<String, Arc<Role>>,
-    registry: Registry,
+    program: Arc<Program>,
+    outbox: Outbox,
     reader: impl AsyncRead + Unpin,
-    writer: impl AsyncWrite + Unpin + Send + 'static,
-) -> io::Result<()> {
-    let (outbox, writer) = Outbox::new(writer);
-    outbox.to(0).write(ToAgent::Hello { protocol: 2 });
-    let host = Arc::new(Host { roles, registry: registry.into(), outbox, routes: Mutex::default() });
-    let mut tasks = JoinSet::new();
-    // A failed write means that the socket is closed, which the reader sees too.
-    tasks.spawn(async move { drop(writer.await) });
+) -> io::Result<Option<Close>> {
+    let mut host = Host::new(program, outbox, None);
     let mut reader = BufReader::with_capacity(frames::BUFFER_BYTES, reader);
     while let Some(frame) = frames::read(&mut reader).await? {
-        host.route(frame, &mut tasks);
-        while tasks.try_join_next().is_some() {}
+        match frame.kind {
+            FromAgent::Close(close) => return Ok(Some(close)),
+            _ => host.route(frame),
+        }
     }
-    Ok(())
+    Ok(None)
 }
 
 impl Host {
-    fn routes(&self) -> MutexGuard<'_, Routes> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn new(program: Arc<Program>, outbox: Outbox, attachment: Option<Attachment>) -> Self {
+        let shared = Arc::new(Shared { program, outbox, attachment, routes: Mutex::default() });
+        Host { shared, tasks: JoinSet::new() }
     }
 
-    fn route(self: &Arc<Self>, frame: Frame, tasks: &mut JoinSet<()>) {
+    pub(crate) fn route(&mut self, frame: Frame) {
+        self.route_with(frame, None);
+    }
+
+    /// The place goes to the attempt that the frame starts.
+    pub(crate) fn route_with(&mut self, frame: Frame, place: Option<Place>) {
+        while self.tasks.try_join_next().is_some() {}
         let id = if let FromAgent::Stopping { instance } = frame.kind { instance } else { frame.instance };
-        let mut routes = self.routes();
+        let shared = &self.shared;
+        let mut routes = shared.routes();
         if let Some(inbox) = routes.inboxes.get(&id) {
-            let _ = inbox.send(frame);
+            let _ = inbox.send((frame, place));
             return;
         }
         match frame.kind {
@@ -85,16 +108,26 @@ impl Host {
             FromAgent::Start(start) => {
                 let (sender, inbox) = mpsc::unbounded_channel();
                 routes.inboxes.insert(id, sender);
-                let instance = Instance::new(*start, frame.now_ms, self.outbox.to(id), Arc::clone(&self.registry));
-                tasks.spawn(Arc::clone(self).run(
-                    instance.into(),
-                    frame.payload,
-                    routes.pasts.remove(&id).unwrap_or_default(),
-                    inbox,
-                ));
+                let span = tracing::info_span!(target: "rekindle", "role", session = start.session, role = start.role);
+                let instance =
+                    Instance::new(*start, frame.now_ms, shared.outbox.to(id), Arc::clone(&shared.program.registry));
+                let past = routes.pasts.remove(&id).unwrap_or_default();
+                self.tasks.spawn(Arc::clone(shared).run(instance.into(), frame.payload, past, inbox).instrument(span));
             }
-            kind => self.answer_absent(&mut routes, id, &kind),
+            kind => shared.answer_absent(&mut routes, id, &kind),
         }
+    }
+
+    /// Suspends every role, and returns when their attempts have ended.
+    pub(crate) async fn suspend(mut self) {
+        self.shared.routes().inboxes.clear();
+        while self.tasks.join_next().await.is_some() {}
+    }
+}
+
+impl Shared {
+    fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn run(
@@ -102,27 +135,41 @@ impl Host {
         instance: Arc<Instance>,
         input: Payload,
         past: Past,
-        mut inbox: mpsc::UnboundedReceiver<Frame>,
+        mut inbox: mpsc::UnboundedReceiver<Input>,
     ) {
         let (id, seen) = (instance.port.instance, 1 + u64::from(past.checkpoint.is_some()) + past.adopted.len() as u64);
-        let life = life::live(
-            Arc::clone(&instance),
-            self.roles.get(&role_key(&instance.start.workflow, family_of(&instance.start.role))).cloned(),
-            input,
-            past,
-        );
-        let mut attempts = JoinSet::new();
+        let Start { session, workflow, role, trace, .. } = &*instance.start;
+        let code = self.program.roles.get(&role_key(workflow, family_of(role))).cloned();
+        let mut attempts = Attempts::new(self.attachment.clone());
+        let mut is_abandoned = false;
         // Only a destructor of the role can panic here, when `abort` drops it.
-        let drive = async { Ok(driver::drive(&instance, life, &mut inbox, seen, &mut attempts).await) };
+        let drive = async {
+            let life = pin!(life::live(Arc::clone(&instance), code, input, past));
+            let ending = driver::drive(&instance, life, &mut inbox, seen, &mut attempts).await;
+            if matches!(ending, Ending::Suspended) {
+                self.remove(&mut self.routes(), id, &mut inbox);
+                // The role is dropped only afterwards, because its steps may use what it owns.
+                is_abandoned = attempts.outlast(&instance).await;
+            } else {
+                attempts.dismiss();
+            }
+            Ok(ending)
+        };
         let ending = panics::catch(drive).await.unwrap_or(Ending::Aborted);
-        if matches!(ending, Ending::Abandoned) {
+        if is_abandoned || matches!(ending, Ending::Abandoned) {
             instance.state().steps.abandon();
-            attempts.detach_all();
+            attempts.tasks.detach_all();
         }
-        attempts.shutdown().await;
+        attempts.tasks.shutdown().await;
         if matches!(ending, Ending::Failed(_) | Ending::Aborted) {
             instance.wait_for_stragglers().await;
             instance.threads.report();
+        }
+        if let Ending::Failed(error) = &ending
+            && self.attachment.is_some()
+            && !trace.trial
+        {
+            logging::warn(format_args!("role `{role}` of session `{session}` failed: {error}"));
         }
         {
             // The functions of steps may hold a context, and so the instance itself.
@@ -132,9 +179,8 @@ impl Host {
         }
 
         let mut routes = self.routes();
-        routes.inboxes.remove(&id);
         match ending {
-            Ending::Done => {}
+            Ending::Done | Ending::Suspended => {}
             Ending::Aborted | Ending::Abandoned => instance.port.write(ToAgent::Aborted),
             Ending::Failed(error) => {
                 let diverged = instance.state().memos.difference.is_some();
@@ -145,8 +191,13 @@ impl Host {
                 routes.failures.insert(id, ToAgent::Failed { error, diverged });
             }
         }
-        while let Ok(frame) = inbox.try_recv() {
-            self.answer_absent(&mut routes, id, &frame.kind);
+        self.remove(&mut routes, id, &mut inbox);
+    }
+
+    fn remove(&self, routes: &mut Routes, id: u64, inbox: &mut mpsc::UnboundedReceiver<Input>) {
+        routes.inboxes.remove(&id);
+        while let Ok((frame, _)) = inbox.try_recv() {
+            self.answer_absent(routes, id, &frame.kind);
         }
     }
 

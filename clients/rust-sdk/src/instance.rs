@@ -7,7 +7,7 @@ pub(crate) mod cancellation;
 pub(crate) mod checkpoint;
 pub(crate) mod choices;
 pub(crate) mod compensations;
-mod credit;
+pub(crate) mod credit;
 pub(crate) mod functions;
 pub(crate) mod inbox;
 pub(crate) mod late;
@@ -15,6 +15,7 @@ pub(crate) mod ledger;
 pub(crate) mod lineage;
 pub(crate) mod mailbox;
 pub(crate) mod matching;
+pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod prologue;
 mod requests;
@@ -128,7 +129,7 @@ impl Instance {
             timers: BTreeMap::new(),
             children: BTreeMap::new(),
             steps: Steps::default(),
-            credit: Credit::default(),
+            credit: Credit::new(port.clone()),
             compensations: Vec::new(),
             now_ms,
             started_ms: now_ms,
@@ -329,7 +330,7 @@ impl Instance {
                 state.checkpoint_due = true;
                 state.stops_at_checkpoint |= stop;
             }
-            FromAgent::Credit { bytes } => state.credit.grant(&self.port, bytes),
+            FromAgent::Credit { bytes } => state.credit.grant(bytes),
             FromAgent::Cancel { reason } => {
                 self.port.write(ToAgent::Cancelled);
                 self.threads.advance(Stage::CleaningUp);
@@ -347,6 +348,14 @@ impl Instance {
             | FromAgent::Abort { .. }
             | FromAgent::Stopping { .. }
             | FromAgent::Undo(_)
+            | FromAgent::Attached(_)
+            | FromAgent::Renewed { .. }
+            | FromAgent::Part
+            | FromAgent::Reserve { .. }
+            | FromAgent::Unreserve { .. }
+            | FromAgent::Reclaim { .. }
+            | FromAgent::Recorded { .. }
+            | FromAgent::Close(_)
             | FromAgent::Unknown => {}
         }
         None

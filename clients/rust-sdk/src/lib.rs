@@ -4,35 +4,45 @@
 mod app;
 mod child;
 pub mod client;
+mod commands;
 mod context;
 mod error;
 mod frames;
+mod grants;
 mod host;
 mod instance;
 // Both Rust libraries reject the same values, and neither depends on the other: the file is a symbolic link.
 #[expect(dead_code, reason = "the worker library uses the rest")]
 mod json;
 mod limit;
+mod logging;
 mod panics;
 mod payload;
 mod retry;
 mod role;
 mod schedule;
+mod serving;
 mod step;
 pub mod typed;
+mod uuid;
+mod workflow;
 
 pub use app::{App, OnChange, OnOrphan};
 pub use child::{Child, ChildCall};
 pub use client::Client;
 pub use context::{Callback, CallbackRequest, Context, Family, Request, Signal, Web};
-pub use error::{BoxError, Error, ErrorKind, Result};
+pub use error::{BoxError, CommandFailed, Error, ErrorKind, Result};
 pub use frames::Restart;
 pub use instance::cancellation::Cancellation;
 pub use instance::mailbox::Message;
 pub use limit::Limit;
+pub use logging::{SkipReplays, is_replaying};
 pub use payload::{Decode, Encode, Payload};
 pub use rekindle_macros::protocol;
 pub use retry::Retry;
 pub use role::{RoleFn, RoleSettings};
 pub use schedule::Schedule;
+pub use serving::options::ServeOptions;
+pub use serving::service::Serving;
 pub use step::{Step, attempt, cancellation, idempotency_key};
+pub use workflow::{Workflow, WorkflowHandle};

@@ -44,6 +44,12 @@ impl Payload {
         T::decode(self)
     }
 
+    /// An empty text is "no value".
+    pub(crate) fn from_json(text: &str) -> Self {
+        let content_type = if text.is_empty() { "" } else { JSON };
+        Payload { content_type: content_type.to_owned(), data: text.to_owned().into() }
+    }
+
     pub(crate) fn within(self, limit_bytes: usize, what: &str) -> Result<Self, Error> {
         if self.data.len() <= limit_bytes {
             return Ok(self);

@@ -9,22 +9,23 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::error::{Error, ErrorKind, Result, shortened};
+use crate::error::{BoxError, Error, ErrorKind, Result, find, shortened};
 use crate::frames::{KEY_BYTES, RequestSignature, StepLimit};
-use crate::instance::attempt::{self, Options, Plan};
 use crate::instance::cancellation::Cancellation;
 use crate::instance::compensations::Undo;
 use crate::instance::functions::{Function, action, identity};
 use crate::instance::ledger::Signature;
 use crate::instance::matching::decodings::{self, Source};
 use crate::instance::matching::signatures;
-use crate::instance::{Instance, State};
+use crate::instance::plan::{Options, Plan};
+use crate::instance::{Instance, State, attempt};
 use crate::json;
-use crate::payload::{Decode, Encode, canonical, digest};
+use crate::payload::{Decode, Encode, Payload, canonical, digest};
 use crate::retry::Retry;
 
 /// More than the agent keeps, so that it marks the cut.
 const PREVIEW_BYTES: usize = 1_100;
+const CAUGHT_BYTES: usize = 1 << 20;
 
 /// A side effect, made by [`Context::step`](crate::Context::step). Awaiting it runs it.
 ///
@@ -221,6 +222,47 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self.plan.options.undo = Some(Undo::new(undo));
         self
     }
+
+    /// Runs the step. If its last attempt fails with an `E`, or with an error whose source is one, that value is recorded and becomes
+    /// the inner error, also on replay. [`retry`](Self::retry) applies as to any error, and nothing is compensated.
+    ///
+    /// ```
+    /// # use rekindle_sdk::{Context, Result};
+    /// # #[derive(Debug, serde::Serialize, serde::Deserialize)]
+    /// # struct Declined { reason: String }
+    /// # impl std::fmt::Display for Declined { fn fmt(&self, _: &mut std::fmt::Formatter) -> std::fmt::Result { Ok(()) } }
+    /// # impl std::error::Error for Declined {}
+    /// # async fn charge(cents: u64) -> Result<String> { Ok(String::new()) }
+    /// # async fn role(ctx: Context) -> Result {
+    /// match ctx.step_with("charge", charge, 990).catch::<Declined>().await? {
+    ///     Ok(receipt) => ctx.send("shop", "paid", &receipt).await?,
+    ///     Err(Declined { reason }) => ctx.send("shop", "declined", &reason).await?,
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Any other failure of the step, and [`ErrorKind::Payload`] if the `E` cannot be saved or exceeds 1 MiB.
+    pub async fn catch<E>(mut self) -> Result<Result<T, E>, Error>
+    where
+        E: std::error::Error + serde::Serialize + serde::de::DeserializeOwned + 'static,
+    {
+        self.plan.options.catcher = Some(|error: &BoxError| find::<E>(&**error).map(save_error));
+        let instance = Arc::clone(&self.instance);
+        let what = format!("the error of step `{}`", self.plan.name);
+        let error = match self.await {
+            Ok(result) => return Ok(Ok(result)),
+            Err(error) => error,
+        };
+        let Some(json) = error.caught() else { return Err(error) };
+        decodings::decode(&instance, Source::Step, &what, &Payload::from_json(json)).map(Err)
+    }
+}
+
+fn save_error<E: Encode + Decode>(error: &E) -> Result<String, Error> {
+    let payload = error.encode()?.within(CAUGHT_BYTES, "it")?;
+    payload.decode::<E>()?;
+    Ok(String::from_utf8_lossy(&payload.data).into_owned())
 }
 
 impl<T: Decode + 'static> IntoFuture for Step<T> {
@@ -271,7 +313,7 @@ fn code<F, Fut>() -> &'static str {
 /// # Errors
 /// [`ErrorKind::Usage`] outside the task of a step or compensation.
 pub fn idempotency_key() -> Result<String, Error> {
-    attempt::CURRENT.try_with(|attempt| attempt.idempotency_key.clone()).map_err(|_| outside_step("idempotency_key"))
+    attempt::CURRENT.try_with(|attempt| attempt.read_key()).map_err(|_| outside_step("idempotency_key"))
 }
 
 /// The number of the running step's attempt, from 1.
@@ -291,7 +333,13 @@ pub fn attempt() -> Result<u32, Error> {
 pub fn cancellation() -> Result<Cancellation, Error> {
     let attempt = attempt::CURRENT.try_with(Arc::clone).map_err(|_| outside_step("cancellation"))?;
     let follows_stop = attempt.plan.options.compensates.is_none() && attempt.plan.options.settles.is_none();
-    Ok(Cancellation::new(&attempt.threads, attempt.request, follows_stop, &attempt.is_given_up))
+    Ok(Cancellation::new(
+        &attempt.threads,
+        attempt.request,
+        follows_stop,
+        &attempt.is_given_up,
+        attempt.running.upgrade(),
+    ))
 }
 
 fn outside_step(call: &str) -> Error {

@@ -65,7 +65,7 @@ const LAYERS: &[(&str, &str, &str)] = &[
 ];
 
 /// The crates whose import cycles are limited to [`MAX_CYCLE_FILES`].
-const APP_ENGINE: [&str; 2] = ["statemachine", "agent/app-core"];
+const SMALL_CYCLES: [&str; 3] = ["statemachine", "agent/app-core", "clients/rust-sdk"];
 const MAX_CYCLE_FILES: usize = 5;
 
 /// A crate, its part of the deployment engine, and the dispatch and codec modules that may import it. "" is the crate's root.
@@ -123,7 +123,7 @@ fn product_crates_have_no_import_cycles() {
 
 #[test]
 fn import_cycles_within_a_layer_are_small() {
-    for name in APP_ENGINE {
+    for name in SMALL_CYCLES {
         for cycle in Graph::of(&sources(name)).cycles() {
             assert!(cycle.len() <= MAX_CYCLE_FILES, "{name}: {cycle:?}");
         }

@@ -19,7 +19,7 @@ const UNITS: [(&str, f64); 10] = [
 const MAX_SECONDS: f64 = 10_000.0 * 31_557_600.0;
 
 /// Parses text such as `250ms`, `1.5h` or `1h 30m`. A number without a unit is seconds.
-pub(super) fn parse(text: &str) -> Option<Duration> {
+pub(crate) fn parse(text: &str) -> Option<Duration> {
     let text = text.trim();
     let seconds = number(text).or_else(|| sum(text))?;
     (seconds <= MAX_SECONDS).then(|| Duration::from_secs_f64(seconds))

@@ -3,14 +3,19 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::models::{self, LogLine, StreamEvent};
 use super::routing::{Api, Attempts, Router};
-use super::{Items, v1};
+use super::v1;
 use crate::error::Error;
+use crate::grants::running::without_place;
 use crate::payload::Decode;
+
+/// The items of a call. The stream ends after an error.
+pub type Items<T> = BoxStream<'static, Result<T, Error>>;
 
 pub(super) fn outputs<T: Decode + Send + 'static>(router: &Arc<Router>, request: v1::AppOutputsRequest) -> Items<T> {
     let read = |request: &mut v1::AppOutputsRequest, output: v1::AppOutput| {
@@ -74,7 +79,7 @@ where
                 Some(replies) => replies,
                 None => attempts.persist(&request, open).await?,
             };
-            match replies.message().await {
+            match without_place(replies.message()).await {
                 Ok(None) => return Ok::<_, Error>(None),
                 Ok(Some(reply)) => {
                     attempts.progressed();

@@ -4,11 +4,11 @@ use std::fmt;
 use std::io::{self, Write};
 use std::sync::Arc;
 
+use super::feeds::{self, Items};
 use super::models::{LogLine, Question, SessionInfo, Status, StreamEvent};
 use super::rollback::{Rewind, Rollback};
 use super::routing::{Attempts, Router};
 use super::v1::{self, AppAction};
-use super::{Items, feeds};
 use crate::error::{Error, ErrorKind};
 use crate::payload::{Decode, Encode, VALUE_BYTES};
 

@@ -12,6 +12,7 @@ use tonic_types::StatusExt;
 use super::settings::{Settings, endpoint};
 use super::v1::applications_client::ApplicationsClient;
 use crate::error::{Error, ErrorKind, summary};
+use crate::grants::running::without_place;
 use crate::payload::VALUE_BYTES;
 
 /// A node allows 1,024 streams per connection, and each wait holds one.
@@ -21,11 +22,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A session with its input and its result.
 const MESSAGE_BYTES: usize = 2 * VALUE_BYTES + (16 << 20);
 
-pub(super) type Api = ApplicationsClient<Channel>;
+pub(crate) type Api = ApplicationsClient<Channel>;
 
 /// The connections of one client.
-pub(super) struct Router {
-    settings: Settings,
+pub(crate) struct Router {
+    pub(crate) settings: Settings,
     routes: Mutex<Routes>,
 }
 
@@ -92,7 +93,7 @@ impl Router {
 }
 
 /// The attempts of one call. It fails when the cluster has been unreachable for the client's timeout.
-pub(super) struct Attempts {
+pub(crate) struct Attempts {
     router: Arc<Router>,
     /// The call waits for a session, so an attempt has no time limit.
     waits: bool,
@@ -104,7 +105,7 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    pub(super) fn new(router: &Arc<Router>) -> Self {
+    pub(crate) fn new(router: &Arc<Router>) -> Self {
         Attempts { router: Arc::clone(router), waits: false, failing_since: None, failures: 0, current: None }
     }
 
@@ -112,7 +113,7 @@ impl Attempts {
         Attempts { waits: true, ..Self::new(router) }
     }
 
-    pub(super) async fn call<Q: Clone, R, Fut>(
+    pub(crate) async fn call<Q: Clone, R, Fut>(
         mut self,
         request: &Q,
         rpc: fn(Api, Request<Q>) -> Fut,
@@ -138,8 +139,12 @@ impl Attempts {
             self.current = Some((Instant::now(), address, channel));
             let metadata = self.router.settings.metadata.clone();
             let attempt = rpc(api, Request::from_parts(metadata, Extensions::new(), request.clone()));
-            let limit = if self.waits { Duration::MAX } else { self.remaining().min(ATTEMPT_TIMEOUT) };
-            let status = match timeout(limit, attempt).await {
+            let outcome = if self.waits {
+                Ok(without_place(Box::pin(attempt)).await)
+            } else {
+                timeout(self.remaining().min(ATTEMPT_TIMEOUT), attempt).await
+            };
+            let status = match outcome {
                 Ok(Ok(response)) => {
                     self.router.prefer_leader(&response);
                     return Ok(response.into_inner());

@@ -1,8 +1,10 @@
 //! Where the cluster is and how to authenticate.
 
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::Deserialize;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Endpoint;
 
@@ -21,6 +23,7 @@ pub struct ClientBuilder {
     timeout: Option<Duration>,
     credential: Option<Credential>,
     tls_dir: Option<PathBuf>,
+    tls_ca: Option<PathBuf>,
 }
 
 #[derive(Clone)]
@@ -30,16 +33,17 @@ enum Credential {
     SecretFile(PathBuf),
 }
 
-pub(super) struct Settings {
+pub(crate) struct Settings {
     /// Never empty.
-    pub(super) addresses: Vec<String>,
-    pub(super) timeout: Duration,
-    pub(super) metadata: MetadataMap,
-    pub(super) tls: Option<Tls>,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) timeout: Duration,
+    pub(crate) metadata: MetadataMap,
+    pub(crate) tls: Option<Tls>,
 }
 
 impl ClientBuilder {
-    /// The `host:port` of some nodes, separated by commas. Default: `REKINDLE_ENDPOINTS`, or the ports of `rekindle dev`.
+    /// The `host:port` of some nodes, separated by commas. Default: `REKINDLE_ENDPOINTS`, or this directory's running embedded
+    /// cluster, or the ports of `rekindle dev`.
     pub fn endpoints(self, endpoints: &str) -> Self {
         ClientBuilder { endpoints: Some(endpoints.to_owned()), ..self }
     }
@@ -49,7 +53,7 @@ impl ClientBuilder {
         ClientBuilder { timeout: Some(timeout), ..self }
     }
 
-    /// Authenticates with a token.
+    /// Authenticates with a token. Default: `REKINDLE_TOKEN`.
     pub fn token(self, token: &str) -> Self {
         ClientBuilder { credential: Some(Credential::Token(token.to_owned())), ..self }
     }
@@ -70,7 +74,56 @@ impl ClientBuilder {
         ClientBuilder { tls_dir: Some(directory.into()), ..self }
     }
 
-    pub(super) fn resolve(self) -> Result<Settings, Error> {
+    /// Uses TLS with this CA, which is all that a worker token needs. Default: `REKINDLE_TLS_CA`, or for `https://` endpoints the
+    /// system's CAs.
+    pub fn tls_ca(self, path: impl Into<PathBuf>) -> Self {
+        ClientBuilder { tls_ca: Some(path.into()), ..self }
+    }
+
+    pub(crate) fn embedded(self, address: EmbeddedAddress) -> Self {
+        self.endpoints(&address.endpoints.join(",")).secret_file(address.secret_file)
+    }
+
+    pub(crate) fn names_cluster(&self) -> bool {
+        self.endpoints.is_some() || variable("ENDPOINTS").is_some()
+    }
+
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.credential().is_some() || self.tls_files().iter().any(Option::is_some)
+    }
+
+    fn credential(&self) -> Option<Credential> {
+        (self.credential.clone())
+            .or_else(|| Some(Credential::TokenFile(variable("TOKEN_FILE")?.into())))
+            .or_else(|| Some(Credential::SecretFile(variable("SECRET_FILE")?.into())))
+            .or_else(|| variable("TOKEN").map(Credential::Token))
+    }
+
+    /// The CA, the certificate and the key.
+    fn tls_files(&self) -> [Option<PathBuf>; 3] {
+        let [ca, cert, key] = ["ca", "cert", "key"].map(|name| {
+            // With a worker token, a directory needs only `ca.pem`.
+            let inside = |directory: &Path| {
+                Some(directory.join(format!("{name}.pem"))).filter(|file| name == "ca" || file.exists())
+            };
+            match (&self.tls_dir, variable(&format!("TLS_{}", name.to_uppercase()))) {
+                (Some(directory), _) => inside(directory),
+                (None, Some(file)) => Some(file.into()),
+                (None, None) => inside(variable("TLS_DIR")?.as_ref()),
+            }
+        });
+        [self.tls_ca.clone().or(ca), cert, key]
+    }
+
+    pub(super) fn resolve(mut self) -> Result<Settings, Error> {
+        if !self.names_cluster()
+            && !self.has_credentials()
+            && let Some(address) = EmbeddedAddress::find()
+        {
+            self = self.embedded(address);
+        }
+        let credential = self.credential();
+        let tls_files = self.tls_files();
         let listed = self.endpoints.or_else(|| variable("ENDPOINTS")).unwrap_or_else(|| DEFAULT_ENDPOINTS.to_owned());
         let addresses = listed.split(',').filter_map(|address| address.trim().rsplit("://").next());
         let addresses: Vec<_> = addresses.filter(|address| !address.is_empty()).map(str::to_owned).collect();
@@ -82,14 +135,9 @@ impl ClientBuilder {
                 .ok_or_else(|| invalid(format!("REKINDLE_TIMEOUT is `{text}`, and not a duration such as `30s`")))?,
             (timeout, _) => timeout.unwrap_or(DEFAULT_TIMEOUT),
         };
-        let credential = (self.credential)
-            .or_else(|| Some(Credential::TokenFile(variable("TOKEN_FILE")?.into())))
-            .or_else(|| Some(Credential::SecretFile(variable("SECRET_FILE")?.into())));
         let metadata = credential.map(Credential::metadata).transpose()?.unwrap_or_default();
-        let tls = tls(self.tls_dir.as_deref())?;
-        if tls.is_none() && listed.split(',').any(needs_tls) {
-            return Err(invalid(format!("`{listed}` needs TLS; set REKINDLE_TLS_DIR, or call `tls_dir`")));
-        }
+        // One such endpoint decides for all, because nodes name the leader and the agents without a scheme.
+        let tls = tls(tls_files, listed.split(',').any(needs_tls))?;
         Ok(Settings { addresses, timeout, metadata, tls })
     }
 }
@@ -101,13 +149,19 @@ impl Credential {
             Credential::TokenFile(path) => ("authorization", "Bearer ", read(&path)?),
             Credential::SecretFile(path) => ("rekindle-secret", "", read(&path)?),
         };
-        let value = format!("{prefix}{}", text.trim()).parse::<AsciiMetadataValue>().ok();
-        let mut value = value.filter(|_| text.is_ascii() && !text.trim().is_empty()).ok_or_else(|| {
+        let malformed = || {
             invalid("the token or secret is malformed; create a token with `rekindle cluster token create`".to_owned())
-        })?;
-        value.set_sensitive(true);
+        };
+        if !text.is_ascii() || text.trim().is_empty() {
+            return Err(malformed());
+        }
         let mut metadata = MetadataMap::new();
-        metadata.insert(key, value);
+        // During a rotation the secret's file has two lines, and the cluster accepts either.
+        for line in text.trim().lines() {
+            let mut value: AsciiMetadataValue = format!("{prefix}{}", line.trim()).parse().map_err(|_| malformed())?;
+            value.set_sensitive(true);
+            metadata.append(key, value);
+        }
         Ok(metadata)
     }
 }
@@ -117,21 +171,36 @@ fn needs_tls(address: &str) -> bool {
     TLS_SCHEMES.iter().any(|known| scheme.eq_ignore_ascii_case(known))
 }
 
-fn tls(directory: Option<&Path>) -> Result<Option<Tls>, Error> {
-    let files = ["ca", "cert", "key"].map(|name| {
-        let inside = |directory: &Path| directory.join(format!("{name}.pem"));
-        (directory.map(inside))
-            .or_else(|| variable(&format!("TLS_{}", name.to_uppercase())).map(PathBuf::from))
-            .or_else(|| variable("TLS_DIR").map(|directory| inside(directory.as_ref())))
-    });
-    match files {
-        [None, None, None] => Ok(None),
-        [Some(ca), Some(cert), Some(key)] => Tls::new(&read(&ca)?, &read(&cert)?, &read(&key)?)
-            .map(Some)
-            .map_err(|error| invalid(format!("cannot use {} with its key and CA: {error}", cert.display()))),
-        _ => Err(invalid(
-            "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY".to_owned(),
-        )),
+fn tls(files: [Option<PathBuf>; 3], is_required: bool) -> Result<Option<Tls>, Error> {
+    let names: Vec<_> = files.iter().flatten().map(|file| file.display().to_string()).collect();
+    let [ca, cert, key] = files.map(|file| file.as_deref().map(read).transpose());
+    let (ca, cert, key) = (ca?, cert?, key?);
+    if names.is_empty() && !is_required {
+        return Ok(None);
+    }
+    if cert.is_some() != key.is_some() || (ca.is_none() && !is_required) {
+        let all = "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY";
+        return Err(invalid(format!("{all}; a worker token needs only REKINDLE_TLS_CA")));
+    }
+    let source = if names.is_empty() { "the system's certificates".to_owned() } else { names.join(", ") };
+    Tls::new(ca, cert.zip(key)).map(Some).map_err(|error| invalid(format!("cannot use {source} for TLS: {error}")))
+}
+
+/// Where an embedded cluster listens.
+#[derive(Deserialize)]
+pub(crate) struct EmbeddedAddress {
+    endpoints: Vec<String>,
+    secret_file: PathBuf,
+}
+
+impl EmbeddedAddress {
+    /// That of this directory's cluster, while its server holds the lock.
+    fn find() -> Option<Self> {
+        let directory = Path::new(variable("DIR").as_deref().unwrap_or(".rekindle")).join("cluster");
+        let Err(TryLockError::WouldBlock) = File::open(directory.join("running")).ok()?.try_lock_shared() else {
+            return None;
+        };
+        serde_json::from_slice(&std::fs::read(directory.join("address.json")).ok()?).ok()
     }
 }
 
@@ -140,7 +209,7 @@ pub(super) fn endpoint(address: &str) -> Result<Endpoint, Error> {
     endpoint.filter(|it| it.uri().port().is_some()).ok_or_else(|| invalid(format!("`{address}` is not host:port")))
 }
 
-fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(format!("REKINDLE_{name}")).ok().filter(|value| !value.is_empty())
 }
 
@@ -159,9 +228,10 @@ mod tests {
     #[test]
     fn https_is_never_unencrypted() {
         let resolve = |endpoints: &str| ClientBuilder::default().endpoints(endpoints).resolve();
-        assert!(resolve("http://localhost:1").is_ok());
-        assert!(
-            resolve("localhost:1, HTTPS://localhost:2").is_err_and(|error| error.to_string().contains("needs TLS"))
-        );
+        assert!(resolve("http://localhost:1").is_ok_and(|settings| settings.tls.is_none()));
+        match resolve("localhost:1, HTTPS://localhost:2") {
+            Ok(settings) => assert!(settings.tls.is_some()),
+            Err(error) => assert!(error.to_string().contains("no CA certificate"), "{error}"),
+        }
     }
 }

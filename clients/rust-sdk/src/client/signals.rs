@@ -5,8 +5,8 @@ use super::models::payload;
 use super::routing::Attempts;
 use super::{Handle, v1};
 use crate::error::Error;
-use crate::instance::progress::uuid;
 use crate::payload::{Decode, Encode, VALUE_BYTES};
+use crate::uuid::uuid;
 
 /// How long a query waits for the first value of a busy session.
 const QUERY_WAIT_MS: u64 = 5_000;

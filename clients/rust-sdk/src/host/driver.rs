@@ -8,12 +8,15 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
-use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 
+use super::attempts::Attempts;
 use crate::frames::{Frame, FromAgent, ToAgent};
+use crate::grants::places::Place;
 use crate::instance::cancellation::Stage;
+use crate::instance::matching::renames;
 use crate::instance::{self, Instance};
+use crate::logging::Replay;
 
 /// Most waits are shorter, and then cost no `idle` frame.
 const IDLE_DELAY: Duration = Duration::from_millis(100);
@@ -28,7 +31,12 @@ pub(super) enum Ending {
     Aborted,
     /// Aborted, and no instance returns to its running steps.
     Abandoned,
+    /// The connection has ended, or another one has reclaimed an attempt.
+    Suspended,
 }
+
+/// A frame, and the place that it has used up.
+pub(super) type Input = (Frame, Option<Place>);
 
 #[derive(Default)]
 struct Wakeup {
@@ -52,18 +60,21 @@ async fn become_idle(instance: &Instance, delay: Duration) {
 pub(super) async fn drive(
     instance: &Instance,
     life: impl Future<Output = Result<(), String>>,
-    inbox: &mut mpsc::UnboundedReceiver<Frame>,
+    inbox: &mut mpsc::UnboundedReceiver<Input>,
     mut seen: u64,
-    attempts: &mut JoinSet<()>,
+    attempts: &mut Attempts,
 ) -> Ending {
+    let life = renames::watch(instance.port.clone(), life);
     // Tokio's budget would make the role block at points that depend on timing.
     let mut life = pin!(unconstrained(instance::CURRENT.scope(instance.port.instance, life)));
     let wakeup = Arc::new(Wakeup::default());
     let waker = Waker::from(Arc::clone(&wakeup));
+    let mut replay = Replay::new(&instance.start);
+    let mut directive = attempts.directive.subscribe();
     loop {
         for _ in 0..MAX_POLLS {
             wakeup.woken.store(false, Ordering::SeqCst);
-            if let Poll::Ready(result) = life.as_mut().poll(&mut Context::from_waker(&waker)) {
+            if let Poll::Ready(result) = replay.scope(|| life.as_mut().poll(&mut Context::from_waker(&waker))) {
                 return result.map_or_else(Ending::Failed, |()| Ending::Done);
             }
             if !wakeup.woken.load(Ordering::SeqCst) {
@@ -75,20 +86,20 @@ pub(super) async fn drive(
         }
         instance.send_checkpoint(&mut instance.state());
         instance.close_callbacks();
-        let mut may_report_idle = attempts.is_empty() && instance.state().waits_for_agent();
+        let mut may_report_idle = attempts.tasks.is_empty() && instance.state().waits_for_agent();
         let idle_delay = if instance.reports_idle_at_once() { REPLAY_IDLE_DELAY } else { IDLE_DELAY };
-        let frame = loop {
+        let input = loop {
             tokio::select! {
                 biased;
-                frame = inbox.recv() => match frame {
-                    Some(Frame { kind: FromAgent::Abort { abandoned: true, stopping: false }, .. }) => {
-                        return Ending::Abandoned;
-                    }
-                    None | Some(Frame { kind: FromAgent::Abort { .. }, .. }) => return Ending::Aborted,
-                    Some(Frame { kind: FromAgent::Stopping { .. }, .. }) => instance.threads.advance(Stage::Stopping),
-                    frame => break frame,
+                _ = directive.changed() => return Ending::Suspended,
+                input = inbox.recv() => match input.as_ref().map(|(frame, _)| &frame.kind) {
+                    None => return Ending::Suspended,
+                    Some(FromAgent::Abort { abandoned: true, stopping: false }) => return Ending::Abandoned,
+                    Some(FromAgent::Abort { .. }) => return Ending::Aborted,
+                    Some(FromAgent::Stopping { .. }) => instance.threads.advance(Stage::Stopping),
+                    Some(_) => break input,
                 },
-                Some(_) = attempts.join_next() => break None,
+                Some(_) = attempts.tasks.join_next() => break None,
                 () = wakeup.notify.notified() => if wakeup.woken.load(Ordering::SeqCst) {
                     instance.state().requests.begin_turn(true);
                     tokio::task::coop::consume_budget().await;
@@ -100,9 +111,12 @@ pub(super) async fn drive(
                 }
             }
         };
-        seen += u64::from(frame.is_some());
-        if let Some(attempt) = frame.and_then(|frame| instance.handle(frame)) {
-            attempts.spawn(attempt.run());
+        let Some((frame, place)) = input else { continue };
+        seen += 1;
+        replay.note_frame(&frame.kind);
+        let run = if let FromAgent::Run(run) = &frame.kind { Some(run.clone()) } else { None };
+        if let Some((attempt, run)) = instance.handle(frame).zip(run) {
+            attempts.begin(attempt, run, place);
         }
     }
 }

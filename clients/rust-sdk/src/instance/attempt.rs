@@ -1,88 +1,32 @@
 //! Runs one attempt of a step, and reports its outcome.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::Shared;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tracing::Instrument;
 
 use super::cancellation::{GivesUp, Threads};
-use super::compensations::Undo;
 use super::functions::{Action, Returned};
+use super::plan::{Failure, Plan};
 use super::{late, progress};
-use crate::error::{BoxError, Error, ErrorKind, Result, is_marked, is_terminal, summary};
-use crate::frames::{Cause, Facts, LateSuccess, LedgerCall, Lookup, Outcome, Port, Start, ToAgent};
+use crate::error::{BoxError, Error, ErrorKind, Result, died_of_signal, is_marked, is_terminal, summary};
+use crate::frames::{Cause, Facts, LateSuccess, Lookup, Outcome, Port, Start, ToAgent};
+use crate::grants::grant::Grant;
+use crate::grants::running::Running;
 use crate::panics;
 use crate::payload::{Encode, Payload};
-use crate::retry::Retry;
 
-const CANCEL_GRACE: Duration = Duration::from_secs(5);
 /// The least time that a call gets to end after its timeout, if a second run depends on its result.
 const OVERRUN: Duration = Duration::from_secs(30);
-
-/// What a call of `step` asks for.
-#[derive(Clone)]
-pub(crate) struct Plan {
-    pub(crate) key: String,
-    pub(crate) name: String,
-    pub(crate) action: Action,
-    pub(crate) options: Options,
-}
-
-#[derive(Clone, Default)]
-pub(crate) struct Options {
-    pub(crate) retry: Option<Retry>,
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) cancel_grace: Option<Duration>,
-    pub(crate) idempotent: bool,
-    /// Describes the arguments, for the timeline.
-    pub(crate) preview: Option<String>,
-    /// A digest.
-    pub(crate) arguments: Option<String>,
-    pub(crate) limit: Option<crate::frames::StepLimit>,
-    pub(crate) unknown: Option<Action>,
-    pub(crate) undo: Option<Undo>,
-    /// The `order` of the step that this one undoes.
-    pub(crate) compensates: Option<u64>,
-    pub(crate) ledger: Option<Box<LedgerCall>>,
-    pub(crate) signature: Option<Box<crate::frames::RequestSignature>>,
-    /// The number of the interrupted attempt whose outcome this step establishes. Unless it is idempotent, its action is the lookup.
-    pub(crate) settles: Option<u32>,
-}
-
-impl Options {
-    /// How long a stopping session waits for a running attempt. There is no limit if a compensation is involved.
-    pub(crate) fn grace(&self) -> Option<Duration> {
-        (self.undo.is_none() && self.compensates.is_none()).then_some(self.cancel_grace.unwrap_or(CANCEL_GRACE))
-    }
-}
-
-/// The recorded error of an attempt. It includes the decision to retry, because the original error is gone on replay.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Failure {
-    code: String,
-    message: String,
-    pub(crate) retry: bool,
-}
-
-impl Failure {
-    pub(crate) fn error(&self) -> Error {
-        Error::coded(&self.code, &self.message, None)
-    }
-}
-
-impl Plan {
-    pub(crate) fn unknown_outcome(&self) -> Error {
-        let remedy = "add `.idempotent()` to run it again, or `.unknown(..)` to look up its result";
-        let text = format!("a crash interrupted step `{}`, and its effect may have happened; {remedy}", self.name);
-        Error::new(ErrorKind::OutcomeUnknown, text)
-    }
-}
+/// How much later than a subprocess the worker may react to a signal.
+const SIGNAL_DELAY: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The attempt that this task runs.
@@ -98,6 +42,7 @@ pub(crate) struct Attempt {
     /// The failed runs before restarts and resumes, which the retry policy does not count.
     pub(crate) reruns: u32,
     pub(crate) idempotency_key: String,
+    pub(crate) has_read_key: Arc<AtomicBool>,
     pub(crate) beginning: Beginning,
     /// Ends the content type of a successful outcome.
     pub(crate) undo_description: String,
@@ -109,6 +54,9 @@ pub(crate) struct Attempt {
     pub(crate) identity: Identity,
     pub(crate) threads: Arc<Threads>,
     pub(crate) is_given_up: Arc<AtomicBool>,
+    /// Only an attached worker has these.
+    pub(crate) grant: Option<Arc<Grant>>,
+    pub(crate) running: Weak<Running>,
 }
 
 /// What the idempotency keys of a step and of its late compensation derive from.
@@ -154,7 +102,14 @@ impl Drop for Owned {
 }
 
 impl Attempt {
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self, mut running: Option<Arc<Running>>) {
+        if let Some(running) = &running {
+            if !running.grant.start() {
+                return;
+            }
+            self.grant = Some(Arc::clone(&running.grant));
+            self.running = Arc::downgrade(running);
+        }
         let this = Arc::new(self);
         let _gives_up = GivesUp(Arc::clone(&this.is_given_up));
         let mut success = None;
@@ -178,13 +133,34 @@ impl Attempt {
             }
         };
         let outcome = failure.map_or(Outcome::Ok, |facts| this.released_outcome(facts));
-        this.port.write_with(ToAgent::Complete { request: this.request, outcome, error, failure }, payload);
+        let unkeyed = failure.is_none() && this.is_unkeyed();
+        let complete = ToAgent::Complete { request: this.request, outcome, error, failure, unkeyed };
+        match &this.grant {
+            Some(grant) => grant.complete(complete, payload),
+            None => this.port.write_with(complete, payload),
+        }
+        if this.abandoned.clone().now_or_never() != Some(Ok(())) {
+            running = None;
+        }
         if let Some(result) =
             success.filter(|_| this.plan.options.undo.is_some() && this.plan.options.settles.is_none())
             && this.abandoned.clone().await.is_ok()
         {
-            this.succeed_late(result, true).await;
+            keeping(running, this.succeed_late(result, true)).await;
         }
+    }
+
+    /// Whether the step is reversible, and its provider recognises it by something other than its idempotency key.
+    fn is_unkeyed(&self) -> bool {
+        let options = &self.plan.options;
+        let is_recognised = options.idempotent || options.unknown.is_some() || options.settles.is_some();
+        options.undo.is_some() && is_recognised && !self.has_read_key.load(Ordering::Relaxed)
+    }
+
+    /// Returns the idempotency key for the app's code.
+    pub(crate) fn read_key(&self) -> String {
+        self.has_read_key.store(true, Ordering::Relaxed);
+        self.idempotency_key.clone()
     }
 
     /// Returns once nothing depends on the attempt of an abandoned round.
@@ -218,6 +194,9 @@ impl Attempt {
                 Err(Miss::Error(error)) if is_marked(&*error, ErrorKind::NotExecuted) => lookup = Some(Lookup::Empty),
                 Err(miss) => return Err(self.conclude(miss, Some(Lookup::Failed)).await),
             }
+            if let Some(grant) = &self.grant {
+                grant.note_repeat();
+            }
         }
         let miss = match self.beginning {
             Beginning::TimedOut => Miss::Timeout { may_retry: true },
@@ -250,6 +229,13 @@ impl Attempt {
             Miss::Unsaved(_) => Cause::Unstorable,
             Miss::Timeout { .. } => Cause::TimedOut,
         };
+        if let (Miss::Error(error), Some(running)) = (&miss, self.running.upgrade()) {
+            if died_of_signal(&**error) {
+                running.blame_shutdown(SIGNAL_DELAY).await;
+            } else if self.plan.options.idempotent && !is_terminal(&**error) {
+                running.blame_shutdown(Duration::ZERO).await;
+            }
+        }
         let failure = self.failure(miss, lookup == Some(Lookup::Failed)).await;
         (Facts { cause, lookup, retry: failure.retry }, failure)
     }
@@ -268,7 +254,15 @@ impl Attempt {
 
     async fn call(self: &Arc<Self>, action: &Action, ignores_late_success: bool) -> Result<Payload, Miss> {
         let action = Arc::clone(action);
-        let call = panics::catch(async move { action().await });
+        let running = self.running.upgrade();
+        let call = panics::catch(async move {
+            match running {
+                Some(running) => running.fence(async { action().await }).await,
+                None => action().await,
+            }
+        });
+        let attempt = self.number.saturating_add(self.reruns);
+        let call = call.instrument(tracing::info_span!(target: "rekindle", "step", step = self.plan.name, attempt));
         let returned = match self.plan.options.timeout {
             None => call.await,
             Some(limit) => {
@@ -299,16 +293,16 @@ impl Attempt {
             return Ok(result);
         }
         // The task outlives the instance, because the effect does too.
-        let late = tokio::spawn(Arc::clone(self).undo_late_success(task));
+        let late = tokio::spawn(Arc::clone(self).undo_late_success(task, self.running.upgrade()));
         if let Some(hold) = options.undo.as_ref().and_then(|_| Arc::clone(&self.stragglers).try_read_owned().ok()) {
             tokio::spawn(async move { drop((timeout(overrun, late).await, hold)) });
         }
         Err(Miss::Timeout { may_retry: may_overlap })
     }
 
-    async fn undo_late_success(self: Arc<Self>, mut task: Owned) {
+    async fn undo_late_success(self: Arc<Self>, mut task: Owned, running: Option<Arc<Running>>) {
         let Ok(Ok(Ok(result))) = (&mut task.0).await else { return };
-        self.succeed_late(result, false).await;
+        keeping(running, self.succeed_late(result, false)).await;
     }
 
     /// Handles a success that came after the end of its round if it is `abandoned`, and otherwise after its timeout.
@@ -335,14 +329,23 @@ impl Attempt {
             idempotent: options.idempotent,
             has_lookup: options.unknown.is_some(),
             abandoned,
+            unkeyed: self.is_unkeyed(),
+            rerouted: false,
         };
         let described =
             Payload { content_type: result.content_type.clone() + &self.undo_description, ..result.clone() };
-        late::report(&self.port, success, described, |execution| self.undo(result.clone(), "", execution)).await;
+        late::report(&self.port, self.grant.as_deref(), success, described, |execution| {
+            self.undo(result.clone(), "", execution)
+        })
+        .await;
     }
 
     /// Below feature level 8, the agent only learns that the step needs a new idempotency key.
     async fn undo_alone(&self, result: Payload, abandoned: bool) {
+        // Without the lease, another worker may already rely on the effect.
+        if self.grant.as_ref().is_some_and(|grant| !grant.has_lease()) {
+            return;
+        }
         let suffix = if abandoned { "" } else { "/late" };
         if let Some(error) = self.undo(result, suffix, self.identity.execution.clone()).await {
             return self.warn(&format!("could not be compensated: {error}"));
@@ -359,15 +362,21 @@ impl Attempt {
             idempotency_key: self.identity.derive(&format!("undo/{key}{suffix}"), &execution),
             is_given_up: Arc::default(),
             threads: Arc::new(Threads::new(None)),
+            grant: None,
+            running: Weak::new(),
             ..self.clone()
         });
         let outcome = CURRENT.scope(attempt, panics::catch(async move { (undo.function)(result).await })).await;
         outcome.err().map(|error| summary(&*error))
     }
 
+    fn current_port(&self) -> Port {
+        self.grant.as_ref().map_or_else(|| self.port.clone(), |grant| grant.owner().1)
+    }
+
     fn warn(&self, what: &str) {
         let text = format!("step `{}` {what}", self.plan.name);
-        self.port.write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
+        self.current_port().write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
     }
 
     async fn failure(&self, miss: Miss, is_lookup: bool) -> Failure {
@@ -375,7 +384,12 @@ impl Attempt {
         let (kind, cause, may_retry): (_, BoxError, _) = match miss {
             Miss::Unsaved(refusal) => {
                 let refusal = refusal.context(format_args!("the result of step `{name}` cannot be saved"));
-                return Failure { code: refusal.code().to_owned(), message: summary(&refusal), retry: false };
+                return Failure {
+                    code: refusal.code().to_owned(),
+                    message: summary(&refusal),
+                    retry: false,
+                    caught: None,
+                };
             }
             Miss::Error(error) => {
                 (if is_terminal(&*error) { ErrorKind::Terminal } else { ErrorKind::Step }, error, true)
@@ -391,12 +405,28 @@ impl Attempt {
             Err(panic) => (false, summary(&*panic)),
         };
         if !is_lookup || kind == ErrorKind::Terminal {
-            return Failure { code: kind.code().to_owned(), message, retry };
+            let caught = async { Ok(options.catcher.and_then(|catcher| catcher(&cause)).transpose()?) };
+            let (kind, message, caught) = match panics::catch(caught).await {
+                Ok(caught) => (kind, message, caught),
+                Err(refusal) => {
+                    (ErrorKind::Payload, format!("{message}; this error cannot be saved: {}", summary(&*refusal)), None)
+                }
+            };
+            return Failure { code: kind.code().to_owned(), message, retry, caught };
         }
         let message = format!(
             "step `{name}` may have taken effect, and its lookup failed: {message}; a lookup returns \
              `Error::not_executed()` if the effect did not happen"
         );
-        Failure { code: ErrorKind::OutcomeUnknown.code().to_owned(), message, retry }
+        Failure { code: ErrorKind::OutcomeUnknown.code().to_owned(), message, retry, caught: None }
+    }
+}
+
+/// Passes an attempt's place on to the compensation of its late success. That may be retried for long, so the time is limited.
+async fn keeping(running: Option<Arc<Running>>, compensation: impl Future<Output = ()>) {
+    let mut compensation = std::pin::pin!(compensation);
+    if timeout(OVERRUN, &mut compensation).await.is_err() {
+        drop(running);
+        compensation.await;
     }
 }

@@ -5,32 +5,49 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::frames::{Port, ToAgent};
+use crate::grants::running::Running;
 
 /// Tells a step whether it should end. Get it with [`cancellation`](crate::cancellation), and move it into blocking code.
 ///
 /// While it exists, a stopped session keeps its key and the step's permit, and an attempt that has timed out keeps its permit.
+/// An attached worker counts the step as running.
 pub struct Cancellation {
     threads: Arc<Threads>,
     request: u64,
     follows_stop: bool,
     is_given_up: Arc<AtomicBool>,
+    running: Option<Arc<Running>>,
 }
 
 impl Cancellation {
-    pub(crate) fn new(threads: &Arc<Threads>, request: u64, follows_stop: bool, is_given_up: &Arc<AtomicBool>) -> Self {
+    pub(crate) fn new(
+        threads: &Arc<Threads>,
+        request: u64,
+        follows_stop: bool,
+        is_given_up: &Arc<AtomicBool>,
+        running: Option<Arc<Running>>,
+    ) -> Self {
         threads.state().requests.push(request);
-        Cancellation { threads: Arc::clone(threads), request, follows_stop, is_given_up: Arc::clone(is_given_up) }
+        Cancellation {
+            threads: Arc::clone(threads),
+            request,
+            follows_stop,
+            is_given_up: Arc::clone(is_given_up),
+            running,
+        }
     }
 
-    /// Whether the session is stopping, or the attempt has timed out or was abandoned. The code should then return an error.
+    /// Whether the session is stopping, or the attempt has timed out, was abandoned or may be taken over. The code should then return an error.
     pub fn is_cancelled(&self) -> bool {
-        self.is_given_up.load(Ordering::Relaxed) || (self.follows_stop && self.threads.state().stage == Stage::Stopping)
+        self.is_given_up.load(Ordering::Relaxed)
+            || (self.follows_stop && self.threads.state().stage == Stage::Stopping)
+            || self.running.as_ref().is_some_and(|running| running.is_cancelled())
     }
 }
 
 impl Clone for Cancellation {
     fn clone(&self) -> Self {
-        Cancellation::new(&self.threads, self.request, self.follows_stop, &self.is_given_up)
+        Cancellation::new(&self.threads, self.request, self.follows_stop, &self.is_given_up, self.running.clone())
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::attempt::{Options, Plan};
 use super::compensations::Registry;
+use super::plan::{Options, Plan};
 use crate::error::Result;
 use crate::frames::{LedgerCall, Settle, Start};
 use crate::payload::Payload;

@@ -7,6 +7,7 @@ use std::num::NonZeroUsize;
 
 use futures::channel::oneshot;
 
+use super::matching::renames;
 use crate::error::Error;
 use crate::frames::{Delivery, Take};
 use crate::payload::{Decode, Payload};
@@ -47,7 +48,10 @@ impl Message {
     /// [`ErrorKind::Payload`](crate::ErrorKind::Payload) if it does not match `T`.
     pub fn decode<T: Decode>(&self) -> Result<T, Error> {
         let Message { sender, label, payload, .. } = self;
-        payload.decode().map_err(|error| error.context(format_args!("message `{label}` from `{sender}`")))
+        let value =
+            payload.decode().map_err(|error| error.context(format_args!("message `{label}` from `{sender}`")))?;
+        renames::check::<T>(format_args!("the message `{label}`"), payload);
+        Ok(value)
     }
 
     /// The sender's index in its family, from 1.

@@ -5,5 +5,6 @@ pub(crate) mod decodings;
 pub(crate) mod landmarks;
 pub(crate) mod memos;
 pub(crate) mod patches;
+pub(crate) mod renames;
 pub(crate) mod setup;
 pub(crate) mod signatures;

@@ -17,6 +17,7 @@ use super::matching::patches::Patches;
 use super::matching::setup;
 use super::prologue::{Prologue, Site};
 use crate::frames::Start;
+use crate::uuid::uuid;
 
 const MAX_NAME_BYTES: usize = 800;
 const JOINED_CHARACTERS: usize = 16;
@@ -347,10 +348,4 @@ fn derive_for(seed: &str, role: &str, purpose: &str) -> u128 {
     hasher.update(format!("{seed}\0{role}\0{purpose}").as_bytes());
     hasher.finalize_xof().fill(&mut bytes);
     u128::from_be_bytes(bytes)
-}
-
-/// Formats random bits as a UUID of version 4.
-pub(crate) fn uuid(bits: u128) -> String {
-    let hex = format!("{:032x}", bits & !(0xf << 76 | 0x3 << 62) | 0x4 << 76 | 0x2 << 62);
-    format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
 }

@@ -4,15 +4,16 @@
 //! current attempt finishes and registers its compensation.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures::FutureExt;
 use futures::channel::oneshot;
 use tokio::sync::Notify;
 
 use super::Instance;
-use super::attempt::{Attempt, Beginning, Failure, Identity, Plan};
+use super::attempt::{Attempt, Beginning, Identity};
 use super::compensations::{Compensation, Completed, take_undo};
+use super::plan::{Failure, Plan};
 use super::requests::Requests;
 use crate::error::Error;
 use crate::frames::{CallInfo, Outcome, Run, ToAgent, UndoMode};
@@ -102,9 +103,12 @@ impl Steps {
             number: step.attempt,
             reruns,
             idempotency_key,
+            has_read_key: Arc::default(),
             beginning,
             undo_description,
             identity,
+            grant: None,
+            running: Weak::new(),
             role_failed,
             threads: Arc::clone(&instance.threads),
             is_given_up: Arc::default(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::memos::Memos;
+use super::renames;
 use crate::error::{Error, ErrorKind};
 use crate::instance::Instance;
 use crate::payload::fields::Mismatch;
@@ -44,6 +45,9 @@ pub(crate) fn decode<T: Decode>(
     let decoded = payload.decode::<T>();
     if instance.start.matching().is_some() {
         check(instance, source, what, payload, decoded.as_ref().map(|_| T::mismatch(payload)))?;
+    }
+    if decoded.is_ok() && matches!(source, Source::Input | Source::Foreign(_)) {
+        renames::check::<T>(what, payload);
     }
     decoded
 }

@@ -1,0 +1,91 @@
+//! The apps that only attached workers run. `SERVED` selects one, or a use of the library, so that they share an executable.
+
+mod capacity;
+mod outages;
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use rekindle_sdk::{App, CommandFailed, Context, Result, Retry, ServeOptions, Workflow};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Builder;
+
+const GREET: Workflow<Person, String> = Workflow::new("rust.greet");
+const PAY: Workflow<u64, String> = Workflow::new("rust.pay");
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Person {
+    name: String,
+}
+
+#[derive(Debug, thiserror::Error, Serialize, Deserialize)]
+enum Declined {
+    #[error("over the limit")]
+    OverLimit { cents: u64 },
+}
+
+fn main() -> Result<ExitCode> {
+    let mode = std::env::var("SERVED").unwrap_or_default();
+    let mut runtime = if mode == "outages" { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    let app = App::without_protocol("rust").register(GREET, greet).register(PAY, pay).workflow("command", command);
+    runtime.enable_all().build()?.block_on(async {
+        match mode.as_str() {
+            "capacity" => return Ok(capacity::app().run().await),
+            "outages" => return Ok(outages::app()?.run().await),
+            "run_session" => writeln!(std::io::stdout(), "{}", app.run_session(GREET, &Person::default()).await?)?,
+            "drop" => {
+                let _serving = app.serve(ServeOptions::default().grace(Duration::MAX)).await?;
+                wait_for("return").await;
+            }
+            _ => return Ok(app.run().await),
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+fn note(effect: &str) -> Result {
+    Ok(File::options().append(true).create(true).open("effects")?.write_all(format!("{effect}\n").as_bytes())?)
+}
+
+async fn wait_for(file: &str) {
+    while !Path::new(file).exists() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn greet(_: Context, person: Person) -> Result<String> {
+    Ok(format!("hello{}", person.name))
+}
+
+async fn charge(cents: u64) -> Result {
+    note("charge")?;
+    Err(Declined::OverLimit { cents }.into())
+}
+
+async fn notify() -> Result {
+    note("notify")?;
+    wait_for("gate").await;
+    Ok(())
+}
+
+async fn pay(ctx: Context, cents: u64) -> Result<String> {
+    tracing::info!("before the charge");
+    let name = std::env::var("STEP").unwrap_or_else(|_| "charge".to_owned());
+    let charge = ctx.step_with(&name, charge, cents).retry(Retry::default().attempts(2));
+    let Err(Declined::OverLimit { cents }) = charge.catch().await? else { return Err("it was paid".into()) };
+    ctx.step("notify", notify).idempotent().await?;
+    tracing::info!("after the notice");
+    Ok(GREET.call(&ctx, &Person { name: format!(" {cents}") }).await?)
+}
+
+async fn command(ctx: Context) -> Result<String> {
+    let step = ctx.step("command", || async {
+        let script = "echo $$ >> effects; exec sleep 600";
+        Err(CommandFailed(tokio::process::Command::new("sh").args(["-c", script]).status().await?).into())
+    });
+    Ok(step.await.unwrap_or_else(|error| error.code().to_owned()))
+}

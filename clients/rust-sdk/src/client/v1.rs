@@ -1,0 +1,5 @@
+//! The messages and the client of the `Applications` service.
+
+#![allow(clippy::pedantic, clippy::large_enum_variant, unreachable_pub, dead_code, reason = "generated")]
+
+tonic::include_proto!("rekindle.v1");

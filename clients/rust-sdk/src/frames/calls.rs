@@ -1,0 +1,130 @@
+//! How frames describe a call and its outcome.
+
+use serde::{Deserialize, Serialize};
+
+/// Of a child's key or a limit's key, so that a header stays small.
+pub(crate) const KEY_BYTES: usize = 1_000;
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Flow {
+    pub(crate) key: String,
+    pub(crate) priority: i32,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct StepLimit {
+    pub(crate) name: String,
+    pub(crate) key: String,
+}
+
+/// What the agent compares to find the record of a request.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct RequestSignature {
+    pub(crate) version: &'static str,
+    /// The name, the digest, and whether the entry is ignored if the other side lacks it.
+    pub(crate) arguments: Vec<(String, u64, bool)>,
+    pub(crate) varies: Vec<String>,
+    /// Tells the functions under one step name apart.
+    pub(crate) code: Option<u64>,
+    pub(crate) opaque: bool,
+    pub(crate) pauses: bool,
+    pub(crate) order: Option<Concurrency>,
+}
+
+/// What decides the order of an opaque call and a pending one of the same name.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Concurrency {
+    Batch,
+    Raced,
+}
+
+/// What a rollback has to know of a step.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct CallInfo {
+    pub(crate) digest: Option<String>,
+    pub(crate) idempotent: bool,
+    pub(crate) compensable: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) signature: Option<Box<RequestSignature>>,
+    #[serde(flatten)]
+    pub(crate) ledger: Option<Box<LedgerCall>>,
+}
+
+/// What the ledger records of a step.
+#[derive(Clone, Debug, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
+pub(crate) struct LedgerCall {
+    pub(crate) request: String,
+    pub(crate) opaque: bool,
+    pub(crate) readonly: bool,
+    pub(crate) unordered: bool,
+    pub(crate) portable: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tokens: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) intent: Option<String>,
+}
+
+/// How many messages answer a `receive`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Take {
+    One,
+    Each,
+    Available,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Outcome {
+    Ok,
+    Error,
+    Unknown,
+}
+
+/// How an attempt has ended without a result. The agent concludes from it whether the step has failed or is in doubt.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Facts {
+    pub(crate) cause: Cause,
+    pub(crate) lookup: Option<Lookup>,
+    pub(crate) retry: bool,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cause {
+    Raised,
+    Terminal,
+    Unsure,
+    TimedOut,
+    Unstorable,
+    Interrupted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Lookup {
+    Unused,
+    Failed,
+    Empty,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
+pub(crate) struct LateSuccess {
+    pub(crate) id: u64,
+    pub(crate) reference: u64,
+    pub(crate) role: String,
+    pub(crate) key: String,
+    pub(crate) name: String,
+    pub(crate) attempt: u32,
+    pub(crate) origin: Option<String>,
+    pub(crate) execution: String,
+    pub(crate) idempotent: bool,
+    pub(crate) has_lookup: bool,
+    pub(crate) abandoned: bool,
+    pub(crate) unkeyed: bool,
+    /// The connection of its attempt has ended.
+    pub(crate) rerouted: bool,
+}

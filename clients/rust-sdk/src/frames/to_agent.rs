@@ -1,0 +1,184 @@
+//! The frames that a worker sends.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::calls::{CallInfo, Facts, Flow, LateSuccess, Outcome, RequestSignature, StepLimit, Take};
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(crate) enum ToAgent {
+    Hello {
+        protocol: u32,
+    },
+    Send {
+        to: String,
+        label: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        place: Option<String>,
+    },
+    Receive {
+        request: u64,
+        from: Option<String>,
+        take: Take,
+    },
+    Call {
+        started: Option<u64>,
+        request: Option<u64>,
+        key: String,
+        name: String,
+        app: String,
+        timeout_ms: Option<u64>,
+        sizes: BTreeMap<String, u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        flow: Option<Flow>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signature: Option<Box<RequestSignature>>,
+    },
+    Step {
+        request: u64,
+        key: String,
+        name: String,
+        attempt: u32,
+        begin: bool,
+        compensates: Option<u64>,
+        grace_ms: Option<u64>,
+        timeout_ms: Option<u64>,
+        call: CallInfo,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        preview: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        limit: Option<StepLimit>,
+    },
+    Complete {
+        request: u64,
+        outcome: Outcome,
+        error: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        failure: Option<Facts>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        unkeyed: bool,
+    },
+    Late(Box<LateSuccess>),
+    Undid {
+        id: u64,
+        error: Option<String>,
+    },
+    Sleep {
+        request: u64,
+        key: String,
+        ms: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        at: Option<u64>,
+    },
+    Listen {
+        request: u64,
+        key: String,
+        name: String,
+        callback: bool,
+        timeout_ms: Option<u64>,
+        type_name: String,
+        exclusive: bool,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        saved: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signature: Option<Box<RequestSignature>>,
+    },
+    Expect {
+        name: String,
+        callback: bool,
+        web: bool,
+        form: String,
+    },
+    Unread {
+        signal: u64,
+    },
+    Straggling {
+        requests: Vec<u64>,
+    },
+    Withdraw {
+        key: String,
+    },
+    Reply {
+        signal: u64,
+        error: Option<String>,
+        mistyped: bool,
+    },
+    Callback {
+        token: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+        closed: bool,
+        public_url: String,
+    },
+    Label {
+        key: String,
+        value: String,
+    },
+    Publish,
+    Output,
+    Stream {
+        step: Option<u64>,
+    },
+    Checkpoint {
+        stopped: bool,
+    },
+    Log {
+        level: String,
+        text: String,
+        /// The key of a step whose late success is compensated. Only below feature level 8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        undone: Option<String>,
+    },
+    Drawn {
+        number: u64,
+        saved: bool,
+        forked: bool,
+    },
+    Memo {
+        key: String,
+        value: String,
+        lasting: bool,
+        disputed: bool,
+    },
+    Idle {
+        seen: u64,
+    },
+    Done {
+        compensations: bool,
+        error: Option<String>,
+    },
+    Failed {
+        error: String,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        diverged: bool,
+    },
+    Cancelled,
+    Aborted,
+    Unfinished {
+        request: u64,
+        started: bool,
+    },
+    Repeating {
+        request: u64,
+    },
+    Skipped {
+        request: u64,
+        next: usize,
+    },
+    Renew {
+        number: u64,
+        parts: u64,
+    },
+    Part,
+    Reserved {
+        count: u32,
+    },
+    Drain {
+        grace_ms: u64,
+    },
+    Ended {
+        connection: String,
+    },
+}

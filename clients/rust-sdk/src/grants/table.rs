@@ -1,0 +1,133 @@
+//! The attempts that a worker has begun, over all its connections, until the cluster has recorded them.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+
+use super::grant::{Directive, Grant};
+use super::lease::{Connections, Lease};
+use super::places::Place;
+use super::running::Running;
+use crate::frames::{Claim, Port, Run, ToAgent};
+
+/// An agent records an outcome long before this, if it ever does.
+const STALE_AFTER: Duration = Duration::from_secs(60);
+const STALE_BYTES: usize = 64 << 20;
+const STALE_ENTRIES: usize = 100_000;
+
+#[derive(Default)]
+pub(crate) struct Table {
+    pub(crate) connections: Arc<Connections>,
+    state: Mutex<State>,
+    is_draining: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct State {
+    entries: HashMap<String, Entry>,
+    /// A grant without an entry may have run, and not have been recorded.
+    has_gaps: bool,
+}
+
+struct Entry {
+    grant: Arc<Grant>,
+    /// When it last ran or waited for an agent.
+    needed: Instant,
+}
+
+impl Table {
+    /// Enters the grant of a `run` frame. It joins the lease before [`Grant::start`] checks that, so a settled lease starts nothing.
+    pub(crate) fn begin(
+        &self,
+        run: Run,
+        lease: &Arc<Lease>,
+        port: Port,
+        instance: watch::Sender<Directive>,
+        place: Option<Place>,
+    ) -> Arc<Running> {
+        let grant = Arc::new(Grant::new(&run, lease, port, instance, Arc::clone(&self.connections)));
+        if let Some(id) = run.grant.filter(|_| lease.is_valid()) {
+            self.state().entries.insert(id, Entry { grant: Arc::clone(&grant), needed: Instant::now() });
+        }
+        Arc::new(Running { grant, place, is_draining: self.is_draining.subscribe() })
+    }
+
+    /// Answers one attempt of `reclaim`.
+    pub(crate) fn reclaim(&self, claim: &Claim, lease: &Arc<Lease>, port: &Port) -> Option<Arc<Grant>> {
+        let mut state = self.state();
+        // The connection's successor may have reclaimed it already.
+        if !lease.is_valid() {
+            return None;
+        }
+        let Some(entry) = state.entries.get_mut(&claim.grant) else {
+            port.write(ToAgent::Unfinished { request: claim.request, started: state.has_gaps });
+            return None;
+        };
+        entry.needed = Instant::now();
+        entry.grant.reclaim(lease, port, claim.streamed);
+        Some(Arc::clone(&entry.grant))
+    }
+
+    /// Handles `recorded`.
+    pub(crate) fn delete(&self, grants: &[String]) {
+        let mut state = self.state();
+        for grant in grants {
+            state.entries.remove(grant);
+        }
+    }
+
+    pub(crate) fn begin_drain(&self) {
+        self.is_draining.send_replace(true);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state().entries.is_empty()
+    }
+
+    /// Whether leaving now could lose an attempt whose connection has ended.
+    pub(crate) fn awaits_agent(&self) -> bool {
+        self.state().entries.values().any(|entry| entry.grant.awaits_agent())
+    }
+
+    /// Cancels the attempts that a connection owns, or all.
+    pub(crate) fn revoke(&self, lease: Option<&Arc<Lease>>) {
+        for Entry { grant, .. } in self.state().entries.values() {
+            if lease.is_none_or(|lease| grant.belongs_to(lease)) {
+                grant.revoke();
+            }
+        }
+    }
+
+    /// Bounds the entries that no agent asks for, such as those of a terminated session.
+    pub(crate) fn sweep(&self) {
+        let mut state = self.state();
+        let mut stale = Vec::new();
+        for (id, entry) in &mut state.entries {
+            if entry.grant.is_running() || entry.grant.awaits_agent() {
+                entry.needed = Instant::now();
+            } else if entry.needed.elapsed() > STALE_AFTER {
+                stale.push((id, &*entry));
+            }
+        }
+        stale.sort_by_key(|(_, entry)| Reverse(entry.needed));
+        let mut kept_bytes = 0;
+        for (_, entry) in &stale {
+            kept_bytes += entry.grant.kept_bytes();
+            if kept_bytes > STALE_BYTES {
+                entry.grant.drop_outcome();
+            }
+        }
+        let excess: Vec<String> = stale.into_iter().skip(STALE_ENTRIES).map(|(id, _)| id.clone()).collect();
+        for id in excess {
+            state.entries.remove(&id);
+            state.has_gaps = true;
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

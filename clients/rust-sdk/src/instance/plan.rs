@@ -1,0 +1,79 @@
+//! What a role asks of a step, and the record of its failure.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::compensations::Undo;
+use super::functions::Action;
+use crate::error::{BoxError, Error, ErrorKind};
+use crate::frames::{LedgerCall, RequestSignature, StepLimit};
+use crate::retry::Retry;
+
+const CANCEL_GRACE: Duration = Duration::from_secs(5);
+
+/// Encodes an error as JSON, if it has the type that the role catches.
+pub(crate) type Catcher = fn(&BoxError) -> Option<Result<String, Error>>;
+
+/// What a call of `step` asks for.
+#[derive(Clone)]
+pub(crate) struct Plan {
+    pub(crate) key: String,
+    pub(crate) name: String,
+    pub(crate) action: Action,
+    pub(crate) options: Options,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Options {
+    pub(crate) retry: Option<Retry>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) cancel_grace: Option<Duration>,
+    pub(crate) idempotent: bool,
+    /// Describes the arguments, for the timeline.
+    pub(crate) preview: Option<String>,
+    /// A digest.
+    pub(crate) arguments: Option<String>,
+    pub(crate) limit: Option<StepLimit>,
+    pub(crate) unknown: Option<Action>,
+    pub(crate) undo: Option<Undo>,
+    pub(crate) catcher: Option<Catcher>,
+    /// The `order` of the step that this one undoes.
+    pub(crate) compensates: Option<u64>,
+    pub(crate) ledger: Option<Box<LedgerCall>>,
+    pub(crate) signature: Option<Box<RequestSignature>>,
+    /// The number of the interrupted attempt whose outcome this step establishes. Unless it is idempotent, its action is the lookup.
+    pub(crate) settles: Option<u32>,
+}
+
+impl Options {
+    /// How long a stopping session waits for a running attempt. There is no limit if a compensation is involved.
+    pub(crate) fn grace(&self) -> Option<Duration> {
+        (self.undo.is_none() && self.compensates.is_none()).then_some(self.cancel_grace.unwrap_or(CANCEL_GRACE))
+    }
+}
+
+/// The recorded error of an attempt. It includes the decision to retry, because the original error is gone on replay.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Failure {
+    pub(super) code: String,
+    pub(super) message: String,
+    pub(crate) retry: bool,
+    /// See [`Catcher`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) caught: Option<String>,
+}
+
+impl Failure {
+    pub(crate) fn error(&self) -> Error {
+        Error::coded(&self.code, &self.message, None).with_caught(self.caught.as_deref())
+    }
+}
+
+impl Plan {
+    pub(crate) fn unknown_outcome(&self) -> Error {
+        let remedy = "add `.idempotent()` to run it again, or `.unknown(..)` to look up its result";
+        let text = format!("a crash interrupted step `{}`, and its effect may have happened; {remedy}", self.name);
+        Error::new(ErrorKind::OutcomeUnknown, text)
+    }
+}

@@ -1,0 +1,82 @@
+//! Uses the cluster of the current directory. `rekindle embedded` starts it, shares it and restarts it.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Once;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use crate::client::settings::EmbeddedAddress;
+use crate::error::{Error, ErrorKind};
+use crate::logging;
+
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The `rekindle` binary: that in `REKINDLE`, or else that on the `PATH`.
+pub(crate) fn binary() -> PathBuf {
+    std::env::var_os("REKINDLE").filter(|path| !path.is_empty()).unwrap_or_else(|| "rekindle".into()).into()
+}
+
+#[derive(Deserialize)]
+struct Announcement {
+    #[serde(flatten)]
+    address: EmbeddedAddress,
+    directory: String,
+    web: String,
+}
+
+/// Holds the cluster through a pipe, which the kernel closes however this process ends.
+pub(super) struct Embedded(Child);
+
+impl Embedded {
+    /// Returns when the cluster is ready.
+    pub(super) async fn join() -> Result<(Self, EmbeddedAddress), Error> {
+        static ANNOUNCED: Once = Once::new();
+        let mut cluster = Self::spawn()?;
+        let mut line = String::new();
+        if let Some(output) = &mut cluster.0.stdout {
+            let _ = BufReader::new(output).read_line(&mut line).await;
+        }
+        let Ok(Announcement { address, directory, web }) = serde_json::from_str(&line) else {
+            let cause = cluster.leave().await.unwrap_or_else(|| "`rekindle embedded` gave no reason".to_owned());
+            return Err(Error::new(ErrorKind::Unavailable, format!("the embedded cluster did not start: {cause}")));
+        };
+        // A container that lacks its endpoints would otherwise use a temporary disk unnoticed.
+        ANNOUNCED.call_once(|| {
+            logging::warn(format!(
+                "REKINDLE_ENDPOINTS is not set, so sessions are kept in {directory} (web UI: {web})"
+            ));
+        });
+        Ok((cluster, address))
+    }
+
+    /// If no other process uses the cluster, waits until it has stopped. Returns the command's error message.
+    pub(super) async fn leave(mut self) -> Option<String> {
+        let _ = self.0.stdin.take()?.write_all(b"\n").await;
+        let output = timeout(EXIT_TIMEOUT, self.0.wait_with_output()).await.ok()?.ok()?;
+        let message = String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("error: ").to_owned();
+        Some(message).filter(|message| !message.is_empty())
+    }
+
+    fn spawn() -> Result<Self, Error> {
+        let mut command = Command::new(binary());
+        command.args(["embedded", "--for-parent", "-o", "json"]);
+        // An empty variable means "unset" here, and the binary would reject it.
+        for (name, value) in std::env::vars_os() {
+            if value.is_empty() && name.as_encoded_bytes().starts_with(b"REKINDLE_") {
+                command.env_remove(name);
+            }
+        }
+        // In its own group it outlives the Ctrl-C after which this process finishes its steps.
+        command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.spawn().map(Embedded).map_err(|error| {
+            let problem = format!("cannot run `{}` for an embedded cluster: {error}", binary().display());
+            let hint = "put the binary on PATH, set REKINDLE to its path, or name a cluster in REKINDLE_ENDPOINTS";
+            Error::new(ErrorKind::Unavailable, format!("{problem}\nhint: {hint}"))
+        })
+    }
+}
