@@ -165,8 +165,8 @@ class Trial:
         session.evidence.may_be_taken_over = bool(killer.faults) and any(map(killer.is_gone, processes))
         if info.status != "completed":
             await session.record_children()
-        if "callback" in self._kinds and "rewind" in session.evidence.operations:
-            await session.record_rewound_callbacks()
+        if session.evidence.of("last error"):
+            await session.record_failures()
         if self._kinds & {"publish", "approval"}:
             session.evidence.published = await session.handle.query(self._plan.main, wait=0)
         if "output" in self._kinds:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from itertools import product
+from pathlib import Path
 
 from ..history import Event
 from .evidence import Evidence
@@ -32,6 +33,7 @@ _FAILURES = ("raise", "worker", "agent", "leader", "fail")
 FAULTS = (*_FAILURES, "cancel", "terminate", "pause", "evict", "rewind", "fork", "resize", "upgrade", "delete")
 # A resize needs a checkpoint inside `dispatch`, which takes none once a reply has a payload.
 _IMPOSSIBLE = {("pool", "resize")}
+_SAVE_EVERY_PROGRAMS = 250
 
 
 def _features(plan: Plan, event: Event, action: Action | None) -> Iterator[str | None]:
@@ -50,9 +52,11 @@ def _features(plan: Plan, event: Event, action: Action | None) -> Iterator[str |
 
 
 class Coverage:
-    """The table of a run."""
+    """The table of a run. A copy in `path` outlives a run that is interrupted."""
 
-    def __init__(self) -> None:
+    def __init__(self, path: Path | None = None) -> None:
+        self._path = path
+        self._programs = 0
         self._pairs: Counter[tuple[str | None, str]] = Counter()
 
     def add(self, plan: Plan, sessions: list[Evidence], kills: set[str]) -> None:
@@ -68,6 +72,9 @@ class Coverage:
             if session.status == "failed":
                 faults.add("fail")
         self._pairs.update(product(features, faults))
+        self._programs += 1
+        if self._path and self._programs % _SAVE_EVERY_PROGRAMS == 0:
+            self._path.write_text(f"{self.table()}, of {self._programs} so far\n")
 
     def missing(self) -> list[tuple[str, str]]:
         """The possible pairs that have not occurred."""

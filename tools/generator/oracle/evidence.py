@@ -79,7 +79,8 @@ class Evidence:
     Attributes:
         events: Its part of the ledger, with that of its children.
         orphans: Its `orphaned_steps` in the end.
-        rewound: The steps that a rewind has listed as not compensated, and the callbacks that it has logged.
+        rewound: The steps that a rewind has listed as not compensated, and the callbacks that it has withdrawn.
+        failed: The attempts that its log names as failed, with their numbers.
         of_children: Its children that have `orphaned_steps` of their own.
         rollbacks: The origin of each that its status shows.
         operations: Those that the cluster has accepted.
@@ -94,6 +95,7 @@ class Evidence:
     result: Any = None
     orphans: list[Report] = field(default_factory=list)
     rewound: list[Report] = field(default_factory=list)
+    failed: list[tuple[Report, int]] = field(default_factory=list)
     of_children: list[Report] = field(default_factory=list)
     rollbacks: list[str] = field(default_factory=list)
     pauses: list[str] = field(default_factory=list)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from ..kills import Killer
 from .evidence import Evidence, Report
 
 _POLL_INTERVAL = 0.2
+_FAILED_ATTEMPT = re.compile(r"step `([^`]*)` failed in attempt (\d+):")
 
 
 def _report(step: AffectedStep) -> Report:
@@ -105,10 +107,10 @@ class Session:
                 return
             await asyncio.sleep(_POLL_INTERVAL)
 
-    async def record_rewound_callbacks(self) -> None:
-        """A rewind names the delivered callbacks that it withdraws only in the log."""
-        warnings = [line for line in await self.handle.logs() if line.level == "warning"]
-        self.evidence.rewound += [Report(line.role, "callback") for line in warnings if "callback" in line.text]
+    async def record_failures(self) -> None:
+        """Records the failed attempts that the session's log names."""
+        lines = ((line.role, _FAILED_ATTEMPT.match(line.text)) for line in await self.handle.logs())
+        self.evidence.failed = [(Report(role, found[1]), int(found[2])) for role, found in lines if found]
 
     async def record_children(self) -> None:
         """A child that was stopped with its parent lists its own steps."""

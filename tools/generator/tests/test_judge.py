@@ -86,11 +86,13 @@ def test_an_effect_in_doubt_is_undone_or_reported_at_every_end(trouble, failure)
     assert rules([call(recovery="lookup")], [], [failure]) == [failure]
 
 
-def test_an_exception_leaves_a_doubt_only_while_a_retry_is_due():
+def test_an_exception_leaves_a_doubt_unless_the_cluster_names_it_as_the_last():
     steps = [call(trouble="reset", troubles=9, retries=2)]
     assert rules(steps, [("effect", A)]) == ["doubt"]
-    assert rules(steps, [("effect", A), ("last error", A)]) == []
-    assert rules(steps, [("effect", A), ("last error", A), ("effect", A)]) == ["doubt"]
+    assert rules(steps, [("effect", A), ("last error", A)]) == ["doubt"]
+    assert rules(steps, [("effect", A), ("last error", A)], failed=[(REPORT, 2)]) == ["doubt"]
+    assert rules(steps, [("effect", A), ("last error", A)], failed=[(REPORT, 3)]) == []
+    assert rules(steps, [("effect", A), ("last error", A), ("effect", A)], failed=[(REPORT, 3)]) == ["doubt"]
 
 
 @pytest.mark.parametrize("trouble", ["reset", "hang"])

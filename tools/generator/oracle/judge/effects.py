@@ -9,11 +9,13 @@ from functools import partial
 from itertools import product
 
 from ...accounting import unaccounted
-from ..evidence import Receipt
+from ..evidence import Receipt, Report
 from ..plans import Action, walk
 from .case import Case
 
 Account = Callable[[Receipt], bool]
+_UNDONE = ("compensated", "unsettled")
+"""The fates that promise a compensation, and so account for no live effect."""
 
 
 def check_keys(case: Case) -> None:
@@ -69,20 +71,24 @@ def check_remains(case: Case) -> None:
     """Each call of the surviving run, and each report, accounts for one live effect."""
     evidence, returned = case.evidence, case.evidence.receipts("return")
     reports = evidence.orphans + evidence.rewound + evidence.of_children
-    named: list[Account] = [partial(case.names, report) for report in reports if report.fate != "compensated"]
-    # An exception from a step's last attempt is the program's own statement that the step has failed.
-    errors = evidence.receipts("last error")
-    effects = [it for it in case.live if it not in errors or errors[it][-1] < case.own[it][-1]]
+    named: list[Account] = [partial(case.names, report) for report in reports if report.fate not in _UNDONE]
+    named += [partial(_is_failure, case, *failure) for failure in evidence.failed]
     if case.run:
-        remains = unaccounted([it for it in effects if it not in case.run.receipts or _is_due(case, it)], named)
+        remains = unaccounted([it for it in case.live if it not in case.run.receipts or _is_due(case, it)], named)
     else:
         runs = ([partial(_is_result, case, call) for call in calls] for calls in _interrupted_runs(case))
-        remains = min((unaccounted(effects, [*named, *run]) for run in runs), key=len)
+        remains = min((unaccounted(case.live, [*named, *run]) for run in runs), key=len)
     for receipt in remains:
         rules = {"doubt": receipt not in returned, "uncompensated": _is_due(case, receipt)}
         rules |= {"cleanup": _lacks_cleanup(case, receipt), "surplus": True}
         detail = f"{case.actions[receipt.id].kind} {receipt} stays in a {evidence.status} session, and is not reported"
         case.require(False, next(rule for rule, applies in rules.items() if applies), detail)
+
+
+def _is_failure(case: Case, report: Report, attempt: int, effect: Receipt) -> bool:
+    """Whether the cluster has named the final failure of a step that raised an exception after this effect."""
+    has_raised = any(case.own[effect][-1] < error for error in case.evidence.receipts("last error").get(effect, ()))
+    return has_raised and attempt > case.actions[effect.id].retries and case.names(report, effect)
 
 
 def _is_due(case: Case, effect: Receipt) -> bool:

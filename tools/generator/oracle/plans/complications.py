@@ -48,7 +48,26 @@ class _Complications(Dice):
             # Other members then get the items, whatever the timing.
             if action.kind == "pool" and plan.mode in ("report", "pause") and self._chance(0.4):
                 action.branches[:2] = reversed(action.branches[:2])
+        if plan.shape == "pool" and not self._undoes_all and self._chance(0.4):
+            self._add_pooled_child()
+        is_rare = plan.mode == "divergent" or (plan.mode == "pause" and plan.response in ("repair", "tell"))
+        if is_rare and not plan.operation and self._chance(0.5):
+            self._add_last_operation()
         return plan
+
+    def _add_last_operation(self) -> None:
+        """Few plans diverge or get a repair, and these would otherwise hardly ever meet the rarer operations."""
+        plan = self._plan
+        resizes = ["resize"] * 2 * (plan.shape in ("pair", "duo"))
+        plan.operation = self._pick("upgrade", "upgrade", "evict", "terminate", "leader", "delete", *resizes)
+        if plan.operation != "delete":
+            plan.trigger = "wait"
+            plan.rounds += [Round([[Action("question", self._id())]]), Round([[self._step()]])]
+
+    def _add_pooled_child(self) -> None:
+        child = Action("child", self._id(), name="a", function="buy", recovery="idempotent")
+        for pool in [it for it in self._plan.actions() if it.kind == "pool"]:
+            pool.branches.insert(2, [deepcopy(child)])
 
     def _add_roles(self) -> None:
         plan = self._plan
