@@ -1,23 +1,30 @@
 """UUIDs and idempotency keys through rollbacks. ../README.md describes the workflows."""
 
 from job import Job
-from ledger import STEPS
+from ledger import STEPS, undo
 
 import rekindle
 
 
+@rekindle.step(idempotent=True, compensate=undo)
+def rent(job: Job, effect: str) -> tuple[Job, str]:
+    job.record(effect)
+    return job, effect
+
+
 async def draw(ctx: rekindle.Context, job: Job) -> None:
-    script: list[str] = ctx.restored or job.value
-    reference = ""
+    script, reference = ctx.restored or (job.value, "")
     for at, word in enumerate(script):
         if word == "draw":
             reference = str(ctx.uuid())
         elif word == "crash":
             job.crash_point("role")
         elif word == "save":
-            await ctx.checkpoint(script[at:])
+            await ctx.checkpoint((script[at:], reference))
         elif word == "wait":
             await ctx.signal("go")
+        elif word == "rent":
+            await rent(job, f"rent:{reference}")
         else:
             await STEPS[word](job, f"{word}:{reference}")
 

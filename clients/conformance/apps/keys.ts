@@ -3,19 +3,29 @@
 import { type App, type Context, idempotencyKey, step } from "rekindle";
 
 import { Job } from "./job.js";
-import { STEPS } from "./ledger.js";
+import { STEPS, undo } from "./ledger.js";
 
 const NEVER = new AbortController().signal;
 
+const rent = step(
+  "rent",
+  (input: unknown, effect: string): [unknown, string] => {
+    Job.parse(input).record(effect);
+    return [input, effect];
+  },
+  { idempotent: true, compensate: undo },
+);
+
 async function draw(ctx: Context, input: unknown): Promise<void> {
   const job = Job.parse(input);
-  const script = (ctx.restored ?? job.value) as string[];
-  let reference = "";
+  const [script, saved] = (ctx.restored ?? [job.value, ""]) as [string[], string];
+  let reference = saved;
   for (const [at, word] of script.entries()) {
     if (word === "draw") reference = ctx.uuid();
     else if (word === "crash") job.crashPoint("role");
-    else if (word === "save") await ctx.checkpoint(script.slice(at));
+    else if (word === "save") await ctx.checkpoint([script.slice(at), reference]);
     else if (word === "wait") await ctx.signal("go");
+    else if (word === "rent") await rent(input, `rent:${reference}`);
     else await STEPS[word as keyof typeof STEPS](input, `${word}:${reference}`);
   }
 }

@@ -1,6 +1,7 @@
 """Orders whose steps outlast a fault. ../README.md describes the app."""
 
 import asyncio
+import contextlib
 import ctypes
 import os
 import time
@@ -52,6 +53,7 @@ async def talk(ctx: rekindle.Context, order: Order) -> str:
 
 OPTIONS: dict[str, dict[str, Any]] = {
     "once": {},
+    "late": {},
     "lookup": {"unknown": find},
     "reversible": {"unknown": find, "compensate": refund},
     "idempotent": {"idempotent": True},
@@ -60,6 +62,9 @@ OPTIONS: dict[str, dict[str, Any]] = {
 
 @app.workflow
 async def order(ctx: rekindle.Context, order: Order) -> int:
+    if order["kind"] == "late":
+        with contextlib.suppress(rekindle.StepTimeout):
+            await ctx.step("hold", charge, order | {"gate": "late"}, idempotent=True, compensate=refund, timeout=0.5)
     if order["kind"] == "stream":
         return len(await ctx.step("charge", talk, ctx, order))
     if order["kind"] == "readonly":

@@ -7,7 +7,7 @@ import { App, type Attempt, type Context, NotExecuted } from "rekindle";
 
 interface Order {
   id: string;
-  kind: "once" | "lookup" | "reversible" | "idempotent" | "readonly" | "stream";
+  kind: "once" | "lookup" | "reversible" | "idempotent" | "readonly" | "stream" | "late";
   gate: string;
   blocks?: number;
   seconds?: number;
@@ -40,11 +40,17 @@ function find({ id }: Order): string {
 
 app.workflow("order", async (ctx, order: Order) => {
   const unknown = (): string => find(order);
+  const compensate = (_receipt: string, attempt: Attempt): void => note("refunded", order, attempt);
+  if (order.kind === "late") {
+    const hold = (attempt: Attempt): Promise<string> => charge(ctx, { ...order, gate: "late" }, attempt);
+    await ctx.step("hold", hold, { idempotent: true, compensate, timeout: "500ms" }).catch(() => undefined);
+  }
   const options = {
+    late: {},
     once: {},
     stream: {},
     lookup: { unknown },
-    reversible: { unknown, compensate: (_receipt: string, attempt: Attempt) => note("refunded", order, attempt) },
+    reversible: { unknown, compensate },
     idempotent: { idempotent: true },
     readonly: { readonly: true },
   }[order.kind];

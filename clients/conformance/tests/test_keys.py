@@ -33,11 +33,30 @@ def question(handle, after=0):
         ("draw charge draw reserve crash", "charge:a reserve:b undo-reserve:b reserve:c"),
         ("save draw charge save draw reserve crash", "charge:a reserve:b undo-reserve:b reserve:c"),
         ("draw charge reserve crash", "charge:a reserve:a"),
+        ("draw rent crash", "rent:a undo-rent:a rent:b"),
     ],
 )
 def test_a_failure_renews_the_uuids_after_the_last_effect_that_stays(draws, script, story):
     completes(draws.run("drawing", script))
     assert draws.story() == story
+
+
+@pytest.mark.parametrize(("step", "story"), [("rent", "rent:a"), ("reserve", "reserve:a undo-reserve:a reserve:a")])
+def test_a_failure_keeps_a_step_whose_only_key_is_a_uuid_from_before_the_line(draws, step, story):
+    completes(draws.run("drawing", f"draw save {step} crash"))
+    assert draws.story() == story
+
+
+def test_a_rewind_and_a_fork_list_a_step_whose_only_key_is_a_uuid_from_before_the_line(draws):
+    handle = draws.run("replaying", "draw read reserve rent wait")
+    first = question(handle)
+    fork = handle.fork(f"{handle.id}-fork", step="reserve")
+    handle.rewind(step="reserve")
+    question(handle, first)
+    for session, fate in ((handle, "compensated"), (fork, "repeated")):
+        session.send("go", True)
+        assert orphans(session) == ["rent"]
+        assert session.status().orphaned_steps[0].fate == fate
 
 
 def test_a_fork_renews_all_uuids_past_its_line_and_keeps_them_in_a_replay(draws):

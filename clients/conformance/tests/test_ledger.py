@@ -57,6 +57,16 @@ def test_the_callback_of_a_compensated_step_is_withdrawn(scripts):
     assert completes(handle) == 2
 
 
+def test_a_rewind_names_the_delivered_callback_that_it_withdraws(scripts):
+    handle = scripts.play("reserve:url book:url", "charge", crash="none")
+    post(until(scripts.names)[0], b"1")
+    until(lambda: len(scripts.names()) == 2)
+    plan = handle.rewind(step="reserve")
+    completes(handle)
+    for rewind in (plan, *handle.status().rollbacks):
+        assert [step.fate for step in rewind.steps if step.name == "callback"] == ["withdrawn"]
+
+
 @pytest.mark.slow
 def test_the_callback_of_a_kept_step_stays_open(scripts):
     handle = scripts.play("charge:url", "charge:url")

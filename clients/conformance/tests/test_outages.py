@@ -149,3 +149,18 @@ def test_a_session_waits_only_for_the_effects_of_a_worker_that_may_be_alive(tmp_
         shop.open("later")
         completes(interrupted)
         assert not interrupted.status().orphaned_steps
+
+
+@pytest.mark.parametrize("language", ["py", "ts"])
+def test_a_timed_out_step_that_succeeds_after_its_connection_has_ended_is_compensated(tmp_path, language):
+    with Shop(tmp_path, language, LEASE_SECONDS) as shop:
+        shop.add_worker()
+        order = shop.order("late", "end")
+        shop.wait_for("began", [order], times=2)
+        shop.cluster.kill("a1")
+        shop.start_agent("a1")
+        shop.open("late")
+        shop.wait_for("refunded", [order])
+        shop.open("end")
+        completes(order)
+        assert len(shop.effects("refunded", order)) == 1

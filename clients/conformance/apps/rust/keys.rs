@@ -16,16 +16,15 @@ pub(crate) fn declare(app: App) -> App {
 }
 
 async fn draw(ctx: Context, job: Job) -> Result {
-    let script: Vec<String> = match ctx.restored()? {
-        Some(script) => script,
-        None => serde_json::from_value(job.value.clone())?,
+    let (script, mut reference): (Vec<String>, String) = match ctx.restored()? {
+        Some(saved) => saved,
+        None => (serde_json::from_value(job.value.clone())?, String::new()),
     };
-    let mut reference = String::new();
     for (at, word) in script.iter().enumerate() {
         match word.as_str() {
             "draw" => reference = ctx.uuid(),
             "crash" => job.crash_point("role")?,
-            "save" => ctx.checkpoint(&script[at..]).await?,
+            "save" => ctx.checkpoint(&(&script[at..], &reference)).await?,
             "wait" => _ = ctx.signal("go").receive::<bool>().await?,
             _ => _ = step(&ctx, &job, word, &format!("{word}:{reference}")).await?,
         }

@@ -19,6 +19,7 @@ pub(crate) fn declare(app: App) -> App {
         )
     };
     app.step("perform", perform)
+        .step("rent", rent)
         .step("find", find)
         .compensation("undo", undo)
         .add_workflow(workflow("reporting", RoleSettings::default().checkpoint_every(1000)))
@@ -37,6 +38,10 @@ fn perform(effect: Effect) -> Ready<Result<Effect>> {
     ready(record("", effect))
 }
 
+fn rent(effect: Effect) -> Ready<Result<Effect>> {
+    ready(effect.0.record(&effect.1).map(|_| effect))
+}
+
 fn undo(effect: Effect) -> Ready<Result> {
     ready(record("undo-", effect).map(drop))
 }
@@ -53,6 +58,7 @@ pub(crate) fn step(ctx: &Context, job: &Job, word: &str, effect: &str) -> Step<E
     match name {
         "closure" => ctx.step(name, move || perform(input.clone())).idempotent(),
         "reserve" => ctx.step_with(name, perform, input).idempotent().compensate(undo),
+        "rent" => ctx.step_with(name, rent, input).idempotent().compensate(undo),
         "book" => ctx.step_with(name, perform, input).lookup(find).compensate(undo),
         "read" => ctx.step_with(name, perform, input).readonly(),
         _ => ctx.step_with(name, perform, input).idempotent(),

@@ -11,7 +11,7 @@ from typing import Literal, cast
 from ..errors import InvalidRequest, OrphanedStepsWarning
 from . import apps_pb2 as pb
 
-Fate = Literal["compensated", "kept", "repeated", "uncompensated", "changed"]
+Fate = Literal["compensated", "kept", "repeated", "uncompensated", "changed", "unsettled", "withdrawn"]
 
 _WARNED_ORPHANS = 10
 
@@ -37,6 +37,7 @@ class AffectedStep:
     """With "kept", its outcome answers the same call. With "uncompensated", its effect stays, and it may run again.
 
     With "changed", a request with other arguments got its outcome, and `arguments` describes the difference.
+    In a rewind, an "unsettled" step is compensated if it still succeeds, and a "withdrawn" callback loses its value.
     """
     arguments: str = ""
     """A preview, for an orphaned step."""

@@ -24,6 +24,7 @@ from ..worker.loading import Loader
 from ..worker.replay.resources import MAX_THREADS
 from ..worker.transport import loops
 from ..worker.transport.lease import Lease
+from ..worker.transport.link import Write
 from ..worker.transport.places import Loan, Places
 from ..worker.transport.threads import DaemonThreads
 from . import code
@@ -42,6 +43,7 @@ class RoleThread:
     def __init__(self, app: App, state: Any, step_loop: asyncio.AbstractEventLoop | None, max_steps: int | None = None) -> None:
         self.step_loop = step_loop
         self.attempts = AttemptTable()
+        self._connections: dict[Lease, Write] = {}
         self._app = app
         self._context = contextvars.copy_context()
         self._selector = watchdog.WatchedSelector()
@@ -113,6 +115,9 @@ class RoleThread:
         host.resources.code = code.digest(self._app.source)
         if self.places is not None and reserves:
             host.resources.loan = Loan(self.places, partial(connection.write, 0))
+        host.resources.connections = self._connections
+        self._connections[connection.lease] = connection.write
+        connection.closed.add_done_callback(lambda _: self._connections.pop(connection.lease))
         connection.closed.add_done_callback(lambda _: host.abandon())
         host.resources.grants = claims = Claims(self.attempts, host, connection.lease)
         connection.listen(claims.receive)

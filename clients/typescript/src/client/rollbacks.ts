@@ -17,6 +17,9 @@ export interface Rollback {
   /** Positions are numbers of events since the role's start. */
   cuts: { role: string; fromPosition: number; toPosition: number; reason: string }[];
   unaffected: string[];
-  /** `fate` is "compensated", "kept", "repeated", or "uncompensated" if the effect stays and the step may run again. */
+  /**
+   * `fate` is "compensated", "kept", "repeated", or "uncompensated" if the effect stays and the step may run again.
+   * In a rewind, an "unsettled" step is compensated if it still succeeds, and a "withdrawn" callback loses its value.
+   */
   steps: { role: string; key: string; name: string; fate: string }[];
 }

@@ -48,6 +48,7 @@ export class Attachment implements Owner {
     this.#host = new Host(app, write, {
       ...environment,
       code,
+      connections: attempts.connections,
       isFenced: () => this.isOver,
       isDraining: () => attempts.isDraining,
       begin: (id, run) => this.#claims.begin(id, run),
@@ -107,6 +108,7 @@ export class Attachment implements Owner {
     const { places } = this.#host.environment;
     if (places && reserves) this.#loan = new Loan(places, (header) => this.#write(0n, header));
     else if (places) process.emitWarning("`maxSteps` has no effect on the steps of an older agent: upgrade the cluster", "RekindleWarning");
+    this.attempts.connections.add(this.#host);
     this.accepted.resolve(connection);
   }
 
@@ -124,6 +126,7 @@ export class Attachment implements Owner {
 
   #stop(): void {
     this.#isStopped = true;
+    this.attempts.connections.delete(this.#host);
     this.#host.abandon();
     this.#loan?.close();
   }

@@ -3,6 +3,7 @@
 import { randomBytes } from "node:crypto";
 
 import { after } from "../durations.js";
+import type { Host } from "../worker/host.js";
 import type { Instance } from "../worker/instance.js";
 import type { Grant, Owner } from "../worker/transport/grant.js";
 
@@ -20,6 +21,8 @@ export class AttemptTable {
   /** Identifies the worker to all agents. */
   readonly process = randomBytes(16).toString("hex");
   readonly entries = new Map<string, Entry>();
+  /** The hosts of the open connections. */
+  readonly connections = new Set<Host>();
   /** A grant without an entry has either been recorded or never run. */
   isComplete = true;
   isDraining = false;

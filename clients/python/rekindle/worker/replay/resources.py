@@ -12,6 +12,7 @@ from ...hooks import Around
 from ..transport import Header
 from ..transport.grant import Grant
 from ..transport.lease import Lease
+from ..transport.link import Write
 from ..transport.places import Loan
 
 MAX_THREADS = 1024
@@ -43,6 +44,8 @@ class Resources:
         self.source = source
         self.lease: Lease | None = None
         """Only an attached worker has one."""
+        self.connections: Mapping[Lease, Write] = {}
+        """All that an attached worker has open."""
         self.grants: Grants | None = None
         self.loan: Loan | None = None
         """Only an attached worker with `max_steps` has one."""

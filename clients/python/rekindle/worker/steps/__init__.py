@@ -48,6 +48,7 @@ def idempotency_key() -> str:
     if (attempt := current_attempt.get()) is None:
         return _direct_call("idempotency_key").key
     call = attempt.call
+    call.has_read_key = True
     return str(call.run.progress.step_uuid(call.origin or call.key, call.execution))
 
 

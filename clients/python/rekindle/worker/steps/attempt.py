@@ -444,6 +444,8 @@ class Attempt:
             line = f',"preview":{quote(preview)}'
         if miss is not None:
             line += f',"failure":{json.dumps(miss._asdict())}'
+        elif call.is_unkeyed:
+            line += ',"unkeyed":true'
         fields = f'"request":{self.request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}'
         if error is not None or self._observation is not None:
             # The parts may be views of objects that a hook can reach.

@@ -42,6 +42,7 @@ class Call:
         """An earlier release did not record it, so a replay may skip it."""
         self.origin: str | None = None
         """The key of the call before a rollback that this one continues."""
+        self.has_read_key = False
         self.was_interrupted = False
         """A crash has interrupted the current attempt."""
         self.follows_crash = False
@@ -66,6 +67,11 @@ class Call:
         self.key = key
         if self.compensation is not None:
             self.compensation = self.compensation._replace(key=key)
+
+    @property
+    def is_unkeyed(self) -> bool:
+        """Whether it is reversible, and its provider recognises it by something other than its idempotency key."""
+        return self.compensation is not None and bool(self.idempotent or self.unknown) and not self.has_read_key
 
     def roots(self) -> tuple[Any, ...]:
         """The objects that the step is given."""

@@ -16,6 +16,7 @@ from ... import codecs
 from ...codecs import Encoded, exact
 from ...errors import Aborted, PayloadError, summary
 from ..transport import Header
+from ..transport.grant import Send
 from . import current_attempt
 
 if TYPE_CHECKING:
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 _RELEASED_DELAYS = (0, 0.1, 0.5, 2)
 _ANSWER_SECONDS = 600
 """An agent that takes longer is lost, and the session's next agent decides."""
+_REROUTE_DELAYS = (0, 0.1, 0.2, 0.5, *[1] * 60)
+"""Before each search for the session's agent. After the last, the step stays in doubt."""
 
 _ids = itertools.count(1)
 _awaited: dict[int, asyncio.Future[Header]] = {}
@@ -37,6 +40,8 @@ class Straggler:
         self.call = attempt.call
         self._attempt, self._has_failed = attempt, has_failed
         self._unsettled = unsettled
+        self._lease = self.call.run.resources.lease
+        """That of the connection whose agent directs the compensation."""
         self.settled: asyncio.Future[None] = self.call.run.loop.create_future()
         """Nothing waits for it any longer, because it has ended or `limit` seconds have passed."""
         self._timer = self.call.run.loop.call_later(limit, self._settle, context=contextvars.Context())
@@ -45,8 +50,9 @@ class Straggler:
     def end(self, value: Any, error: BaseException | None) -> None:
         """Takes what the code returned or raised."""
         call, run = self.call, self.call.run
-        # Without the lease, another worker may already rely on the effect.
-        if error is not None or (run.resources.lease is not None and not run.resources.lease.is_valid()):
+        is_directed = "reference" in run.start.get("ledger", ())
+        # Without the lease, another worker may already rely on the effect. Only an agent that knows of a timeout can tell.
+        if error is not None or (self._is_cut_off() and not (is_directed and self._has_failed)):
             self._settle()
             return
         fate = "reported as failed" if self._has_failed else "abandoned"
@@ -59,22 +65,38 @@ class Straggler:
         undo = call.compensation.bind(value)
         if run.resources.mocks is not None:
             undo = run.resources.mocks.replace(call, undo)
-        is_directed = "reference" in run.start.get("ledger", ())
         self._task = asyncio.Task(self._follow_agent(undo, value) if is_directed else self._act_alone(undo), loop=run.loop)
         self._task.add_done_callback(lambda _: self._settle())
         if self._attempt.place is not None:
             self._attempt.place.keep_for(self._task)
 
+    def _is_cut_off(self) -> bool:
+        return self._lease is not None and not self._lease.is_valid()
+
     async def _follow_agent(self, undo: Callable[[], Any], value: Any) -> None:
+        run = self.call.run
+        if not (self._has_failed and self._is_cut_off()):
+            await self._offer(partial(run.link.write, always=True), undo, value)
+            return
+        for delay in _REROUTE_DELAYS:
+            await asyncio.sleep(delay)
+            for lease, write in list(run.resources.connections.items()):
+                self._lease = lease
+                if lease.is_valid() and await self._offer(partial(write, run.link.id), undo, value):
+                    return
+
+    async def _offer(self, send: Send, undo: Callable[[], Any], value: Any) -> bool:
+        """Returns False if the agent cannot judge the success now."""
         call, id = self.call, next(_ids)
-        self._report(id, value)
+        self._report(send, id, value)
         while "after_ms" in (answer := await _answer(id)):
             error = await self._try(undo, answer["after_ms"] / 1000, call.origin or call.key, answer["execution"])
-            call.run.link.write(json.dumps({"type": "undid", "id": id, "error": error}), always=True)
+            send(json.dumps({"type": "undid", "id": id, "error": error}), ())
             if error is None:
-                return
+                break
+        return not answer.get("retry")
 
-    def _report(self, id: int, value: Any) -> None:
+    def _report(self, send: Send, id: int, value: Any) -> None:
         call, run = self.call, self.call.run
         assert call.compensation is not None
         encoded: Encoded = ("", ())
@@ -94,9 +116,11 @@ class Straggler:
             "idempotent": bool(call.idempotent),
             "has_lookup": call.unknown is not None,
             "abandoned": not self._has_failed,
+            "unkeyed": call.is_unkeyed,
+            "rerouted": self._lease is not run.resources.lease,
             "content_type": encoded[0],
         }
-        run.link.write(json.dumps(header), encoded[1], always=True)
+        send(json.dumps(header), encoded[1])
 
     async def _act_alone(self, undo: Callable[[], Any]) -> None:
         """Below feature level 8, the agent only learns that the step needs a new idempotency key."""
@@ -119,7 +143,7 @@ class Straggler:
         return None
 
     async def _call(self, undo: Callable[[], Any]) -> None:
-        run, lease = self.call.run, self.call.run.resources.lease
+        run, lease = self.call.run, self._lease
         body = undo if lease is None else partial(lease.call, undo)
         result = await run.loop.run_in_executor(run.resources.threads, contextvars.copy_context().run, body)
         if inspect.isawaitable(result):

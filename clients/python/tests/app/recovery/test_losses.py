@@ -114,3 +114,50 @@ def test_a_uuid_that_has_reached_the_effect_of_another_role_is_not_renewed(start
     assert listed(handle) == []
     # The charge, the booking, its compensation, and a booking under another UUID.
     assert list(effects(tmp_path).values()) == [1] * 4
+
+
+def test_a_uuid_from_before_the_line_is_listed_if_it_returns_with_other_arguments(start, tmp_path):
+    assert listed(start("relocating")) == [("linger", "compensated")]
+    assert effects(tmp_path) == {"linger": 2, "release": 1}
+
+
+@pytest.mark.parametrize("first", ["release", "end"])
+def test_a_call_that_shares_its_uuid_with_a_late_success_is_listed(start, tmp_path, first):
+    handle = start("insisting")
+    until(lambda: (tmp_path / "lingering").exists() and handle.status().questions)
+    causes = {"release": (tmp_path / "finish").touch, "end": lambda: handle.send("go")}
+    for effect in (first, *causes.keys() - {first}):
+        causes[effect]()
+        until(lambda effect=effect: effects(tmp_path)[effect])
+    assert listed(handle) == [("linger", "compensated")]
+
+
+@pytest.mark.parametrize(("times_out", "fate"), [(False, "unsettled"), (True, "uncompensated")])
+def test_a_rewound_step_that_still_succeeds_is_compensated_and_not_listed(start, tmp_path, times_out, fate):
+    if times_out:
+        (tmp_path / "hurry").touch()
+    handle = start("overrunning")
+    until(lambda: (tmp_path / "lingering").exists() and (handle.status().questions or not times_out))
+    (tmp_path / "hurry").unlink(missing_ok=True)
+    for plan in (handle.rewind(step="timeout"), *until(lambda: handle.status().rollbacks)):
+        assert [step.fate for step in plan.steps if step.name == "linger"] == [fate]
+    (tmp_path / "finish").touch()
+    until(lambda: effects(tmp_path)["release"])
+    handle.send("go")
+    assert listed(handle) == []
+
+
+@pytest.mark.parametrize("has_finished", [False, True])
+def test_another_member_of_a_pool_claims_a_child(start, client, tmp_path, has_finished):
+    handle = start("delegating")
+    [info] = until(lambda: list(client.list(labels={"parent": handle.id})))
+    child = client.session(info.id)
+    if has_finished:
+        child.send("go")
+        child.result(TIMEOUT)
+    handle.send("go", role="lead")
+    if not has_finished:
+        until((tmp_path / "calling-2").exists)
+        child.send("go")
+    assert handle.result(TIMEOUT, or_paused=True) == child.id
+    assert (listed(handle), effects(tmp_path)) == ([], {"errand": 1})

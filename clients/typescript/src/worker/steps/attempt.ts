@@ -22,7 +22,7 @@ import type { Activity, Running } from "./activity.js";
 import { watchCaptures } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
 import { attempts } from "./declarations.js";
-import type { Effect } from "./environment.js";
+import type { Effect, Environment } from "./environment.js";
 import { reportLate } from "./late.js";
 import { causeOf, releasedOutcome } from "./misses.js";
 import { Observation } from "./observation.js";
@@ -54,6 +54,7 @@ export class RunningAttempt implements Running {
   /** The runtime has ended the role's round, so no outcome is recorded. */
   #isAbandoned = false;
   #isUndoing = false;
+  #hasReadKey = false;
   /** Holds the value of a success that was reported. */
   #success: [unknown] | undefined;
   #span: AttemptSpan | undefined;
@@ -186,8 +187,8 @@ export class RunningAttempt implements Running {
     return await this.#call(plan.run, plan.effect);
   }
 
-  #call(run: StepFunction<unknown>, effect: Effect, argument = this.#argument()): unknown {
-    const { environment, link } = this.instance;
+  #call(run: StepFunction<unknown>, effect: Effect, argument = this.#argument(), environment = this.instance.environment): unknown {
+    const { link } = this.instance;
     const isFenced = this.grant?.concluded.done === false ? !this.grant.admit() : environment.isFenced?.();
     if (isFenced) throw new CancelledError("the worker has lost its lease");
     const mock = environment.mock?.(effect);
@@ -200,12 +201,21 @@ export class RunningAttempt implements Running {
     return this.identity.key ?? this.plan.key;
   }
 
+  /** Whether the step is reversible, and its provider recognises it by something other than its idempotency key. */
+  get #isUnkeyed(): boolean {
+    const { compensate, idempotent, unknown } = this.plan;
+    return compensate !== undefined && (idempotent === true || unknown !== undefined) && !this.#hasReadKey;
+  }
+
   #argument(key = this.#key, controller = this.controller, execution = this.identity.execution): Attempt {
-    const { instance } = this;
+    const readKey = (): string => {
+      this.#hasReadKey = true;
+      return this.instance.progress.stepUuid(key, execution);
+    };
     return {
       attempt: this.shownNumber,
       get idempotencyKey() {
-        return instance.progress.stepUuid(key, execution);
+        return readKey();
       },
       get signal() {
         return controller.signal;
@@ -306,14 +316,15 @@ export class RunningAttempt implements Running {
       idempotent: plan.idempotent === true,
       has_lookup: plan.unknown !== undefined,
       abandoned: this.#isAbandoned,
+      unkeyed: this.#isUnkeyed,
     };
-    return reportLate(instance.link, [success, result], (execution) => this.#undo(value, this.#key, execution));
+    return reportLate(instance, [success, result], (execution, environment) => this.#undo(value, this.#key, execution, environment));
   }
 
   /** Below feature level 8, the agent only learns that the step needs a new idempotency key. */
   async #undoAlone(value: unknown): Promise<void> {
     const { instance, plan } = this;
-    const error = await this.#undo(value, this.#key + (this.#isAbandoned ? "" : "/late"), this.identity.execution);
+    const error = await this.#undo(value, this.#key + (this.#isAbandoned ? "" : "/late"), this.identity.execution, instance.environment);
     if (error !== undefined) return this.#warn(`could not be compensated: ${error}`);
     const text = `step \`${plan.name}\` was compensated`;
     const hasLedger = instance.start.ledger !== undefined;
@@ -322,15 +333,15 @@ export class RunningAttempt implements Running {
   }
 
   /** Returns the error of the compensation. */
-  #undo(value: unknown, key: string, execution: string | undefined): Promise<string | undefined> {
+  #undo(value: unknown, key: string, execution: string | undefined, environment: Environment): Promise<string | undefined> {
     const { instance, plan } = this;
     const undo = plan.compensate;
     const argument = this.#argument(`undo/${key}`, new AbortController(), execution);
     const effect: Effect = { kind: "compensation", step: plan.name, undo, values: () => [value] };
-    const call = async (): Promise<unknown> => await this.#call(() => undo?.(value as never, argument), effect, argument);
+    const call = async (): Promise<unknown> => await this.#call(() => undo?.(value as never, argument), effect, argument, environment);
     this.#isUndoing = true;
     const ending = scope.run({ instance, attempt: this }, call).then(() => undefined, summary);
-    instance.environment.track?.(ending);
+    environment.track?.(ending);
     return ending;
   }
 
@@ -393,7 +404,8 @@ export class RunningAttempt implements Running {
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 64) : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
     const shown = value === undefined || payload.contentType === JSON_TYPE ? undefined : preview([value]);
-    (this.grant ?? this.instance.link).write({ type: "complete", request: this.request, outcome, error, preview: shown, failure }, payload);
+    const unkeyed = outcome === "ok" && this.#isUnkeyed ? ({ unkeyed: true } as const) : {};
+    (this.grant ?? this.instance.link).write({ type: "complete", request: this.request, outcome, error, preview: shown, failure, ...unkeyed }, payload);
   }
 
   #describeUndo(): string {

@@ -1,6 +1,6 @@
 /** What differs between an agent's own worker, an attached worker and a test. */
 
-import type { RunFrame } from "../transport/frames.js";
+import type { RunFrame, Write } from "../transport/frames.js";
 import type { Grant } from "../transport/grant.js";
 import type { Loan, Places } from "../transport/places.js";
 
@@ -26,6 +26,8 @@ export interface Environment {
   readonly returnsEveryResult?: boolean;
   /** Once this is true, another worker may have taken over, and no effect without a grant starts. */
   isFenced?(): boolean;
+  /** All that an attached worker has open. */
+  readonly connections?: Iterable<{ readonly environment: Environment; readonly write: Write }>;
   /** Takes a `run` frame that has a grant. Returns nothing if the attempt must not start. */
   begin?(instance: bigint, run: RunFrame): Grant | undefined;
   /** Whether the worker is shutting down. */

@@ -233,8 +233,8 @@ export type FromWorker =
       signature?: Signature;
       flow?: { key: string; priority: number };
     }
-  | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string; failure?: Miss }
-  | ({ type: "late"; id: number } & LateSuccess)
+  | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string; failure?: Miss; unkeyed?: true }
+  | ({ type: "late"; id: number; rerouted: boolean } & LateSuccess)
   | { type: "undid"; id: number; error: string | undefined }
   | { type: "stream"; step: number | undefined }
   | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
@@ -287,6 +287,7 @@ export interface LateSuccess {
   idempotent: boolean;
   has_lookup: boolean;
   abandoned: boolean;
+  unkeyed: boolean;
 }
 
 export interface UndoFrame {
@@ -294,5 +295,7 @@ export interface UndoFrame {
   id: number;
   /** Absent if the worker has to forget the success. */
   after_ms?: number;
+  /** This agent cannot judge a rerouted success now. */
+  retry?: boolean;
   execution: string;
 }

@@ -1,7 +1,9 @@
 """Roles from which a rollback takes something that a client or an operator has seen."""
 
 import asyncio
+import contextlib
 import os
+import time
 from pathlib import Path
 
 import rekindle
@@ -78,6 +80,80 @@ async def escalating(ctx: rekindle.Context, directory: Path) -> object:
     await ctx.signal("go")
     crash_once(directory)
     return answer
+
+
+def await_file(path: Path) -> None:
+    while not path.exists():
+        time.sleep(0.02)
+
+
+def linger(directory: Path, what: str) -> None:
+    """Acts under the key `what`. Its first run then waits for the test."""
+    with open(directory / "effects", "a") as file:
+        file.write(f"linger {what}\n")
+    if is_first(directory, "lingering"):
+        await_file(directory / "finish")
+
+
+def release(_: None, directory: Path, what: str) -> None:
+    record(directory, "release")
+
+
+@nondeterministic
+async def relocating(ctx: rekindle.Context, directory: Path) -> None:
+    is_first(directory, "lingering")
+    await ctx.checkpoint(reference := ctx.restored or str(ctx.uuid()))
+    city = "rome" if is_first(directory, "started") else "oslo"
+    await ctx.step("linger", linger, directory, f"{reference}/{city}", idempotent=True, compensate=release)
+    crash_once(directory)
+
+
+@app.workflow
+async def insisting(ctx: rekindle.Context, directory: Path) -> None:
+    reference = str(ctx.uuid())
+    with contextlib.suppress(rekindle.StepTimeout):
+        await ctx.step("linger", linger, directory, reference, idempotent=True, compensate=release, timeout=0.1)
+    await ctx.signal("go")
+    await ctx.step("linger", linger, directory, reference, idempotent=True, compensate=release)
+    await charge(directory, "end")
+
+
+@app.workflow(abort_timeout="10m")
+async def overrunning(ctx: rekindle.Context, directory: Path) -> None:
+    timeout = await ctx.step("timeout", (directory / "hurry").exists, idempotent=True)
+    with contextlib.suppress(rekindle.StepTimeout):
+        await ctx.step("linger", linger, directory, "seat", compensate=release, timeout=0.1 if timeout else None)
+    await ctx.signal("go")
+
+
+POOL = rekindle.Protocol("""global protocol Pool(role lead, role hand[K]) { par i in hand { rec Next { choice at lead {
+  item() from lead to hand[i]; ready(Id) from hand[i] to lead; continue Next; } or { stop() from lead to hand[i]; } } } }""")
+delegating = app.add_protocol("delegating", POOL)
+
+
+@app.workflow
+async def errand(ctx: rekindle.Context, directory: str) -> str:
+    await charge(Path(directory), "errand")
+    await ctx.signal("go")
+    return ctx.session
+
+
+@delegating.role("lead", deterministic=False)
+async def reassigning_lead(ctx: rekindle.Context, directory: Path) -> object:
+    member = "hand[1]" if is_first(directory, "started") else "hand[2]"
+    await ctx.send(member, "item")
+    await ctx.signal("go")
+    crash_once(directory)
+    reply = await ctx.receive(member)
+    await ctx.send("hand[*]", "stop")
+    return reply.payload
+
+
+@delegating.role("hand", count=2)
+async def calling_hand(ctx: rekindle.Context, directory: str) -> None:
+    while (await ctx.receive("lead")).label == "item":
+        is_first(Path(directory), f"calling-{ctx.index}")
+        await ctx.send("lead", "ready", await ctx.call(errand, directory))
 
 
 PAIR = rekindle.Protocol("global protocol Pair(role sink, role source) { word(Word) from source to sink; }")
