@@ -22,6 +22,8 @@ class Shape(NamedTuple):
     keys: tuple[str, ...]
     ignored: tuple[str, ...]
     defaulted: tuple[str, ...]
+    has_generated: bool = False
+    """Whether a factory has made one of those defaults."""
 
 
 class _Field(NamedTuple):
@@ -36,6 +38,20 @@ def find(document: Any, value: Any, annotation: Any) -> set[Shape]:
     if type(document) in (dict, list) and (classes := _classes(annotation)):
         _visit(document, value, classes, shapes)
     return shapes
+
+
+@lru_cache(maxsize=1024)
+def declarations(cls: Any) -> dict[str, Any]:
+    """The fields of a dataclass or a model by name, each with its `default` and `default_factory`."""
+    if not _has_fields(cls):
+        return {}
+    declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+    return dict(model_fields(cls)) or {field.name: field for field in declared}
+
+
+def generates(declaration: Any) -> bool:
+    """Whether the default of a field may differ from one object to the next."""
+    return getattr(declaration, "default_factory", None) not in (None, dataclasses.MISSING, dict, *_COLLECTIONS)
 
 
 def _visit(document: Any, value: Any, classes: tuple[Any, ...], shapes: set[Shape]) -> None:
@@ -72,7 +88,8 @@ def _read(cls: Any, keys: tuple[str, ...]) -> tuple[Shape, list[tuple[str, _Fiel
     sources = [(next((key for key in field.keys if key in keys), None), field) for field in fields]
     ignored = set(keys).difference(*(field.keys for field in fields))
     defaulted = tuple(field.name for key, field in sources if key is None)
-    shape = Shape(cls.__name__, tuple(sorted(keys)), tuple(sorted(ignored)), defaulted)
+    has_generated = any(generates(declarations(cls).get(name)) for name in defaulted)
+    shape = Shape(cls.__name__, tuple(sorted(keys)), tuple(sorted(ignored)), defaulted, has_generated)
     return shape, [(key, field) for key, field in sources if key is not None and field.classes]
 
 

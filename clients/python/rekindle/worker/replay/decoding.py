@@ -19,6 +19,7 @@ from ...codecs import Body, annotated, plain, shapes
 from ...codecs.fields import FieldLost
 from ...codecs.shapes import Shape
 from ...errors import PayloadError, printable
+from . import defaults
 from .scope import current_run
 
 if TYPE_CHECKING:
@@ -68,6 +69,8 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
                 _compare(run, what, shape)
         if not (is_complete or is_older) and (found or what != INPUT):
             run.memos.put(_COMPLETE, "", lasting=True)
+        if (what == INPUT or signal is not None) and any(shape.has_generated for shape in found):
+            _keep_defaults(run, what, f"default/{crc32(body):x}/{identity}", value, found)
     return value
 
 
@@ -95,6 +98,17 @@ def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
     if isinstance(error, FieldLost):
         run.memos.dispute(error.key)
     run.link.stop_replay(printable(f"{what} no longer decodes as it did: {error}"))
+
+
+def _keep_defaults(run: RoleRun, what: str, key: str, value: Any, found: set[Shape]) -> None:
+    # The copies of a replicated role start at once, so none could read the memo of another.
+    if "replica" in run.start:
+        return
+    try:
+        if not defaults.keep(run, key, value, found, lasting=what == INPUT):
+            run.link.warn_once(f"{what} has too many generated defaults: a replay generates some again; send their values")
+    except PayloadError as error:
+        stop(run, what, error)
 
 
 def _is_complete(run: RoleRun) -> bool:

@@ -21,7 +21,9 @@ from zlib import crc32
 from ...codecs import exact
 from ...codecs.plain import lineage
 from ...source_files import is_own
+from ..replay.memos import Memos
 from ..replay.run import RoleRun
+from . import caches
 from .residents import Residents, closure
 
 VERSION = "py1"
@@ -31,6 +33,8 @@ Field = tuple[str, Any, bool]
 
 _LITERALS = frozenset((bool, int, float, str, type(None)))
 _MAX_DEPTH = 5
+_CLASS_MEMO = "class/"
+_MAX_CLASSES = 128
 _MAX_HASHED_BYTES = 64 << 10
 _NEUTRAL_BASES = ("abc", "collections.abc", "contextlib", "typing")
 _HANDLE_ATTRIBUTES = ("id", "label", "payload", "sender", "url")
@@ -60,12 +64,13 @@ class Digests:
         self._function = function
         self._varies = varies
         self._open: set[int] = set()
+        self._class_names: dict[type, str] = {}
 
     def add(self, name: str, value: Any, is_optional: bool = False) -> None:
         """Adds an argument, or a field of one."""
         if name in self._varies or value is self._run.context:
             return
-        if self.skips_objects and type(value) not in _LITERALS:
+        if type(value) not in _LITERALS and (self.skips_objects or (self._function is not None and caches.is_filled(value))):
             self.skipped.append(name)
             self.is_opaque = True
             return
@@ -122,7 +127,7 @@ class Digests:
         if isinstance(value, Enum):
             return self._form(value.value, "", False)
         if (fields := _declared_fields(value)) is not None:
-            return self._fields(type(value).__name__, fields, name, is_optional)
+            return self._fields(self._class_name(type(value)), fields, name, is_optional)
         if isinstance(value, dict | MappingProxyType):
             keys = sorted(((_dump(self._form(key, "", False)), key) for key in value), key=lambda pair: pair[0])
             return ["map", [(text, self._form(value[key], name, is_optional)) for text, key in keys]]
@@ -141,6 +146,12 @@ class Digests:
                 self.add_held(f"{name}.{variable}", item)
             return "callable"
         return self._object(value, name, is_optional)
+
+    def _class_name(self, cls: type) -> str:
+        """The name under which the role has first passed the class, if its module keeps that as an alias."""
+        if cls not in self._class_names:
+            self._class_names[cls] = _first_name(self._run.memos, cls)
+        return self._class_names[cls]
 
     def _fields(self, kind: str, fields: Iterable[Field], name: str, is_optional: bool) -> object:
         if not name or name.count(".") >= _MAX_DEPTH:
@@ -177,13 +188,14 @@ class Digests:
         """
         cls: type = type(value)
         attributes = _attributes(value)
-        if self._name_resident(value, path) or any(_is_resource(item) for _, item in attributes):
+        is_resident = self._name_resident(value, path) or self._residents.is_cached(value)
+        if is_resident or any(_is_resource(item) for _, item in attributes):
             self.is_opaque = True
             constants = [(key, item) for key, item in attributes if is_constant(item)]
             attributes = [(key, item) for key, item in constants if key.lstrip("_") in _constructor_parameters(cls)]
             if not attributes:
                 self.code.append([item for _, item in constants if type(item) is str])
-        return self._fields(cls.__name__, [(key, item, bool(name)) for key, item in attributes], name, is_optional)
+        return self._fields(self._class_name(cls), [(key, item, bool(name)) for key, item in attributes], name, is_optional)
 
 
 def held(function: Any) -> Iterator[tuple[str, Any]]:
@@ -209,6 +221,18 @@ def is_default(value: object, default: object) -> bool:
         return value is default or (type(value) is type(default) and bool(value == default))
     except Exception:
         return False
+
+
+def _first_name(memos: Memos, cls: type) -> str:
+    key = _CLASS_MEMO + cls.__name__
+    if memos.get(key) is None and cls.__name__.isidentifier():
+        names = sorted(known.removeprefix(_CLASS_MEMO) for known in memos.with_prefix(_CLASS_MEMO))
+        variables = getattr(sys.modules.get(cls.__module__), "__dict__", {})
+        if alias := next((name for name in names if variables.get(name) is cls), None):
+            return alias
+        if len(names) < _MAX_CLASSES:
+            memos.put(key, "", lasting=True)
+    return cls.__name__
 
 
 def _declared_fields(value: Any) -> list[Field] | None:

@@ -7,7 +7,10 @@ variables, which belong to the process and not to the role.
 
 from __future__ import annotations
 
+import base64
+import contextlib
 import dataclasses
+import json
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
@@ -17,13 +20,14 @@ from itertools import chain, islice
 from operator import iadd, is_
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
-from zlib import crc32
+from zlib import compress, crc32, decompress
 
 from ... import codecs
 from ...codecs import Body, Encoded, custom, exact
 from ...codecs.plain import lineage
 from ...errors import PayloadError
 from ...source_files import is_own
+from . import caches
 
 CONTENT_TYPE = "application/vnd.rekindle.changes"
 
@@ -33,6 +37,8 @@ _MAX_PROCESS_MEMBERS = 500
 _MAX_SMALL_ITEMS = 256
 _FIRST_ARGUMENT = 2
 """A step's function and its lookup precede the arguments."""
+_TRAILER = b"\n\0attributes "
+"""Precedes the attributes of a record's changes, at its end, where earlier releases ignore them."""
 
 Path = tuple[int, ...]
 """Leads from a step's function and arguments to an object, by positions in `_Kind.read`."""
@@ -60,6 +66,10 @@ class _Change(NamedTuple):
     """The items that follow, or None if they cannot be encoded."""
     moved: dict[int, Path]
     """Those of them that are objects which the role had before."""
+    names: tuple[tuple[Path, str], ...] = ()
+    """The attributes through which its paths lead. An added field moves their positions."""
+    attributes: tuple[str, ...] | None = None
+    """Those that the changed object had, unless it is a container."""
 
 
 class _Group:
@@ -158,6 +168,7 @@ class _Comparison:
             if id(value) not in of_process:
                 changed.append((value, kind, before, after, kept))
         changes, changed_ids = [], {id(it[0]) for it in changed}
+        owners = {self._paths[id(value)]: items for value, kind, items in self._objects if kind is _OBJECT}
         for value, kind, before, after, kept in changed:
             added = [value.copy()] if kind is _ARRAY else [(value,)] if kind is _ENCODED else after[kept:]
             moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
@@ -165,7 +176,11 @@ class _Comparison:
             # Another task may replace an item once more before the result arrives, which an outline would not show.
             is_exact = is_shared and _replaces_object(before, after) and not self._reaches(before, changed_ids)
             digests = _digest(before) if is_exact else _outline(before), _digest(after)
-            changes.append(_Change(self._paths[id(value)], *digests, kept, items if _encodes(items) else None, moved))
+            path = self._paths[id(value)]
+            prefixes = dict.fromkeys(it[:end] for it in (path, *moved.values()) for end in range(1, len(it) + 1))
+            names = tuple((it, str(owners[it[:-1]][it[-1] - 1])) for it in prefixes if it[:-1] in owners)
+            attributes = tuple(map(str, before[::2])) if kind is _OBJECT else None
+            changes.append(_Change(path, *digests, kept, items if _encodes(items) else None, moved, names, attributes))
         return changes
 
     def _reaches(self, items: list[Any], ids: set[int]) -> bool:
@@ -265,7 +280,7 @@ def with_members(objects: dict[int, Any]) -> set[int]:
         if issubclass(type(value), dict):
             members = list(islice(dict.values(value), _MAX_PROCESS_MEMBERS))
         else:
-            members = _read_object(value) if _kind_of(value) is _OBJECT else []
+            members = _read_object(value) if _kind_of(value) is _OBJECT else caches.clients(value)
         for member in members:
             if type(member) not in _SCALARS and id(member) not in ids:
                 ids.add(id(member))
@@ -276,11 +291,16 @@ def with_members(objects: dict[int, Any]) -> set[int]:
 def wrap(outcome: Encoded, changes: list[_Change], is_shared: bool) -> Encoded:
     """Adds the changes to the payload of an outcome."""
 
-    def encode(changes: Iterable[_Change]) -> Encoded:
-        record = (*codecs.join(outcome), [tuple(change) for change in changes], is_shared)
+    def encode(changes: Iterable[_Change], *trailer: bytes) -> Encoded:
+        record = (*codecs.join(outcome), [change[:6] for change in changes], is_shared)
         content_type, parts = exact.encode(record, set_order=True)
-        return CONTENT_TYPE, [content_type.encode() + b"\n", *parts]
+        return CONTENT_TYPE, [content_type.encode() + b"\n", *parts, *trailer]
 
+    if any(change.names or change.attributes is not None for change in changes):
+        text = json.dumps([(change.names, change.attributes) for change in changes])
+        with contextlib.suppress(PayloadError):
+            encoded = encode(changes, _TRAILER + base64.b64encode(compress(text.encode())))
+            return codecs.check_size(encoded, "it", codecs.LOGGED_BYTES)
     try:
         # A larger outcome needs a blob store, which a step with a small result must not come to depend on.
         return codecs.check_size(encode(changes), "it", codecs.LOGGED_BYTES)
@@ -292,6 +312,11 @@ def unwrap(body: Body) -> tuple[str, bytes, list[_Change], bool]:
     """The inverse of `wrap`."""
     content_type, _, record = body.partition(b"\n")
     inner_type, inner, changes, is_shared = exact.decode(content_type.decode(), record)
+    _, has_trailer, trailer = record.rpartition(_TRAILER)
+    if has_trailer:
+        for at, (names, attributes) in enumerate(json.loads(decompress(base64.b64decode(trailer)))):
+            names = tuple((tuple(path), name) for path, name in names)
+            changes[at] += (names, None if attributes is None else tuple(attributes))
     return inner_type, inner, [_Change(*change) for change in changes], is_shared
 
 
@@ -305,17 +330,18 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
     Raises:
         Unrepeatable: An object is neither as the step found it nor as it left it, or a new item was not recorded.
     """
-    finder, writes = _Finder(roots), []
+    finder, writes = _Finder(roots, dict(name for change in changes for name in change.names)), []
     for change in changes:
         try:
             value = finder.find(change.path)
-            kind, items = finder.read(value)
+            kind, whole = finder.read(value)
+            items, new_fields = _split_new_fields(whole, change) if kind is _OBJECT else (whole, [])
             digest = _digest(items)
             # An item may have been replaced by an equal one, and then changed.
             is_swap = not is_shared and change.items is not None and _outline(items) == change.before
             if (digest == change.after and not is_swap) or (is_shared and _may_be_undone(change, items)):
                 continue
-            is_as_found = digest == change.before or _outline(items) in (change.before, repeated.get(id(value)))
+            is_as_found = change.before in (digest, _outline(items)) or _outline(whole) == repeated.get(id(value))
             if kind.write is None or not is_as_found:
                 raise LookupError
             if change.items is None:
@@ -325,10 +351,27 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
             if is_shared:
                 continue
             raise Unrepeatable("that object is not as it was when the step ran") from None
-        writes.append((value, kind.read, kind.write, items[: change.kept] + added))
+        result = items[: change.kept] + added + new_fields
+        writes.append((value, kind.read, kind.write, result if items is whole else _in_order_of(whole, result)))
     for value, read, write, items in writes:
         write(value, items)
         repeated[id(value)] = _outline(read(value))
+
+
+def _split_new_fields(items: list[Any], change: _Change) -> tuple[list[Any], list[Any]]:
+    """Returns the attributes that the step knew, in their order of that time, and the others."""
+    present = dict(_pairs(items))
+    if change.attributes is None or not present.keys() >= set(change.attributes) or tuple(present) == change.attributes:
+        return items, []
+    assigned = (change.items or [])[change.kept % 2 :: 2]
+    known = [(name, present.pop(name)) for name in (*change.attributes, *assigned) if name in present]
+    return list(chain.from_iterable(known)), list(chain.from_iterable(present.items()))
+
+
+def _in_order_of(earlier: list[Any], items: list[Any]) -> list[Any]:
+    """pydantic writes fields in the order of the attributes."""
+    values = dict(_pairs(items))
+    return list(chain.from_iterable(({name: None for name in earlier[::2] if name in values} | values).items()))
 
 
 def _may_be_undone(change: _Change, items: list[Any]) -> bool:
@@ -340,14 +383,19 @@ def _may_be_undone(change: _Change, items: list[Any]) -> bool:
 class _Finder:
     """Follows paths, and reads each object once."""
 
-    def __init__(self, roots: tuple[Any, ...]) -> None:
+    def __init__(self, roots: tuple[Any, ...], names: dict[Path, str]) -> None:
         self._roots = roots
+        self._names = names
         self._contents: dict[int, tuple[_Kind, list[Any]]] = {}
 
     def find(self, path: Path) -> Any:
         value = self._roots
-        for at in path:
-            value = self.read(value)[1][at]
+        for end, at in enumerate(path, 1):
+            kind, items = self.read(value)
+            attributes = dict(_pairs(items)) if kind is _OBJECT else {}
+            name = self._names.get(path[:end])
+            # A renamed attribute has kept its position.
+            value = attributes[name] if name in attributes else items[at]
         return value
 
     def read(self, value: Any) -> tuple[_Kind, list[Any]]:

@@ -19,6 +19,7 @@ from ...errors import PayloadError
 from ...source_files import is_own
 from ..replay.run import RoleRun
 from ..replay.scope import current_run
+from . import caches
 
 Path = tuple[Any, ...]
 """A module or one of the two scopes below, a variable, and possibly a member of its value."""
@@ -41,6 +42,16 @@ class Residents:
     def path(self, value: object) -> Path | None:
         """The variable or member that holds the value."""
         return self.variable(value) or self._members.get(id(value))
+
+    def is_cached(self, value: object) -> bool:
+        """Whether it is a client that a global function with `functools.cache` returns."""
+        return id(value) in self._cached
+
+    @cached_property
+    def _cached(self) -> set[int]:
+        functions = [value for _, value in self._variables.values()]
+        functions += [member for owner in functions if type(owner) is ModuleType for _, member in _members(owner)]
+        return {id(client) for function in functions for client in caches.clients(function)}
 
     @cached_property
     def _variables(self) -> dict[int, tuple[Path, Any]]:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import dataclasses
+import itertools
 import threading
 import uuid
 from unittest import mock
@@ -37,7 +38,7 @@ class Shop:
         return list(self.ledger.values())
 
     @contextlib.contextmanager
-    def release(self, body, **options):
+    def release(self, body, max_steps=None, **options):
         app = rekindle.App(self.name, **({"edition": 2} | options))
 
         @app.workflow
@@ -51,7 +52,7 @@ class Shop:
             return await self.charge(what)
 
         new_code = mock.patch.object(code, "digest", return_value=uuid.uuid4().hex)
-        with new_code, app.serve(endpoints=self.cluster.endpoints) as client:
+        with new_code, app.serve(endpoints=self.cluster.endpoints, max_steps=max_steps) as client:
             client.start(order, id=self.name)
             yield
 
@@ -194,3 +195,36 @@ def test_an_inserted_lambda_does_not_claim_the_record_of_another(shop):
             shop.finish()
         assert shop.accept() == ["fee", "goods"]
     assert shop.charges() == ["goods", "fee"]
+
+
+def pay_opaquely(shop, ctx, names):
+    async def pay(hidden):
+        await asyncio.sleep(0.02)
+        return shop.pay(next(hidden))
+
+    return asyncio.gather(*(ctx.step("pay", pay, itertools.repeat(name), idempotent=True) for name in names))
+
+
+def test_an_effect_that_joins_a_batch_of_opaque_calls_stops_before_another_is_repeated(shop):
+    shop.start(lambda ctx: pay_opaquely(shop, ctx, ["bob", "cy"]), on_change="report")
+    release = shop.release(lambda ctx: pay_opaquely(shop, ctx, ["ann", "bob", "cy"]), on_change="report")
+    with release, pytest.raises(rekindle.SessionPaused, match="cannot be told apart"):
+        shop.finish()
+    assert sorted(shop.charges()) == ["bob", "cy"]
+
+
+def test_opaque_calls_that_have_waited_for_a_place_are_not_new(shop):
+    with shop.release(lambda ctx: pay_opaquely(shop, ctx, range(20)), max_steps=1):
+        until(shop.charges)
+    with shop.release(lambda ctx: pay_opaquely(shop, ctx, range(20)), max_steps=1):
+        assert shop.finish() == list(range(20))
+    assert (len(shop.charges()), shop.listed()) == (20, [])
+
+
+def test_a_deleted_call_is_named(shop):
+    async def bill(items):
+        return [await shop.charge(item) for item in items]
+
+    shop.start(lambda ctx: bill(["fee", "goods"]))
+    with shop.release(lambda ctx: bill(["goods"])), pytest.raises(rekindle.SessionPaused, match=r"skips .*charge\(.fee"):
+        shop.finish()
