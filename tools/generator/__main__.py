@@ -56,7 +56,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
     parser.add_argument("--basic", action="store_true", help="use only what release 0.2.0 has, or 0.4.0 for --edits; for --oracle, outlines")
-    parser.add_argument("--attached", action="store_true", help="run the Python interpreter as an attached worker")
+    parser.add_argument("--attached", action="store_true", help="run the interpreter as an attached worker")
     parser.add_argument("--lease", type=int, choices=range(2, 21), default=6, metavar="SECONDS", help="of that worker")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="what the oracle does to that worker")
     own_sdk = Path(rekindle.__file__).parents[1]
@@ -65,8 +65,10 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if options.edits:
         search.check_arguments(parser, options)
-    if options.attached and options.language != "python":
-        parser.error("--attached needs --language python")
+    if options.attached and options.language == "typescript":
+        parser.error("--attached needs --language python or rust")
+    if options.attached and options.oracle and options.language == "rust" and options.faults != ["kill"]:
+        parser.error("the Rust interpreter cannot cut or freeze itself; pass --faults kill")
     if options.every_pair and not options.oracle:
         parser.error("--every-pair needs --oracle")
     if options.every_point:

@@ -11,9 +11,9 @@ from tools.cluster import Dev, Supervisor, until
 
 
 def attach(cluster, workers, logs, file):
-    """Serves one of the suite's Python or TypeScript apps from an attached worker. Deploys any other file."""
+    """Serves one of the suite's apps from an attached worker. Deploys any other file."""
     path = Path(file)
-    if path.parent != APPS:
+    if path.parent not in (APPS, Path(LANGUAGES["rust"]).parent):
         return Dev.deploy(cluster, file)
     workers.enter_context(Supervisor(cluster, logs / f"{path.name}.log", file, "--version", path.name))
 

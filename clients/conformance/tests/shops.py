@@ -7,7 +7,7 @@ import time
 from collections import namedtuple
 from unittest import mock
 
-from suites import APPS
+from suites import served
 
 from tools.cluster import Cluster, until
 from tools.cluster.forwarding import Forwarder, is_from
@@ -28,7 +28,7 @@ class Shop(contextlib.ExitStack):
         self.workers = []
         self.isolated = set()
         self.bytes_per_second = None
-        self._file, self._is_relayed = APPS / f"outages.{language}", is_relayed
+        self._file, self._is_relayed = served(self.cluster, "outages", language), is_relayed
         self._numbers = itertools.count()
         (directory / "effects").touch()
 

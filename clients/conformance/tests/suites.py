@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import rekindle
-from tools.cluster import TIMEOUT, binary, until
+from tools.cluster import TIMEOUT, Commands, binary, until
 
 APPS = Path(__file__).resolve().parents[1] / "apps"
 BINARY = binary()
@@ -20,6 +20,12 @@ LANGUAGES = {
     "typescript": str(APPS / "{}.ts"),
     "rust": str(BINARY.parent / "examples" / "{}"),
 }
+
+
+def served(cluster: Commands, app: str, extension: str) -> Path:
+    """The file that `rekindle worker` takes. The Rust apps share an executable, so this selects one in the cluster's environment."""
+    cluster.environment["SERVED"] = app
+    return Path(LANGUAGES["rust"].format("served")) if extension == "rs" else APPS / f"{app}.{extension}"
 
 
 def reaches(handle, status):

@@ -6,7 +6,7 @@ from collections import Counter, namedtuple
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from suites import APPS
+from suites import served
 
 import rekindle
 from tools.cluster import TIMEOUT, Cluster, until
@@ -18,7 +18,7 @@ Effect = namedtuple("Effect", "name pid running")
 
 class Site:
     def __init__(self, cluster, client, language):
-        self.cluster, self.client, self.file = cluster, client, APPS / f"capacity.{language}"
+        self.cluster, self.client, self.file = cluster, client, served(cluster, "capacity", language)
         self.open("effects")
 
     def add_worker(self, name, max_steps):
@@ -44,7 +44,7 @@ class Site:
         until(lambda: None not in (counts := self.waiting()) and sum(counts) == steps, f"{steps} waiting steps")
 
 
-@pytest.fixture(params=["py", pytest.param("ts", marks=pytest.mark.slow)])
+@pytest.fixture(params=["py", "rs", pytest.param("ts", marks=pytest.mark.slow)])
 def site(request, tmp_path):
     with Cluster(tmp_path, nodes=1, agents=AGENTS) as cluster, cluster.client() as client:
         for agent in AGENTS:

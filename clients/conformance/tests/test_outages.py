@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 def combinations(first, second):
-    return [("py", first), ("ts", second)] + [("py", second), ("ts", first)] * bool(FULL_ORDERS)
+    return [("py", first), ("ts", second), ("rs", first)] + [("py", second), ("ts", first), ("rs", second)] * bool(FULL_ORDERS)
 
 
 def assert_each_ran_once(shop, orders):
@@ -81,7 +81,7 @@ def test_every_step_runs_once_through_restarts_a_lost_quorum_and_resets(tmp_path
         assert_each_ran_once(shop, orders)
 
 
-@pytest.mark.parametrize("language", ["py", "ts"])
+@pytest.mark.parametrize("language", ["py", "ts", "rs"])
 def test_a_reset_a_slow_transfer_and_a_blocked_process_interrupt_nothing(tmp_path, language):
     with Shop(tmp_path, language, LEASE_SECONDS) as shop:
         shop.add_worker()
@@ -127,7 +127,7 @@ def test_an_effect_that_a_takeover_repeats_is_listed_compensated_or_absorbed(tmp
         assert len(shop.effects("began", once)) == 1
 
 
-@pytest.mark.parametrize("language", ["py", "ts"])
+@pytest.mark.parametrize("language", ["py", "ts", "rs"])
 def test_a_session_waits_only_for_the_effects_of_a_worker_that_may_be_alive(tmp_path, language):
     with Shop(tmp_path, language, lease_seconds=20) as shop:
         silent = shop.add_worker()

@@ -4,7 +4,7 @@ import json
 import subprocess
 
 import pytest
-from suites import BINARY, LANGUAGES, Session, result
+from suites import BINARY, IS_ATTACHED, LANGUAGES, Session, result
 
 import rekindle
 from tools.cluster import TIMEOUT
@@ -22,7 +22,9 @@ def test_a_panic_restarts_only_its_role(session):
     assert result(handle) == session.effects() == ["a", "b"]
     recoveries = handle.status().recoveries
     assert [recovery.restarted for recovery in recoveries] == [["main"], ["main"]]
-    assert "job.rs" in recoveries[0].cause and "crash at a" in recoveries[0].cause
+    assert "crash at a" in recoveries[0].cause
+    # Only a panic hook learns the line, and an attached worker sets none.
+    assert ("job.rs" in recoveries[0].cause) != IS_ATTACHED
 
 
 def test_mistakes_are_typed_errors_and_are_not_retried(session):

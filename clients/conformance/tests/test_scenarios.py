@@ -26,7 +26,7 @@ def test_each_crashed_role_replays_alone(session, crash):
     handle = session.start("messages", crash, VALUES)
     assert result(handle) == VALUES
     assert session.crashes() == ["left", "main", "right"]
-    roles_per_crash = 3 if IS_ATTACHED and crash == "kill" and session.app != "scenarios-rust" else 1
+    roles_per_crash = 3 if IS_ATTACHED and crash == "kill" else 1
     assert restarted(handle) == sorted(session.crashes() * roles_per_crash)
 
 

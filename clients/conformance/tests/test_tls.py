@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 import pytest
-from suites import APPS
+from suites import APPS, LANGUAGES
 
 from tools.cluster import TIMEOUT, Cluster, cli, environment, until
 
@@ -22,6 +22,7 @@ const app = new (require("rekindle").App)("node");
 app.run(app.workflow("greet", async () => "hello")).then(console.log);
 """
 PROGRAMS = {"python": [sys.executable, "-c", PYTHON], "node": ["node", "-e", NODE]}
+PROGRAMS["rust"] = ["env", "SERVED=run_session", LANGUAGES["rust"].format("served")]
 
 
 def openssl(directory, arguments):
@@ -64,7 +65,7 @@ def test_a_worker_trusts_the_system_or_an_intermediate_ca(secured, language, sch
 def test_https_refuses_an_unknown_ca(secured, language):
     files = {"SSL_CERT_FILE": secured.directory / "root.pem", "REKINDLE_TOKEN_FILE": secured.directory / language}
     done = greet(secured, language, "https://", REKINDLE_TIMEOUT="2s", **files)
-    assert done.returncode == 1 and "Unavailable" in done.stderr, done.stderr
+    assert done.returncode == 1 and ("UNAVAILABLE" if language == "rust" else "Unavailable") in done.stderr, done.stderr
 
 
 def test_the_cli_accepts_https_only_with_certificates(secured):

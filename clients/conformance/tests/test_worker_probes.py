@@ -9,7 +9,7 @@ import socketserver
 import threading
 
 import pytest
-from suites import APPS
+from suites import served
 
 from tools.cluster import Cluster, until
 
@@ -47,14 +47,14 @@ def proxy(tmp_path):
         server.shutdown()
 
 
-@pytest.mark.parametrize("language", ["py", "ts"])
+@pytest.mark.parametrize("language", ["py", "ts", "rs"])
 def test_a_worker_is_ready_only_while_it_is_attached(proxy, language):
     cluster, health = proxy.cluster, proxy.cluster.ports.reserve()
     cluster.start_agent("distant", "--advertise", cluster.ports.reserve())
     cluster.wait_for_agent("distant")
-    # After its timeout, a TypeScript worker exits and a Python worker keeps trying.
-    flags = ["--timeout=2s"] * (language == "py")
-    cluster.spawn("worker", "worker", APPS / f"workflows.{language}", "--endpoints", proxy.address, "--health", health, *flags)
+    # After its timeout, a TypeScript worker exits and the others keep trying.
+    flags = ["--timeout=2s"] * (language != "ts")
+    cluster.spawn("worker", "worker", served(cluster, "workflows", language), "--endpoints", proxy.address, "--health", health, *flags)
     log = cluster.directory / "worker.log"
     cluster.wait_for("worker", lambda: re.match("503 .*does not accept attached workers.*plain TCP", get(health, "/readyz")))
     if flags:

@@ -237,8 +237,12 @@ fn declare(name: &str, main: RoleSettings) -> App {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    // An attached worker makes a new revision only if its manifest differs.
+    let revision = std::env::var("REVISION").ok().and_then(|number| number.parse().ok()).unwrap_or(0);
     plans::add_workflows(declare(NAME, RoleSettings::default()))
         .evict_after(Duration::from_millis(200))
+        .keep(Duration::from_hours(24 + revision))
+        .takeover(Duration::from_secs(1))
         .max_restarts(5)
         .limit("slot", Limit::default().concurrent(1))
         .compensation("undo", undo)

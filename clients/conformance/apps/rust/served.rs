@@ -31,7 +31,11 @@ enum Declined {
 fn main() -> Result<ExitCode> {
     let mode = std::env::var("SERVED").unwrap_or_default();
     let mut runtime = if mode == "outages" { Builder::new_current_thread() } else { Builder::new_multi_thread() };
-    let app = App::without_protocol("rust").register(GREET, greet).register(PAY, pay).workflow("command", command);
+    let app = App::without_protocol("rust")
+        .register(GREET, greet)
+        .register(PAY, pay)
+        .workflow("command", command)
+        .workflow("hold", hold);
     runtime.enable_all().build()?.block_on(async {
         match mode.as_str() {
             "capacity" => return Ok(capacity::app().run().await),
@@ -80,6 +84,10 @@ async fn pay(ctx: Context, cents: u64) -> Result<String> {
     ctx.step("notify", notify).idempotent().await?;
     tracing::info!("after the notice");
     Ok(GREET.call(&ctx, &Person { name: format!(" {cents}") }).await?)
+}
+
+async fn hold(ctx: Context) -> Result {
+    Ok(ctx.step("notify", notify).await?)
 }
 
 async fn command(ctx: Context) -> Result<String> {
