@@ -65,7 +65,7 @@ test-slow: build-tests
 slow-io-stages:
 	$(STAGE) "slow Rust tests" $(RUST_TESTS) slow io
 	$(STAGE) "slow Python tests" env $(PYTEST) -n 4 -m "slow and not compose"
-	$(STAGE) "attached conformance" env CONFORMANCE_ATTACHED=1 $(PYTEST) clients/conformance/tests/test_scenarios.py -k "[python"
+	$(STAGE) "attached conformance" env CONFORMANCE_ATTACHED=1 $(PYTEST) clients/conformance/tests/test_scenarios.py -k "[python or [rust"
 	$(STAGE) "previous release" $(SUBMAKE) test-previous PREVIOUS_TESTS=
 	$(STAGE) "namespaces" $(SUBMAKE) jepsen
 	$(STAGE) "Compose" $(SUBMAKE) compose
