@@ -147,7 +147,8 @@ def test_a_trial_a_rename_and_a_shutdown(programs: Programs, servers: Cluster, c
     await_log(worker, "for running steps to finish")
     os.kill(child, signal.SIGTERM)
     programs.start("serve")
-    assert result(command) == "OUTCOME_UNKNOWN"
+    with pytest.warns(rekindle.OrphanedStepsWarning):
+        assert result(command) == "OUTCOME_UNKNOWN"
     worker.terminate()
     finish(worker)
     programs.touch("gate")

@@ -31,7 +31,8 @@ enum Declined {
 fn main() -> Result<ExitCode> {
     let mode = std::env::var("SERVED").unwrap_or_default();
     let mut runtime = if mode == "outages" { Builder::new_current_thread() } else { Builder::new_multi_thread() };
-    let app = App::without_protocol("rust").takeover(Duration::from_secs(600))
+    let app = App::without_protocol("rust")
+        .takeover(Duration::from_secs(600))
         .register(GREET, greet)
         .register(PAY, pay)
         .workflow("command", command)
