@@ -108,8 +108,10 @@ def errors(directory: Path, program: str, protocol: str = PROTOCOL, warnings: st
 
 
 def test_the_program_compiles_and_depends_on_its_protocol(tmp_path: Path) -> None:
-    assert errors(tmp_path, PROGRAM, warnings="deny") == []
-    assert "checkout.scr" in (tmp_path / "lib.d").read_text()
+    (tmp_path / "common.scr").write_text("module common;")
+    assert errors(tmp_path, PROGRAM, f"import common; {PROTOCOL}", warnings="deny") == []
+    dependencies = (tmp_path / "lib.d").read_text()
+    assert "checkout.scr" in dependencies and "common.scr" in dependencies
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)

@@ -66,17 +66,19 @@ pub(crate) fn module(arguments: &Arguments, source: &Source) -> TokenStream {
 }
 
 fn app(arguments: &Arguments, source: &Source) -> TokenStream {
-    let files: Vec<&str> = source.program.sources().iter().map(|file| file.path.as_str()).collect();
-    let main = files[0];
+    let names: Vec<&str> = source.program.sources().iter().map(|file| file.path.as_str()).collect();
+    let files: Vec<String> = names.iter().map(|name| source.directory.join(name).display().to_string()).collect();
+    let main = &files[0];
     let global = arguments.global.iter();
     let external = &arguments.external;
     quote! {
-        // Makes Cargo compile the caller again when a file changes.
-        #(const _: &str = ::std::include_str!(#files);)*
-
         /// Declares an app with this protocol and its external roles.
         pub fn app(name: &str) -> ::rekindle_sdk::App {
-            ::rekindle_sdk::App::new(name, #main) #(.global_protocol(#global))* #(.external(#external))*
+            // `include_str!` also makes Cargo compile the caller again when a file changes.
+            ::rekindle_sdk::App::new(name, #main)
+                .protocol_sources(&[#((#names, ::std::include_str!(#files))),*])
+                #(.global_protocol(#global))*
+                #(.external(#external))*
         }
     }
 }

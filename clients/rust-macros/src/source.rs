@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rekindle_protocol::diagnostics::Report;
 use rekindle_protocol::network::Network;
@@ -17,6 +17,8 @@ const LARGER_SIZES: u16 = 2;
 
 /// A protocol that an app can run.
 pub(crate) struct Source {
+    /// The paths of the program's sources are relative to it, as in a revision.
+    pub(crate) directory: PathBuf,
     pub(crate) program: Program,
     /// The protocol at the typical sizes of its families.
     pub(crate) network: Network,
@@ -30,13 +32,14 @@ impl Source {
     pub(crate) fn compile(arguments: &Arguments) -> Result<Self> {
         let file = arguments.file.value();
         let error = |message: String| Error::new(arguments.file.span(), message);
-        let invalid = |report: Report| error(format!("the protocol is invalid\n\n{}", report.to_string().trim_end()));
-        let main =
-            fs::canonicalize(PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default()).join(&file))
-                .map_err(|cause| {
-                    error(format!("cannot read `{file}`: {cause}\nhint: the path is relative to Cargo.toml"))
-                })?;
-        let program = load(&main.to_string_lossy(), &[], &mut |path| fs::read_to_string(path).ok()).map_err(invalid)?;
+        let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
+        let main = fs::canonicalize(package.join(&file)).map_err(|cause| {
+            error(format!("cannot read `{file}`: {cause}\nhint: the path is relative to Cargo.toml"))
+        })?;
+        let directory = main.with_file_name("");
+        let invalid = |report| error(explain(report, &directory));
+        let mut read = |path: &str| fs::read_to_string(directory.join(path)).ok();
+        let program = load(&main.file_name().unwrap_or_default().to_string_lossy(), &[], &mut read).map_err(invalid)?;
 
         let global = arguments.global.as_ref().map(LitStr::value);
         let global = global.as_deref();
@@ -64,8 +67,16 @@ impl Source {
         let sizes = program.typical_sizes(global).unwrap_or_default();
         let network = program.compile_network(global, &sizes).map_err(invalid)?;
         let resized = resized(&program, global, &sizes);
-        Ok(Source { program, network, resized, roles })
+        Ok(Source { directory, program, network, resized, roles })
     }
+}
+
+/// The checker's diagnostics, with paths that an editor can open.
+fn explain(mut report: Report, directory: &Path) -> String {
+    for source in &mut report.sources {
+        source.path = directory.join(&source.path).display().to_string();
+    }
+    format!("the protocol is invalid\n\n{}", report.to_string().trim_end())
 }
 
 fn lists(names: &[LitStr], role: &str) -> bool {

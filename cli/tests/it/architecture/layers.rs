@@ -14,6 +14,7 @@ const CRATES: &[&str] = &[
     "agent/wire",
     "cli",
     "clients/rust",
+    "clients/rust-macros",
     "clients/rust-sdk",
     "foundation/blobs",
     "crates/console",

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 
-use crate::Message;
 use crate::context::Context;
 use crate::error::{Error, ErrorKind};
+use crate::instance::mailbox::Message;
 use crate::payload::{Decode, Encode, Payload};
 
 /// Proof that a role has finished its part of the protocol, with the role's result.
