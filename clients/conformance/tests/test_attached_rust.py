@@ -111,7 +111,9 @@ def test_a_mistake_is_named(programs: Programs, arguments: str, variables: dict[
 
 
 @pytest.mark.slow
-def test_a_drop_waits_until_a_new_agent_has_the_step(programs: Programs, servers: Cluster, client: rekindle.Client) -> None:
+def test_a_drop_waits_until_a_new_agent_has_the_step(
+    programs: Programs, servers: Cluster, client: rekindle.Client
+) -> None:
     leaving = programs.start(SERVED="drop")
     until(lambda: servers.json("app", "list")["apps"])
     session = client.start("rust.hold")

@@ -25,7 +25,7 @@ pub(crate) fn app() -> App {
     app.workflow("parent", parent).workflow("late", late).workflow("saga", saga)
 }
 
-/// It blocks, so that a timeout cannot stop it.
+#[expect(clippy::unused_async, reason = "it blocks, so that a timeout cannot stop it")]
 async fn work(name: &str, gate: impl AsRef<str>) -> Result {
     let pid = std::process::id().to_string();
     let line = format!("{name} {pid} {}\n", RUNNING.fetch_add(1, Ordering::SeqCst) + 1);
