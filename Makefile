@@ -201,8 +201,8 @@ DURATION ?= 60s
 FAULTS ?= all
 NO_VERDICT = case $$? in 75) echo "no verdict: the disk stalled" ;; \
     77) tools/scripts/skip.sh "this machine cannot inject the faults" ;; *) false ;; esac
-jepsen: build
-	@$(TARGET)/debug/rekindle-jepsen netns --seed $(SEED) --duration $(DURATION) --faults $(FAULTS) \
+jepsen: build venv
+	@$(IN_VENV) $(TARGET)/debug/rekindle-jepsen netns --seed $(SEED) --duration $(DURATION) --faults $(FAULTS) --attached 2 \
 	    --out $(TARGET)/jepsen || $(NO_VERDICT)
 	@$(TARGET)/debug/rekindle-jepsen upgrade --seed $(SEED) --duration 10s \
 	    --out $(TARGET)/jepsen-upgrade || $(NO_VERDICT)

@@ -3,6 +3,7 @@
 //! A checker takes evidence and returns a [`CheckResult`]; it knows nothing of processes, networks or files.
 
 pub mod apps;
+pub mod attached;
 pub mod linearizable;
 pub mod liveness;
 pub mod names;

@@ -57,17 +57,29 @@ pub enum Fault {
     Membership,
     /// The leader is asked to transfer leadership.
     TransferLeader,
+    /// One attached worker reaches no node and no agent.
+    AttachedCut,
+    /// One attached worker reaches no agent, so a node has to relay its connections.
+    AttachedRelay,
+    /// One attached worker is killed and started again.
+    KillAttached,
+    /// One attached worker is paused.
+    PauseAttached,
 }
 
 impl Fault {
-    /// All faults.
-    pub const ALL: [Fault; 26] = [
+    /// All faults. Their order decides a seed's schedule, and so which of them the minute of `make jepsen` has.
+    pub const ALL: [Fault; 30] = [
         Fault::Halves,
         Fault::MajorityRing,
         Fault::Bridge,
         Fault::TwoLeaves,
         Fault::OneWay,
         Fault::IsolatedLeader,
+        Fault::KillAttached,
+        Fault::AttachedCut,
+        Fault::AttachedRelay,
+        Fault::PauseAttached,
         Fault::AgentCut,
         Fault::AgentsApart,
         Fault::Loss,
@@ -119,6 +131,10 @@ impl Fault {
             Fault::BitFlip => "bit-flip",
             Fault::Membership => "membership",
             Fault::TransferLeader => "transfer-leader",
+            Fault::AttachedCut => "attached-cut",
+            Fault::AttachedRelay => "attached-relay",
+            Fault::KillAttached => "kill-attached",
+            Fault::PauseAttached => "pause-attached",
         }
     }
 
@@ -128,6 +144,11 @@ impl Fault {
             Fault::MajorityRing | Fault::Bridge => 5,
             _ => 3,
         }
+    }
+
+    /// Whether its target is an attached worker.
+    pub fn hits_attached(self) -> bool {
+        matches!(self, Fault::AttachedCut | Fault::AttachedRelay | Fault::KillAttached | Fault::PauseAttached)
     }
 
     /// Whether the fault is instantaneous.
@@ -142,6 +163,7 @@ impl Fault {
                 | Fault::PowerLoss
                 | Fault::AgentPower
                 | Fault::TransferLeader
+                | Fault::KillAttached
         )
     }
 

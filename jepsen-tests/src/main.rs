@@ -12,7 +12,7 @@ use rekindle_jepsen::faults::{self, Fault};
 use rekindle_jepsen::load::apps;
 use rekindle_jepsen::load::relay::{self, WorkerArgs};
 use rekindle_jepsen::netns::upgrade::{self, Build};
-use rekindle_jepsen::netns::{self, Layout, enter};
+use rekindle_jepsen::netns::{self, Layout, attached, enter};
 use rekindle_jepsen::run::{self, Options};
 use rekindle_jepsen::schedule::{self, PlannedFault};
 use rekindle_jepsen::sim::nodes::{self, CaseRunner, Workload};
@@ -159,6 +159,9 @@ struct Netns {
     /// Number of nodes
     #[arg(long, default_value_t = 5)]
     nodes: usize,
+    /// Number of attached Python workers, and of their concurrent sessions; by default 2, if Python has grpcio
+    #[arg(long, value_parser = clap::value_parser!(u8).range(..=20))]
+    attached: Option<u8>,
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
@@ -250,9 +253,7 @@ fn main() -> Result<ExitCode> {
             say(&told.map_err(anyhow::Error::msg)?);
             Ok(ExitCode::SUCCESS)
         }
-        Command::Netns(Netns { what, nodes, cluster, load }) => {
-            in_namespaces(|| Ok((options(&what, &known(&what, nodes)?, &load)?, layout(cluster, nodes)?)))
-        }
+        Command::Netns(netns) => in_namespaces(|| options_of_netns(netns)),
         Command::Compose(compose) => in_containers(&compose),
         Command::Upgrade(upgrade) => in_namespaces(|| options_of_upgrade(upgrade)),
     }
@@ -365,7 +366,18 @@ fn calm(seed: u64, duration: Duration, load: &Load) -> Result<Options> {
     let (clients, sessions, out, patience) =
         (load.clients, load.sessions.into(), load.out.canonicalize()?, load.patience);
     let app_sessions = load.app_sessions.into();
-    Ok(Options { seed, duration, plan: Vec::new(), clients, sessions, app_sessions, out, patience, unnoticed: false })
+    Ok(Options {
+        seed,
+        duration,
+        plan: Vec::new(),
+        clients,
+        sessions,
+        app_sessions,
+        attached: 0,
+        out,
+        patience,
+        unnoticed: false,
+    })
 }
 
 fn layout(cluster: ClusterArgs, nodes: usize) -> Result<Layout> {
@@ -378,6 +390,35 @@ fn layout(cluster: ClusterArgs, nodes: usize) -> Result<Layout> {
 
 fn program(path: &Path) -> Result<PathBuf> {
     path.canonicalize().with_context(|| format!("no binary at {}: build it with `cargo build --bins`", path.display()))
+}
+
+fn options_of_netns(Netns { what, nodes, attached, cluster, load }: Netns) -> Result<(Options, Layout)> {
+    let mut faults = known(&what, nodes)?;
+    let layout = layout(cluster, nodes)?;
+    let attached = attached_workers(attached)?;
+    if attached == 0 && what.faults == "all" {
+        faults.retain(|fault| !fault.hits_attached());
+    }
+    let options = Options { attached, ..options(&what, &faults, &load)? };
+    for PlannedFault { fault, .. } in &options.plan {
+        ensure!(attached > 0 || !fault.hits_attached(), "`{fault}` needs attached workers: use --attached 2");
+    }
+    Ok((options, layout))
+}
+
+/// Only the default number yields to a machine that cannot run them.
+fn attached_workers(wanted: Option<u8>) -> Result<usize> {
+    let count = wanted.unwrap_or(2);
+    if count > 0
+        && let Some(obstacle) = attached::obstacle()
+    {
+        ensure!(wanted.is_none(), "cannot run attached workers: {obstacle}");
+        if !enter::is_inside() {
+            complain(&format!("omitting the attached workers: {obstacle}"));
+        }
+        return Ok(0);
+    }
+    Ok(count.into())
 }
 
 fn options_of_upgrade(upgrade: Upgrade) -> Result<(Options, Layout)> {

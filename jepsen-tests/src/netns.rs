@@ -4,6 +4,7 @@
 //! creates there (the nodes' namespaces, the bridge, filter rules, mounts, loop devices and processes) is removed when
 //! it exits, even if it is killed.
 
+pub mod attached;
 pub mod cuts;
 pub mod delay;
 pub mod disk;

@@ -12,6 +12,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use futures::TryFutureExt;
+use futures::future::try_join;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_proto::convert::closed::WireEnum;
@@ -62,6 +64,8 @@ pub struct Options {
     pub sessions: usize,
     /// How many app sessions at a time.
     pub app_sessions: usize,
+    /// How many attached workers, and how many of their sessions at a time.
+    pub attached: usize,
     /// The output directory for the history, logs, verdict and timeline.
     pub out: PathBuf,
     /// How long the cluster may take to recover after the last fault.
@@ -238,7 +242,10 @@ async fn under_faults(
     let workers = Workers::Processes { program: std::env::current_exe()?, directory: options.outside() };
     let (ledger, stop) = (ledger::path(&options.outside()), Arc::clone(&sessions.stop));
     let orders = Orders::new(sessions.client()?, workers, ledger, options.seed, stop);
-    let ordering = tokio::spawn(orders.clone().run(options.app_sessions));
+    let (ledger, stop) = (ledger::attached_path(&options.outside()), Arc::clone(&sessions.stop));
+    let attached = Orders::new(sessions.client()?, Workers::Attached, ledger, options.seed, stop);
+    let both = try_join(orders.clone().run(options.app_sessions), attached.clone().run(options.attached));
+    let ordering = tokio::spawn(both.map_ok(drop));
     let mut bites = bed.prelude(begin).await?;
     // A task that ends early has failed, and reports why when it is joined.
     let tasks = [&watching, &asking, &working, &ordering];
@@ -266,7 +273,8 @@ async fn under_faults(
     let (observations, findings, stalls) = (watch.seen(), bed.take_findings(), witness.stalls()?);
     let ends = bed.take_ends(begin)?;
     let apps = orders.observations().clone();
-    Ok(Evidence { operations, log, observations, aftermath, apps, bites, findings, ends, stalls, agreed })
+    let attached = attached.observations().clone();
+    Ok(Evidence { operations, log, observations, aftermath, apps, attached, bites, findings, ends, stalls, agreed })
 }
 
 async fn joined<T>(task: JoinHandle<Result<T>>, what: &str) -> Result<T> {

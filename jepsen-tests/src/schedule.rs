@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::checkers::attached::TAKEOVER_MS;
 use crate::faults::Fault;
 
 /// A seeded pseudo-random number generator (`SplitMix64`), the same in every release and on every machine.
@@ -63,6 +64,8 @@ pub struct PlannedFault {
 pub const WARMUP: Duration = Duration::from_secs(5);
 const MIN_FAULT_DURATION: Duration = Duration::from_millis(1500);
 const MAX_FAULT_DURATION: Duration = Duration::from_secs(5);
+/// An attached worker's outage may end within its lease, before the takeover, or after it.
+const MAX_ATTACHED_FAULT_DURATION: Duration = Duration::from_millis(TAKEOVER_MS * 7 / 4);
 const FAULT_GAP_RANGE: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_millis(3500));
 
 /// The faults of a run: one at a time, each kind as often as the others, with time to recover in between.
@@ -76,8 +79,8 @@ pub fn plan(seed: u64, duration: Duration, faults: &[Fault]) -> Vec<PlannedFault
     loop {
         for place in dice.shuffled(faults.len()) {
             let fault = faults[place];
-            let lasts =
-                if fault.is_instant() { Duration::ZERO } else { dice.between(MIN_FAULT_DURATION, MAX_FAULT_DURATION) };
+            let longest = if fault.hits_attached() { MAX_ATTACHED_FAULT_DURATION } else { MAX_FAULT_DURATION };
+            let lasts = if fault.is_instant() { Duration::ZERO } else { dice.between(MIN_FAULT_DURATION, longest) };
             let planned = PlannedFault { at, lasts, fault, draw: dice.roll() };
             at += lasts + dice.between(FAULT_GAP_RANGE.0, FAULT_GAP_RANGE.1);
             if planned.at + lasts > duration {

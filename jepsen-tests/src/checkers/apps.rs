@@ -33,7 +33,7 @@ pub fn preparations(amount: u64) -> &'static [(Effect, u64)] {
 }
 
 /// The side effect of a step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
     /// Not idempotent, and compensated by a refund.
@@ -90,7 +90,7 @@ impl Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Orphan {
     pub key: String,
-    /// The step's name, followed by its arguments from feature level 7 on.
+    /// The step's name, followed by its arguments from feature level 7 on. The steps of attached workers have them in their names.
     pub call: String,
 }
 
@@ -136,11 +136,14 @@ pub struct View {
 
 /// One client's observations of one session.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Order {
     pub plan: Plan,
     pub is_nondeterministic: bool,
     /// Whether its rounds have [`PREPARATIONS`].
     pub varies: bool,
+    /// Whether [attached workers](super::attached) run it.
+    pub is_attached: bool,
     /// For each acknowledged start, whether it created the session.
     pub starts: Vec<bool>,
     /// Whether the cluster reported the session as unknown after acknowledging its start.
@@ -163,7 +166,7 @@ pub struct Observations {
 }
 
 impl View {
-    fn has_ended(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         use AppStatus::{Cancelled, Completed, Failed, Terminated, TimedOut};
         matches!(self.status, Completed | Failed | Cancelled | TimedOut | Terminated)
     }
@@ -173,7 +176,7 @@ impl Order {
     /// The order's distinct pause reasons, split into expected and unexpected ones.
     fn pauses(&self) -> (BTreeSet<&str>, BTreeSet<&str>) {
         let pauses = self.views.iter().filter(|view| view.status == AppStatus::Paused);
-        let expected = if self.varies { ROLLED_BACK } else { INTERRUPTED };
+        let expected = if self.varies || self.is_attached { ROLLED_BACK } else { INTERRUPTED };
         pauses.map(|view| view.reason.as_str()).partition(|it| self.is_nondeterministic && it.contains(expected))
     }
 

@@ -82,7 +82,9 @@ impl Orders {
     }
 
     async fn run_order(&self, number: u64) -> Result<()> {
-        let (id, mut dice) = (format!("order-{number}"), SeededRng::new(self.seed ^ (number << 24)));
+        let is_attached = self.workers.are_attached();
+        let id = if is_attached { format!("attached-{number}") } else { format!("order-{number}") };
+        let mut dice = SeededRng::new(self.seed ^ (number << 24));
         let revision = self.choose_revision(number).await?;
         let plan = match dice.below(5) {
             0 => Plan::FailIn(dice.roll() % ROUNDS),
@@ -94,7 +96,7 @@ impl Orders {
         let input = serde_json::to_vec(&Input { order: id.clone(), ledger: self.ledger.clone(), fails_in, varies })?;
         let input = Some(v1::Payload { content_type: "application/json".to_owned(), data: input.into() });
         let start = v1::AppStartRequest { app: revision.app.to_owned(), id: id.clone(), input, ..Default::default() };
-        let order = Order { plan, is_nondeterministic, varies, ..Order::default() };
+        let order = Order { plan, is_nondeterministic, varies, is_attached, ..Order::default() };
         self.observations().orders.insert(id.clone(), order);
         self.start(&start).await;
         self.follow(&id, plan, &mut dice).await;
@@ -118,8 +120,10 @@ impl Orders {
 
     async fn deploy(&self, revision: Revision) -> Result<()> {
         let mut deployed = self.deployed.lock().await;
-        while !deployed.contains(revision.app) {
-            match self.client.deploy(self.workers.deploy_request(revision)).await {
+        while !deployed.contains(revision.app)
+            && let Some(request) = self.workers.deploy_request(revision)
+        {
+            match self.client.deploy(request).await {
                 Ok(_) => _ = deployed.insert(revision.app),
                 Err(error @ ClientError::Refused { code: tonic::Code::InvalidArgument, .. }) => {
                     return Err(error).with_context(|| format!("cannot deploy the app `{}`", revision.app));
@@ -204,12 +208,23 @@ impl Orders {
                 reason: session.reason.clone(),
                 result: decode(session.result.as_ref()),
                 outputs: outputs.iter().map(|output| decode(output.payload.as_ref()).unwrap_or_default()).collect(),
-                orphans: session.orphaned_steps.iter().filter(|step| has_effect(step)).map(orphan).collect(),
+                orphans: session.orphaned_steps.iter().filter_map(|step| self.orphan(step)).collect(),
                 recoveries: session.recoveries.len(),
             };
             self.note(id, |order| order.views.push(view));
         }
         Some(session)
+    }
+
+    /// `None` if the step has left no effect. Feature level 6 also lists the charges that have failed.
+    fn orphan(&self, step: &v1::AppAffectedStep) -> Option<Orphan> {
+        let stays = step.fate == "uncompensated";
+        let (has_effect, call) = if self.workers.are_attached() {
+            (stays, step.name.clone())
+        } else {
+            (stays || step.name != Effect::Charge.name(), format!("{}{}", step.name, step.arguments))
+        };
+        has_effect.then(|| Orphan { key: step.key.clone(), call })
     }
 
     async fn outputs(&self, id: &str) -> Result<Vec<v1::AppOutput>, ClientError> {
@@ -220,7 +235,10 @@ impl Orders {
     /// Counts the unfinished sessions. This includes child sessions, which the clients do not otherwise observe.
     async fn count_unfinished(&self) -> Option<u64> {
         let apps = self.client.list_apps().await.ok()?;
-        let count = apps.iter().flat_map(|app| &app.revisions).map(|revision| revision.sessions).sum();
+        let revisions = apps.iter().flat_map(|app| &app.revisions);
+        // Only the revisions of attached workers have a version.
+        let own = revisions.filter(|revision| revision.version.is_empty() != self.workers.are_attached());
+        let count = own.map(|revision| revision.sessions).sum();
         self.observations().unfinished = count;
         Some(count)
     }
@@ -232,15 +250,6 @@ impl Orders {
     fn note<T>(&self, id: &str, change: impl FnOnce(&mut Order) -> T) -> T {
         change(self.observations().orders.entry(id.to_owned()).or_default())
     }
-}
-
-/// Feature level 6 also lists the charges that have failed.
-fn has_effect(step: &v1::AppAffectedStep) -> bool {
-    step.name != Effect::Charge.name() || step.fate == "uncompensated"
-}
-
-fn orphan(step: &v1::AppAffectedStep) -> Orphan {
-    Orphan { key: step.key.clone(), call: format!("{}{}", step.name, step.arguments) }
 }
 
 fn decode<T: DeserializeOwned>(payload: Option<&v1::Payload>) -> Option<T> {

@@ -1,6 +1,6 @@
 //! The shapes of network partitions, as pure functions.
 //!
-//! Hosts are indexed with nodes first, then agents. A pair `(at, from)` means that host `at` drops packets from `from`.
+//! Hosts are indexed with nodes first, then agents, then attached workers. A pair `(at, from)` means that host `at` drops packets from `from`.
 
 use crate::faults::Fault;
 use crate::schedule::SeededRng;
@@ -16,7 +16,7 @@ pub struct Hosts {
     pub leader: usize,
 }
 
-/// The pairs of a partition, and its description. `None` if the fault is not a partition.
+/// The pairs of a partition, and its description. `None` if the fault is not a partition of nodes or agents.
 pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(usize, usize)>, String)> {
     let Hosts { nodes, agents, leader } = hosts;
     let order = dice.shuffled(nodes);
@@ -99,9 +99,20 @@ pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(u
         | Fault::PauseAgent
         | Fault::BitFlip
         | Fault::Membership
-        | Fault::TransferLeader => return None,
+        | Fault::TransferLeader
+        | Fault::AttachedCut
+        | Fault::AttachedRelay
+        | Fault::KillAttached
+        | Fault::PauseAttached => return None,
     };
     Some(found)
+}
+
+/// The pairs that cut an attached worker off from the agents and, unless they are to relay, from the nodes.
+pub fn around_worker(fault: Fault, Hosts { nodes, agents, .. }: Hosts, worker: usize) -> Vec<(usize, usize)> {
+    let first = if fault == Fault::AttachedRelay { nodes } else { 0 };
+    let unreachable: Vec<usize> = (first..nodes + agents).collect();
+    apart(&unreachable, &[nodes + agents + worker])
 }
 
 /// The pairs that cut two groups off from each other, in both directions.

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use rekindle_proto::v1::GetStatusRequest;
 use rekindle_rpc::Client;
 use tokio::time::sleep;
@@ -13,11 +14,11 @@ use tokio::time::sleep;
 use super::cuts::{self, Hosts};
 use super::delay::{DelayStats, delay};
 use super::disk::NodeDisk;
-use super::membership;
 use super::net::{self, LOSS_PERCENT};
 use super::process::{self, find, thread_states};
 use super::site::{Cluster, Member};
 use super::upgrade::{self, Upgrade};
+use super::{attached, membership};
 use crate::checkers::stalls::End;
 use crate::faults::Fault;
 use crate::run::{ClusterAccess, FaultOutcome, Testbed};
@@ -116,6 +117,8 @@ impl Nemesis {
         let place = dice.below(nodes);
         let leading = leader.map_or(place, |(place, _)| place);
         let node = &self.site.nodes[place];
+        let hosts = Hosts { nodes, agents: self.site.agents.len(), leader: leading };
+        let Cluster { workers, ledger, .. } = &self.site;
         match planned.fault {
             Fault::Halves
             | Fault::MajorityRing
@@ -125,10 +128,9 @@ impl Nemesis {
             | Fault::IsolatedLeader
             | Fault::AgentCut
             | Fault::AgentsApart => {
-                let hosts = Hosts { nodes, agents: self.site.agents.len(), leader: leading };
                 let (pairs, words) =
                     cuts::pairs(planned.fault, hosts, dice).context("cannot build a partition for this fault")?;
-                self.partition(planned, &pairs, words).await
+                self.partition(planned, &pairs, words, net::dropped(&self.site.hosts())?).await
             }
             Fault::Loss => self.lose(planned).await,
             Fault::Pause => pause(node, planned.lasts).await,
@@ -139,10 +141,7 @@ impl Nemesis {
                 let count = 1 + dice.below(nodes);
                 self.kill_nodes(some[0], &some[..count])
             }
-            Fault::KillAgent => {
-                let agent = &self.site.agents[dice.below(self.site.agents.len())];
-                Ok((agent.host.name.clone(), agent.restart()?.then(|| "killed by signal 9, restarted".to_owned())))
-            }
+            Fault::KillAgent => restart(&self.site.agents[dice.below(self.site.agents.len())]),
             Fault::KillWorker => kill_workers(dice).await,
             Fault::DiskFull => fill(node, planned.lasts).await,
             Fault::DiskFreeze => freeze(node, planned.lasts).await,
@@ -162,15 +161,30 @@ impl Nemesis {
             Fault::BitFlip => membership::flip(&self.site, node, planned.lasts, dice).await,
             Fault::Membership => membership::renew(&self.site, node).await,
             Fault::TransferLeader => membership::transfer(&self.site).await,
+            Fault::AttachedCut | Fault::AttachedRelay => {
+                // Reading the counters takes about as long as a step.
+                let before = net::dropped(&self.site.hosts())?;
+                let worker = attached::aim(workers, ledger, dice).await;
+                let pairs = cuts::around_worker(planned.fault, hosts, worker);
+                self.partition(planned, &pairs, workers[worker].host.name.clone(), before).await
+            }
+            Fault::KillAttached => restart(&workers[attached::aim(workers, ledger, dice).await]),
+            Fault::PauseAttached => pause(&workers[attached::aim(workers, ledger, dice).await], planned.lasts).await,
         }
     }
 
-    async fn partition(&self, planned: &PlannedFault, pairs: &[(usize, usize)], words: String) -> Result<FaultOutcome> {
+    /// `before` is the number of packets that earlier faults have dropped.
+    async fn partition(
+        &self,
+        planned: &PlannedFault,
+        pairs: &[(usize, usize)],
+        words: String,
+        before: u64,
+    ) -> Result<FaultOutcome> {
         let members: Vec<&Arc<Member>> = self.site.members().collect();
-        let before = net::dropped(&self.site.hosts())?;
         net::cut(&self.site.hosts(), pairs)?;
         // No packets are dropped between hosts that do not communicate anyway, so probe once to verify the partition.
-        let probe = pairs.first().filter(|_| planned.fault == Fault::TwoLeaves);
+        let probe = pairs.first().filter(|_| planned.fault == Fault::TwoLeaves || planned.fault.hits_attached());
         let open =
             probe.is_some_and(|(at, from)| members[*from].host.reaches(members[*at].host.address, members[*at].port));
         let leader = self.site.contact.leader().await?;
@@ -254,14 +268,19 @@ impl Nemesis {
     }
 }
 
-async fn pause(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
-    let pid = node.process().pid().context("the node is not running")?;
-    node.process().signal(Signal::SIGSTOP)?;
+fn restart(member: &Member) -> Result<FaultOutcome> {
+    Ok((member.host.name.clone(), member.restart()?.then(|| "killed by signal 9, restarted".to_owned())))
+}
+
+async fn pause(member: &Member, lasts: Duration) -> Result<FaultOutcome> {
+    let pid = member.pid().with_context(|| format!("{} is not running", member.host.name))?;
+    let target = Pid::from_raw(i32::try_from(pid)?);
+    kill(target, Signal::SIGSTOP)?;
     sleep(lasts).await;
     let states = thread_states(pid);
-    node.process().signal(Signal::SIGCONT)?;
+    kill(target, Signal::SIGCONT)?;
     let stood = !states.is_empty() && states.iter().all(|state| *state == 'T');
-    Ok((node.host.name.clone(), stood.then(|| format!("all {} threads were stopped", states.len()))))
+    Ok((member.host.name.clone(), stood.then(|| format!("all {} threads were stopped", states.len()))))
 }
 
 /// Kills a worker of a deployment file, and one of an app.
@@ -277,7 +296,7 @@ async fn kill_worker(arguments: &[&str], dice: &mut SeededRng) -> Result<FaultOu
         let workers = find(arguments);
         if !workers.is_empty() {
             let pid = workers[dice.below(workers.len())];
-            let killed = nix::sys::signal::kill(nix::unistd::Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL);
+            let killed = kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL);
             if killed.is_ok() {
                 return Ok((format!("process {pid}"), Some("killed by signal 9".to_owned())));
             }

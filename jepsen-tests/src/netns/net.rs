@@ -38,7 +38,8 @@ pub fn bridge() -> Result<()> {
 
 /// Makes the first host of each pair drop packets from the second.
 pub fn cut(hosts: &[Host], pairs: &[(usize, usize)]) -> Result<()> {
-    hosts.iter().enumerate().try_for_each(|(at, host)| {
+    // Attached workers and agents come first, so that a cut begins within the step that it aims at.
+    hosts.iter().enumerate().rev().try_for_each(|(at, host)| {
         let from: Vec<_> = pairs.iter().filter(|(to, _)| *to == at).map(|(_, from)| hosts[*from].address).collect();
         host.add("cut", &from)
     })

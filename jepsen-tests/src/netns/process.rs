@@ -167,6 +167,14 @@ fn state(stat: &Path) -> Option<char> {
     text.rsplit_once(')')?.1.trim_start().chars().next()
 }
 
+/// The id of a child of this process.
+pub fn child_of(parent: u32) -> Option<u32> {
+    let line = format!("\nPPid:\t{parent}\n");
+    let is_child =
+        |pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|it| it.contains(&line));
+    find(&[]).into_iter().find(is_child)
+}
+
 /// The ids of the processes whose arguments include all of `words`.
 pub fn find(words: &[&str]) -> Vec<u32> {
     let Ok(processes) = std::fs::read_dir("/proc") else { return Vec::new() };

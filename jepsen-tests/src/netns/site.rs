@@ -7,21 +7,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anyhow::{Context, Result, bail};
 use rekindle_net::secret::ClusterSecret;
 
-use super::Layout;
 use super::disk::NodeDisk;
 use super::net::{self, Host};
-use super::process::Process;
+use super::process::{Process, child_of};
 use super::upgrade::Build;
+use super::{Layout, attached};
 use crate::faults::{Disk, Fault};
+use crate::load::apps::ledger;
 use crate::run::{ClusterAccess, Options};
 
 const NODE_PORT: u16 = 7100;
 const AGENT_PORT: u16 = 7200;
+/// An attached worker listens on no port.
+const WORKER_PORT: u16 = 0;
 pub(super) const AGENT_METRICS_PORT: u16 = 7290;
 /// The path of libfaketime on Debian.
 pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 
-/// A node or an agent, with its host, disk and process.
+/// A node, an agent or an attached worker, with its host, disk and process.
 #[derive(Debug)]
 pub struct Member {
     /// The host that it runs on.
@@ -37,6 +40,8 @@ pub struct Member {
     /// The arguments that give a node its identity.
     identity: Mutex<Vec<String>>,
     build: Mutex<Build>,
+    /// Whether it has a PID namespace of its own, as in a container, so that no agent can prove its death.
+    is_contained: bool,
 }
 
 /// The cluster.
@@ -46,11 +51,43 @@ pub struct Cluster {
     pub nodes: Vec<Arc<Member>>,
     /// Agents.
     pub agents: Vec<Arc<Member>>,
+    /// Attached workers.
+    pub workers: Vec<Arc<Member>>,
+    /// The file in which those log their steps.
+    pub ledger: PathBuf,
     /// The cluster's endpoints and credentials.
     pub contact: ClusterAccess,
 }
 
 impl Member {
+    /// `number` is the last byte of its address, and `out` the directory of its log.
+    fn new(
+        name: &str,
+        (number, port): (usize, u16),
+        disk: NodeDisk,
+        arguments: Vec<String>,
+        build: &Build,
+        out: &Path,
+    ) -> Result<Self> {
+        Ok(Member {
+            host: Host::new(name, u8::try_from(number).context("too many hosts")?)?,
+            port,
+            disk,
+            clock: None,
+            process: Mutex::new(Process::new(name, out.join(format!("{name}.log")))),
+            arguments,
+            identity: Mutex::default(),
+            build: Mutex::new(build.clone()),
+            is_contained: false,
+        })
+    }
+
+    /// The id of the process that runs its program.
+    pub fn pid(&self) -> Option<u32> {
+        let started = self.process().pid()?;
+        if self.is_contained { child_of(started) } else { Some(started) }
+    }
+
     /// Its process.
     pub fn process(&self) -> MutexGuard<'_, Process> {
         self.process.lock().unwrap_or_else(PoisonError::into_inner)
@@ -64,7 +101,14 @@ impl Member {
     /// Its command line.
     fn command(&self) -> Command {
         let build = self.build.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut command = self.host.command(&build.program);
+        let mut command = self.host.command(if self.is_contained { Path::new("unshare") } else { &build.program });
+        if self.is_contained {
+            // No `--mount-proc`: a mount namespace would keep the nodes' disks mounted through a power loss.
+            command.args(["--pid", "--fork", "--kill-child", "--"]).arg(&build.program);
+        }
+        if self.port == WORKER_PORT {
+            command.envs(attached::environment());
+        }
         if self.port == NODE_PORT {
             command.args(["node", "start"]).args(&build.node_args);
             command.args(&*self.identity.lock().unwrap_or_else(PoisonError::into_inner));
@@ -141,21 +185,6 @@ impl Cluster {
         let endpoints: Vec<_> = (1..=layout.nodes).map(endpoint).collect();
         let under_test = || Build { name: "new", program: layout.rekindle.clone(), node_args: Vec::new() };
         let build = layout.upgrade.as_ref().map_or_else(under_test, |upgrade| upgrade.from.clone());
-        let member = |name: String, number: usize, port: u16, disk: NodeDisk, arguments: Vec<String>| {
-            let host = Host::new(&name, u8::try_from(number).context("too many hosts")?)?;
-            let process = Mutex::new(Process::new(&name, options.out.join(format!("{name}.log"))));
-            let build = Mutex::new(build.clone());
-            Ok::<_, anyhow::Error>(Member {
-                host,
-                port,
-                disk,
-                clock: None,
-                process,
-                arguments,
-                identity: Mutex::default(),
-                build,
-            })
-        };
         let (secret_file, secret) = secret(&layout.rekindle, mounts)?;
         let mut nodes = Vec::new();
         for id in 1..=layout.nodes {
@@ -165,7 +194,7 @@ impl Cluster {
             let mut arguments =
                 ["--data-dir", &data, "--secret-file", &secret_file, "--insecure"].map(str::to_owned).to_vec();
             arguments.extend(layout.node_args.iter().cloned());
-            let mut node = member(name, id, NODE_PORT, disk, arguments)?;
+            let mut node = Member::new(&name, (id, NODE_PORT), disk, arguments, &build, &options.out)?;
             node.identity = Mutex::new(vec![format!("--id={id}"), format!("--peers={}", peers.join(","))]);
             if clocks {
                 let clock = mounts.join(format!("n{id}.clock"));
@@ -200,11 +229,24 @@ impl Cluster {
             ]
             .map(str::to_owned)
             .to_vec();
-            agents.push(Arc::new(member(name, 100 + number, AGENT_PORT, disk, arguments)?));
+            let agent = Member::new(&name, (100 + number, AGENT_PORT), disk, arguments, &build, &options.out)?;
+            agents.push(Arc::new(agent));
+        }
+        let mut workers = Vec::new();
+        for number in 1..=options.attached {
+            let name = format!("w{number}");
+            let disk = NodeDisk::new(Disk::Any, mounts, &name)?;
+            let app = attached::write_app(&disk.data())?.to_string_lossy().into_owned();
+            let arguments =
+                ["worker", &app, "--endpoints", &endpoints.join(","), "--secret-file", &secret_file].map(str::to_owned);
+            let mut worker =
+                Member::new(&name, (50 + number, WORKER_PORT), disk, arguments.into(), &build, &options.out)?;
+            worker.is_contained = number.is_multiple_of(2);
+            workers.push(Arc::new(worker));
         }
         let contact =
             ClusterAccess { endpoints, agents: agents.iter().map(|agent| agent.host.name.clone()).collect(), secret };
-        Ok(Cluster { nodes, agents, contact })
+        Ok(Cluster { nodes, agents, workers, ledger: ledger::attached_path(&options.outside()), contact })
     }
 
     /// Starts every member that is not running.
@@ -214,7 +256,7 @@ impl Cluster {
 
     /// All members, nodes first.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
-        self.nodes.iter().chain(&self.agents)
+        self.nodes.iter().chain(&self.agents).chain(&self.workers)
     }
 
     /// The hosts of all members, nodes first.

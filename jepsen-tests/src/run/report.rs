@@ -12,7 +12,7 @@ use crate::checkers::names::{Answer, Call, Names};
 use crate::checkers::sessions::{self, ObservedSession};
 use crate::checkers::settling::Log;
 use crate::checkers::stalls::{self, End, Stalls};
-use crate::checkers::{CheckResult, apps, linearizable, order, overlap, replicas, upgrades};
+use crate::checkers::{CheckResult, apps, attached, linearizable, order, overlap, replicas, upgrades};
 use crate::faults::Fault;
 use crate::history::{Outcome, edn};
 use crate::load::apps::ledger;
@@ -31,6 +31,7 @@ pub(super) struct Evidence {
     pub(super) observations: Vec<replicas::Observation>,
     pub(super) aftermath: RecoveryObservations,
     pub(super) apps: apps::Observations,
+    pub(super) attached: apps::Observations,
     pub(super) bites: Vec<FaultRecord>,
     /// Violations that were observed during faults.
     pub(super) findings: Vec<String>,
@@ -94,6 +95,12 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
     ];
     let ledger = ledger::read(&ledger::path(&options.outside())).context("cannot read the ledger of the apps")?;
     checked.extend(evidence.apps.check(&ledger).map(|(checker, result)| (checker, Ok(result))));
+    if options.attached > 0 {
+        let path = ledger::attached_path(&options.outside());
+        let ledger = ledger::read(&path).context("cannot read the ledger of the attached workers")?;
+        checked.extend(attached::check(&evidence.attached, &ledger).map(|(checker, result)| (checker, Ok(result))));
+        note(&format!("attached workers: {}; {}", evidence.attached.summary(), attached::summary(&ledger)));
+    }
     if options.unnoticed {
         checked.push(("requests", guarded(AssertUnwindSafe(|| upgrades::requests(operations)))));
         checked.push(("workers", workers));
@@ -117,7 +124,7 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
     };
     write("history.edn", &edn::history(operations))?;
-    write("apps.txt", &format!("{:#?}\n", evidence.apps))?;
+    write("apps.txt", &format!("{:#?}\n{:#?}\n", evidence.apps, evidence.attached))?;
     write("verdict.json", &serde_json::to_string_pretty(&(&verdict, &evidence.bites))?)?;
     write("timeline.html", &timeline::page(operations, &evidence.bites, &verdict))?;
     let unknown = |all: &[NameOperation]| all.iter().filter(|asked| asked.outcome == Outcome::Unknown).count();

@@ -1,6 +1,7 @@
 //! Every checker must reject bad histories.
 
 mod apps;
+mod attached;
 mod linearizable;
 mod live;
 mod order;

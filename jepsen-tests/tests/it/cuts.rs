@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rekindle_jepsen::faults::Fault;
-use rekindle_jepsen::netns::cuts::{Hosts, pairs};
+use rekindle_jepsen::netns::cuts::{Hosts, around_worker, pairs};
 use rekindle_jepsen::schedule::SeededRng;
 
 const FIVE: Hosts = Hosts { nodes: 5, agents: 2, leader: 2 };
@@ -60,6 +60,13 @@ fn a_one_way_partition_drops_only_outgoing_packets() {
     let mute: BTreeSet<_> = cut.iter().map(|(_, from)| from).collect();
     assert_eq!((cut.len(), mute.len()), (4, 1));
     assert!(!cut.iter().any(|(at, _)| mute.contains(at)));
+}
+
+#[test]
+fn an_attached_worker_is_cut_from_the_agents_or_from_the_whole_cluster() {
+    assert_eq!(around_worker(Fault::AttachedRelay, FIVE, 1), [(5, 8), (8, 5), (6, 8), (8, 6)]);
+    let cut = around_worker(Fault::AttachedCut, FIVE, 0);
+    assert_eq!(cut, (0..7).flat_map(|host| [(host, 7), (7, host)]).collect::<Vec<_>>());
 }
 
 #[test]

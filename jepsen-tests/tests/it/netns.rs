@@ -11,7 +11,12 @@ fn invalid_arguments_are_rejected_before_setup() {
         assert!(String::from_utf8_lossy(&output.stderr).contains("skipped: "), "{output:?}");
         return;
     }
-    for arguments in [&["--nodes", "2"][..], &["--faults", "earthquake"], &["--faults", "bridge", "--nodes", "3"]] {
+    for arguments in [
+        &["--nodes", "2"][..],
+        &["--faults", "earthquake"],
+        &["--faults", "bridge", "--nodes", "3"],
+        &["--faults", "kill-attached", "--attached", "0", "--out", env!("CARGO_TARGET_TMPDIR")],
+    ] {
         let output =
             Command::new(env!("CARGO_BIN_EXE_rekindle-jepsen")).arg("netns").args(arguments).output().expect("it runs");
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");

@@ -6,11 +6,18 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
+
 use crate::checkers::apps::Entry;
 
 /// The ledger in the directory of the workers' logs.
 pub fn path(directory: &Path) -> PathBuf {
     directory.join("ledger.jsonl")
+}
+
+/// The ledger of the attached workers, which has [lines](crate::checkers::attached::Line) of its own.
+pub fn attached_path(directory: &Path) -> PathBuf {
+    directory.join("attached.jsonl")
 }
 
 /// Appends an entry in a single write.
@@ -21,7 +28,7 @@ pub fn append(ledger: &Path, entry: &Entry) -> io::Result<()> {
 }
 
 /// Reads the entries in order, skipping a last line that is still being written.
-pub fn read(ledger: &Path) -> io::Result<Vec<Entry>> {
+pub fn read<T: DeserializeOwned>(ledger: &Path) -> io::Result<Vec<T>> {
     let text = match fs::read_to_string(ledger) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text?,

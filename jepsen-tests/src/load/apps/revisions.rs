@@ -11,7 +11,7 @@ use rekindle_statemachine::features::{Feature, Level};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-const ORDER_PROTOCOL: &str = "global protocol Order(role shop, role bank, role manager) {
+pub(crate) const ORDER_PROTOCOL: &str = "global protocol Order(role shop, role bank, role manager) {
   rec Round {
     choice at shop {
       charge() from shop to bank;
@@ -75,6 +75,11 @@ impl Revision {
         Revision { app: "varying-orders", is_nondeterministic: true, varies: true, is_spread: false },
         Revision { app: "spread-varying-orders", is_nondeterministic: true, varies: true, is_spread: true },
     ];
+    const ATTACHED: [Revision; 3] = [
+        Revision { app: "attached.orders", is_nondeterministic: false, varies: false, is_spread: false },
+        Revision { app: "attached.random-orders", is_nondeterministic: true, varies: false, is_spread: false },
+        Revision { app: "attached.sync-orders", is_nondeterministic: false, varies: false, is_spread: false },
+    ];
 }
 
 /// The kind of worker that runs the roles.
@@ -89,6 +94,8 @@ pub enum Workers {
     },
     /// The model workers of the node simulation, which support neither spreading roles over agents nor rollbacks.
     Models,
+    /// Python processes that serve `attached_orders.py`.
+    Attached,
 }
 
 impl Workers {
@@ -96,6 +103,8 @@ impl Workers {
     pub(super) fn revisions(&self, level: Level) -> &'static [Revision] {
         match self {
             _ if !level.has(Feature::Applications) => &[],
+            Workers::Attached if level.has(Feature::Grants) => &Revision::ATTACHED,
+            Workers::Attached => &[],
             Workers::Models => &Revision::ORDERS[..1],
             Workers::Processes { .. } if level.has(Feature::Ledger) => &Revision::ORDERS,
             Workers::Processes { .. } if level.has(Feature::Extensions) => &Revision::ORDERS[..4],
@@ -103,10 +112,16 @@ impl Workers {
         }
     }
 
-    pub(super) fn deploy_request(&self, revision: Revision) -> v1::DeployRequest {
+    pub(super) fn are_attached(&self) -> bool {
+        matches!(self, Workers::Attached)
+    }
+
+    /// `None` for attached workers, which register their app themselves.
+    pub(super) fn deploy_request(&self, revision: Revision) -> Option<v1::DeployRequest> {
         let (program, directory) = match self {
             Workers::Processes { program, directory } => (program.to_string_lossy(), directory.to_string_lossy()),
             Workers::Models => ("model".into(), "/".into()),
+            Workers::Attached => return None,
         };
         let mut command = vec![&*program, "app-worker"];
         command.extend(revision.is_nondeterministic.then_some("--nondeterministic"));
@@ -131,11 +146,11 @@ impl Workers {
             manifest["claim_timeout_ms"] = CLAIM_TIMEOUT_MS.into();
             manifest["on_orphan"] = json!(if revision.is_spread { "pause" } else { "report" });
         }
-        v1::DeployRequest {
+        Some(v1::DeployRequest {
             manifest: manifest.to_string(),
             sources: [("app.scr".to_owned(), protocol.to_owned())].into(),
             directory: directory.into_owned(),
             ..Default::default()
-        }
+        })
     }
 }

@@ -128,7 +128,7 @@ async fn append((path, entry): (PathBuf, Entry)) -> Result<(PathBuf, Entry)> {
 async fn look_up((path, _): (PathBuf, Entry)) -> Result<(PathBuf, Entry)> {
     let key = idempotency_key()?;
     tokio::time::sleep(RESPONSE_TIME).await;
-    let found = ledger::read(&path)?.into_iter().find(|entry| entry.key == key);
+    let found = ledger::read::<Entry>(&path)?.into_iter().find(|entry| entry.key == key);
     Ok((path, found.ok_or_else(Error::not_executed)?))
 }
 

@@ -1,0 +1,68 @@
+//! Attached workers: `rekindle worker` with a Python app, each on a host of its own.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use tokio::time::sleep;
+
+use super::process::done;
+use super::site::Member;
+use crate::checkers::attached::{Event, Line, TAKEOVER_MS};
+use crate::load::apps::revisions::ORDER_PROTOCOL;
+use crate::schedule::SeededRng;
+
+const APP: &str = include_str!("../load/apps/attached_orders.py");
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a fault waits for a step to begin.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A little less than a step takes.
+const MAX_STRIKE_DELAY: Duration = Duration::from_millis(300);
+
+fn python() -> String {
+    std::env::var("REKINDLE_PYTHON").unwrap_or_else(|_| "python3".to_owned())
+}
+
+/// The reason why this machine cannot run attached workers, if any.
+pub fn obstacle() -> Option<String> {
+    let python = python();
+    done(Command::new(&python).args(["-c", "import grpc, google.protobuf"])).err()?;
+    Some(format!("`{python}` lacks grpcio or protobuf; run `make venv` and activate it, or set REKINDLE_PYTHON"))
+}
+
+/// Writes the app into a directory, and returns its file.
+pub(super) fn write_app(directory: &Path) -> Result<PathBuf> {
+    let file = directory.join("attached_orders.py");
+    std::fs::create_dir_all(directory)?;
+    std::fs::write(directory.join("order.scr"), ORDER_PROTOCOL)?;
+    std::fs::write(&file, APP)?;
+    Ok(file)
+}
+
+/// The variables that a worker needs.
+pub(super) fn environment() -> [(&'static str, String); 2] {
+    [("REKINDLE_PYTHON", python()), ("REKINDLE_JEPSEN_TAKEOVER", format!("{TAKEOVER_MS}ms"))]
+}
+
+/// Waits for a random moment of the next step, and returns the index of its worker. If no step begins, it picks any worker.
+pub(super) async fn aim(workers: &[Arc<Member>], ledger: &Path, dice: &mut SeededRng) -> usize {
+    let read = || std::fs::read_to_string(ledger).unwrap_or_default();
+    let known = read().len();
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    while Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+        let text = read();
+        let added = text.get(known..).unwrap_or_default().lines();
+        let start = added.flat_map(serde_json::from_str::<Line>).find(|line| line.event == Event::Began);
+        if let Some(start) = start
+            && let Some((host, _)) = start.process.split_once('/')
+            && let Some(index) = workers.iter().position(|worker| worker.host.name == host)
+        {
+            sleep(dice.between(Duration::ZERO, MAX_STRIKE_DELAY)).await;
+            return index;
+        }
+    }
+    dice.below(workers.len())
+}
