@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import inspect
@@ -63,6 +64,7 @@ def transaction(
             raise UsageError(f"transaction `{label}` needs a first parameter for its connection or session")
 
         def call(*args: Any, **kwargs: Any) -> Any:
+            _warn_on_event_loop(label)
             with _execution(label, engine, lambda handle: function(handle, *args, **kwargs)) as execution:
                 return execution.run()
 
@@ -76,6 +78,15 @@ def transaction(
         return decorated
 
     return decorate
+
+
+def _warn_on_event_loop(name: str) -> None:
+    attempt = current_attempt.get()
+    if attempt is not None and asyncio._get_running_loop() is attempt.call.run.loop:
+        attempt.call.run.link.warn_once(
+            f"the async step `{attempt.call.name}` calls the sync transaction `{name}`: that blocks the event loop, and "
+            "its result cannot be awaited; call it from the role, or through `asyncio.to_thread`"
+        )
 
 
 @contextlib.contextmanager

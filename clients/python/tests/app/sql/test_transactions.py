@@ -1,5 +1,6 @@
 """`@sql.transaction`."""
 
+import asyncio
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
@@ -12,6 +13,7 @@ from sqlalchemy.orm import scoped_session, sessionmaker
 import rekindle
 from rekindle import sql, testing
 from rekindle.sql.keys import Key
+from rekindle.worker.transport.link import Link
 from tools.cluster import TIMEOUT, until
 
 AMOUNTS = "SELECT amount FROM entries ORDER BY amount"
@@ -119,6 +121,22 @@ def test_two_calls_inside_one_step_are_refused(db):
 
     with pytest.raises(rekindle.SessionPaused, match="calls transaction `book` twice"):
         run(role)
+
+
+@on_sqlite
+@pytest.mark.parametrize("in_thread", [False, True])
+def test_an_async_step_is_told_how_to_await_a_sync_transaction(db, monkeypatch, in_thread):
+    warnings = []
+    monkeypatch.setattr(Link, "warn", lambda _, text: warnings.append(text))
+    booking = db.transaction(book)
+
+    async def outer():
+        return int(await asyncio.to_thread(booking, 1) if in_thread else booking(1))
+
+    async def role(ctx):
+        return await ctx.step("outer", outer)
+
+    assert (run(role), "asyncio.to_thread" in str(warnings)) == (1, not in_thread)
 
 
 def test_a_late_worker_cannot_commit_a_step_that_has_failed(db):
