@@ -2,6 +2,7 @@
 //!
 //! Every strategy runs the same workloads with the same seeded crashes: on a cluster of three nodes with two agents, as a deployment file
 //! and as an app, and, if Erlang is installed, as processes under Erlang supervisors. A run that stops making progress counts as stuck.
+//! The leading comparison is that of [`rollbacks`].
 
 mod app;
 pub(crate) mod args;
@@ -10,6 +11,7 @@ mod lines;
 mod part;
 mod pipes;
 mod report;
+mod rollbacks;
 mod site;
 mod workload;
 
@@ -45,6 +47,7 @@ use self::lines::Comparison;
 pub(super) use self::part::run as play_part;
 use self::part::{Crash, Plan};
 use self::report::Report;
+use self::rollbacks::Pair;
 use self::site::WebServer;
 pub(crate) use self::workload::Kind;
 use self::workload::Workload;
@@ -148,33 +151,50 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
             }
         }
     }
+    let with_crashes: Vec<Case> = cases.iter().filter(|case| !case.crashes.is_empty()).cloned().collect();
+    if args.only_rollbacks {
+        ensure!(!with_crashes.is_empty(), "--only-rollbacks needs a crash\nhint: use --crashes 4");
+        let (pairs, ..) = block_on_agent(on_a_cluster(&with_crashes, &[], &[], scratch, global))?;
+        let report = Report::new(args.seed, args.length, &pairs, &[], &BTreeMap::new(), Vec::new());
+        publish(&report, &pairs, &[], args, output)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let line_cases = kinds.iter().flat_map(|kind| lines::cases(*kind, args.lines, args.seed, site.port));
     let line_cases: Vec<Case> = line_cases.collect();
     // Run Erlang concurrently: both systems mostly wait, and this way they see the same machine conditions.
     let in_erlang = erlang::ErlangRun::start(&cases, scratch.path())?;
     let pipes_ms = on_pipes(&cases, scratch)?;
-    let (mut runs, lines) = block_on_agent(on_a_cluster(&cases, &line_cases, scratch, global))?;
+    let (pairs, mut runs, lines) = block_on_agent(on_a_cluster(&with_crashes, &cases, &line_cases, scratch, global))?;
     match in_erlang {
         Some(playing) => runs.extend(playing.finish(scratch)?),
         None => say("skipping Erlang: `erlc` is not installed"),
     }
     let lines_are_equal = lines.iter().all(|comparison| comparison.differences.is_empty());
-    let report = Report::new(args.seed, args.length, &runs, &pipes_ms, lines);
-    if let Some(out) = &args.out {
-        report.write(out, &runs)?;
-    }
-    output.value(&report, Report::text)?;
+    let report = Report::new(args.seed, args.length, &pairs, &runs, &pipes_ms, lines);
+    publish(&report, &pairs, &runs, args, output)?;
     ensure!(lines_are_equal, "an app and a deployment file got different recovery lines for the same crash");
     Ok(ExitCode::SUCCESS)
 }
 
+fn publish(report: &Report, pairs: &[Pair], runs: &[Run], args: &BenchStrategies, output: &Output) -> Result<()> {
+    if let Some(out) = &args.out {
+        let paired = pairs.iter().flat_map(|pair| [&pair.protocol, &pair.restart_all]);
+        let all: Vec<Run> = runs.iter().chain(paired).cloned().collect();
+        report.write(out, &all)?;
+    }
+    output.value(report, Report::text)?;
+    Ok(())
+}
+
 /// One workload with its crashes.
+#[derive(Clone)]
 struct Case {
     kind: Kind,
     workload: Workload,
     crashes: Vec<Crash>,
-    /// This field and the next are documented on [`Plan`].
-    checkpoint_every: usize,
+    /// This field and the next two are documented on [`Plan`].
+    checkpoint_every: Option<usize>,
+    kills_all: bool,
     settled_marks: Option<u64>,
     run: usize,
     unit_ms: u64,
@@ -199,7 +219,17 @@ impl Case {
                 crashes.push(Crash { role: workload.roles[role].clone(), step, after });
             }
         }
-        Case { kind, workload, crashes, checkpoint_every: 1, settled_marks: None, run, unit_ms, site: site.port }
+        Case {
+            kind,
+            workload,
+            crashes,
+            checkpoint_every: Some(1),
+            kills_all: false,
+            settled_marks: None,
+            run,
+            unit_ms,
+            site: site.port,
+        }
     }
 
     fn unit(&self) -> Duration {
@@ -219,6 +249,7 @@ impl Case {
         let folder = folder.join(random_session());
         let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join(CRASHES_DIRECTORY));
         std::fs::create_dir_all(&spent)?;
+        std::fs::create_dir(folder.join(part::RUNNING_DIRECTORY))?;
         std::fs::write(&marks, "")?;
         let known = Plan {
             steps: self.workload.steps(),
@@ -227,6 +258,7 @@ impl Case {
             site: self.site,
             crashes: self.crashes.clone(),
             checkpoint_every: self.checkpoint_every,
+            kills_all: self.kills_all,
             settled_marks: self.settled_marks,
             marks: marks.clone(),
             spent,
@@ -277,11 +309,12 @@ impl Counts {
 }
 
 async fn on_a_cluster(
+    rollback_cases: &[Case],
     cases: &[Case],
     line_cases: &[Case],
     scratch: &Scratch,
     global: &Global,
-) -> Result<(Vec<Run>, Vec<Comparison>)> {
+) -> Result<(Vec<Pair>, Vec<Run>, Vec<Comparison>)> {
     let folder = scratch.path();
     let (told, _faults) = tokio::sync::mpsc::unbounded_channel();
     let site = LocalSite::start(SiteConfig::new(folder.join("site"), &global.log), told).await?;
@@ -303,12 +336,20 @@ async fn on_a_cluster(
                 );
                 runs.push(run);
             }
-            runs.push(app::play(&client, case, folder, &case.plan(folder)?).await?);
+            let deployed = app::deploy(&client, case, folder).await?;
+            runs.push(app::play(&client, case, &deployed, &case.plan(folder)?).await?);
             if number % 10 == 9 {
                 say(&format!("{} of {} cases", number + 1, cases.len()));
             }
         }
-        anyhow::Ok((runs, lines::compare(&client, line_cases, folder).await?))
+        let mut pairs = Vec::new();
+        for (number, case) in rollback_cases.iter().enumerate() {
+            pairs.extend(rollbacks::play(&client, case, folder).await?);
+            if number % 10 == 9 {
+                say(&format!("rollbacks: {} of {} cases", number + 1, rollback_cases.len()));
+            }
+        }
+        anyhow::Ok((pairs, runs, lines::compare(&client, line_cases, folder).await?))
     };
     let played = scratch.unless_interrupted(Box::pin(played)).await;
     site.stop().await;

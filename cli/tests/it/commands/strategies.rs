@@ -36,6 +36,15 @@ fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
             "whoever goes on from its state does nothing again: {report}"
         );
     }
+    let rollbacks = report["rollbacks"].as_array().expect("rollbacks");
+    assert_eq!(rollbacks.len(), 4, "two workloads, without and with checkpoints: {report}");
+    for side in ["protocol", "restart_all"] {
+        let redone = |every: Value| -> f64 {
+            let rows = rollbacks.iter().filter(|row| row["checkpoint_every"] == every);
+            rows.map(|row| row[side]["mean"].as_f64().expect("a count")).sum()
+        };
+        assert!(redone(4.into()) < redone(Value::Null), "{side} rolls back, and uses its checkpoints: {report}");
+    }
     let lines = report["lines"].as_array().expect("lines");
     assert_eq!(lines.len(), 2, "{report}");
     for line in lines {

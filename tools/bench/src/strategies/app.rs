@@ -1,4 +1,4 @@
-//! The workloads as applications: each role is nondeterministic, saves checkpoints, and has a process of its own.
+//! The workloads as applications: each role is nondeterministic, may save checkpoints, and has a process of its own.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -22,15 +22,23 @@ use super::workload::Step;
 use super::{AS_APP, Case, Counts, LONG_STUCK_TIMEOUT, Outcome, Run, RunFiles, as_ms};
 
 const PROTOCOL_FILE: &str = "work.scr";
+/// The longest that an agent delays the restart of a role which keeps failing.
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Runs one session of a case. The deployment is not timed.
-pub(super) async fn play(client: &Client, case: &Case, directory: &Path, files: &RunFiles) -> Result<Run> {
-    let app = app_file::deploy(client, revision(case, directory)?, LONG_STUCK_TIMEOUT).await?.app;
+/// Deploys a case's workload, and returns the name of its app.
+pub(super) async fn deploy(client: &Client, case: &Case, directory: &Path) -> Result<String> {
+    Ok(app_file::deploy(client, revision(case, directory)?, LONG_STUCK_TIMEOUT).await?.app)
+}
+
+/// Runs one session of a case.
+pub(super) async fn play(client: &Client, case: &Case, app: &str, files: &RunFiles) -> Result<Run> {
+    let app = app.to_owned();
     let (id, input) = (random_session(), Some(Payload::json(serde_json::to_string(&files.plan)?).into()));
     let begin = Instant::now();
     client.start_app_session(v1::AppStartRequest { app, id: id.clone(), input, ..Default::default() }).await?;
     let end = client.wait_app_session(v1::AppWaitRequest { id, or_paused: true, details: false });
-    let limit = LONG_STUCK_TIMEOUT + case.unit() * case.workload.units() * u32::try_from(case.crashes.len() + 1)?;
+    let attempt = MAX_BACKOFF + case.unit() * case.workload.units();
+    let limit = LONG_STUCK_TIMEOUT + attempt * u32::try_from(case.crashes.len() + 1)?;
     let described = || format!("{:?} as an app, with the crashes {:?},", case.kind, case.crashes);
     let session = timeout(limit, end).await.with_context(|| format!("{} got stuck", described()))??;
     let ms = as_ms(begin.elapsed());
@@ -63,6 +71,7 @@ pub(crate) fn host(roles: &[String]) -> Result<ExitCode> {
 
 async fn role(ctx: Context, plan: PathBuf) -> rekindle_sdk::Result {
     let (plan, position) = (Arc::new(Plan::read(&plan)?), ctx.restored::<usize>()?.unwrap_or(0));
+    let _running = plan.enrol()?;
     let marks = plan.note_start(ctx.role(), position)?;
     let steps = plan.steps.get(ctx.role()).context("no such role")?;
     for (number, step) in steps.iter().enumerate().skip(position) {

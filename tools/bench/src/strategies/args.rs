@@ -30,6 +30,9 @@ pub struct BenchStrategies {
     /// Number of crash points per workload at which an app and a deployment file must get the same recovery line
     #[arg(long, default_value_t = 10)]
     pub(crate) lines: usize,
+    /// Only count the work that apps redo in rollbacks; skip the timed strategies and --lines
+    #[arg(long)]
+    pub(crate) only_rollbacks: bool,
     /// Directory for the results as CSV (one row per run), text and SVG charts
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,

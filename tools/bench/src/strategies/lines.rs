@@ -17,6 +17,7 @@ use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
 
 use super::part::{Crash, STARTS_FILE};
+use super::rollbacks::interval_text;
 use super::workload::{Kind, Workload};
 use super::{Case, Outcome, app, play};
 
@@ -42,7 +43,7 @@ pub(super) struct Comparison {
 pub(super) struct Difference {
     role: String,
     position: usize,
-    checkpoint_every: usize,
+    checkpoint_every: Option<usize>,
     deployment: Line,
     app: Line,
 }
@@ -50,8 +51,9 @@ pub(super) struct Difference {
 impl Difference {
     pub(super) fn text(&self) -> String {
         let Difference { role, position, checkpoint_every, deployment, app } = self;
+        let interval = interval_text(*checkpoint_every);
         format!(
-            "{role} fails at {position}, with a checkpoint every {checkpoint_every} events: \
+            "{role} fails at {position}, with a checkpoint {interval}: \
              the deployment file resumes at {deployment:?}, and the app at {app:?}"
         )
     }
@@ -71,7 +73,8 @@ pub(super) fn cases(kind: Kind, count: usize, seed: u64, site: u16) -> Vec<Case>
         kind,
         workload: Workload::new(kind),
         crashes: vec![Crash { role: workload.roles[role].clone(), step, after: Duration::ZERO }],
-        checkpoint_every,
+        checkpoint_every: Some(checkpoint_every),
+        kills_all: false,
         settled_marks: Some(workload.roles.len() as u64 + workload.events_without(role, step)),
         run: 0,
         unit_ms: 0,
@@ -91,9 +94,10 @@ pub(super) async fn compare(client: &Client, cases: &[Case], directory: &Path) -
             with_unaffected: 0,
             differences: Vec::new(),
         };
+        let deployed = app::deploy(client, &cases[0], directory).await?;
         for case in cases {
             let (Crash { role, step, .. }, checkpoint_every) = (case.crashes[0].clone(), case.checkpoint_every);
-            let (deployment, app) = lines(client, case, directory).await?;
+            let (deployment, app) = lines(client, case, &deployed, directory).await?;
             ensure!(deployment.iter().any(|(name, _)| *name == role), "{role} failed at {step}, but did not resume");
             comparison.with_dependants += usize::from(deployment.len() > 1);
             comparison.with_unaffected += usize::from(deployment.len() < case.workload.roles.len());
@@ -107,11 +111,11 @@ pub(super) async fn compare(client: &Client, cases: &[Case], directory: &Path) -
 }
 
 /// The lines of the deployment file and of the app.
-async fn lines(client: &Client, case: &Case, directory: &Path) -> Result<(Line, Line)> {
+async fn lines(client: &Client, case: &Case, deployed: &str, directory: &Path) -> Result<(Line, Line)> {
     let (of_deployment, of_app) = (case.plan(directory)?, case.plan(directory)?);
     let run = play(client, case, ("protocol", Strategy::Protocol, Mode::Checkpoint), directory, &of_deployment).await?;
     ensure!(run.outcome == Outcome::Done, "{:?} got stuck after the crash {:?}", case.kind, case.crashes);
-    app::play(client, case, directory, &of_app).await?;
+    app::play(client, case, deployed, &of_app).await?;
     let read = |marks: &Path| restarts(&std::fs::read_to_string(marks.with_file_name(STARTS_FILE))?);
     Ok((read(&of_deployment.marks)?, read(&of_app.marks)?))
 }

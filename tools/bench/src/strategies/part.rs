@@ -5,14 +5,15 @@
 //! the one sent with that label.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use nix::sys::signal::{Signal, raise};
+use nix::sys::signal::{Signal, kill, raise};
+use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -21,6 +22,8 @@ use super::workload::Step;
 pub(super) const PAYLOAD_BYTES: usize = 1_000;
 /// The file, next to the marks file, with a line for each start of a worker: its role and position.
 pub(super) const STARTS_FILE: &str = "starts";
+/// The directory, next to the marks file, in which each running role locks a file that is named by its process id.
+pub(super) const RUNNING_DIRECTORY: &str = "running";
 const SETTLE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The plan that all workers of a run share.
@@ -34,7 +37,9 @@ pub(super) struct Plan {
     pub(super) site: u16,
     pub(super) crashes: Vec<Crash>,
     /// The checkpoint interval in events, for the roles that save checkpoints.
-    pub(super) checkpoint_every: usize,
+    pub(super) checkpoint_every: Option<usize>,
+    /// Whether a crash also kills the other [enrolled](Plan::enrol) processes.
+    pub(super) kills_all: bool,
     /// If set, a crash is delayed until this many marks exist, and a worker waits until each checkpoint is stored.
     pub(super) settled_marks: Option<u64>,
     pub(super) marks: PathBuf,
@@ -147,7 +152,7 @@ impl Plan {
     }
 
     pub(super) fn saves_at(&self, position: usize) -> bool {
-        position > 0 && position.is_multiple_of(self.checkpoint_every)
+        position > 0 && self.checkpoint_every.is_some_and(|every| position.is_multiple_of(every))
     }
 
     /// Works for `units` units, and returns the payload to send.
@@ -174,7 +179,36 @@ impl Plan {
             self.wait_until_settled()?;
             // The only record of the crash: another recovery may kill this process between any two system calls.
             File::create_new(spent)?;
+            if self.kills_all {
+                self.kill_others()?;
+            }
             raise(Signal::SIGKILL)?;
+        }
+        Ok(())
+    }
+
+    /// Marks this process as a running role until the file is closed. The lock ends with the process, so a reused id is never killed.
+    pub(super) fn enrol(&self) -> Result<File> {
+        let file = File::create(self.marks.with_file_name(RUNNING_DIRECTORY).join(Pid::this().to_string()))?;
+        file.lock()?;
+        Ok(file)
+    }
+
+    /// Finds all before it kills any, so that it kills no replacement.
+    fn kill_others(&self) -> Result<()> {
+        let mut others = Vec::new();
+        for entry in std::fs::read_dir(self.marks.with_file_name(RUNNING_DIRECTORY))? {
+            let entry = entry?;
+            let pid = Pid::from_raw(entry.file_name().to_string_lossy().parse()?);
+            if pid != Pid::this()
+                && matches!(File::open(entry.path())?.try_lock_shared(), Err(TryLockError::WouldBlock))
+            {
+                others.push(pid);
+            }
+        }
+        for pid in others {
+            // Fails only if the process has just ended.
+            let _ = kill(pid, Signal::SIGKILL);
         }
         Ok(())
     }

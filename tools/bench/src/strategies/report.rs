@@ -10,6 +10,7 @@ use rekindle_console::terminal::output::columns;
 use serde::Serialize;
 
 use super::lines::Comparison;
+use super::rollbacks::{self, Pair, Redone, Rollbacks, Saving, interval_text};
 use super::workload::{Kind, Workload};
 use super::{ALL_FOR_ONE, AS_APP, Outcome, RESTART_ALL, Run, STRATEGIES, erlang};
 use crate::plot::{Chart, Line};
@@ -22,6 +23,7 @@ const START_OVER: &str = STRATEGIES[1].0;
 pub(super) struct Report {
     seed: u64,
     length: u16,
+    rollbacks: Vec<Rollbacks>,
     rows: Vec<Row>,
     undisturbed: Vec<CrashFreeTimes>,
     gains: Vec<Gain>,
@@ -82,6 +84,7 @@ impl Report {
     pub(super) fn new(
         seed: u64,
         length: u16,
+        pairs: &[Pair],
         runs: &[Run],
         pipes_ms: &BTreeMap<(Kind, u64), Vec<f64>>,
         lines: Vec<Comparison>,
@@ -105,10 +108,16 @@ impl Report {
         };
         let undisturbed: Vec<_> = settings.iter().map(undisturbed).filter(|it| it.session_ms.is_some()).collect();
         let gains = settings.iter().filter_map(|setting| gain(*setting, length, &rows)).collect();
-        Report { seed, length, rows, undisturbed, gains, lines }
+        Report { seed, length, rollbacks: rollbacks::aggregate(pairs), rows, undisturbed, gains, lines }
     }
 
     pub(super) fn text(&self) -> String {
+        let rollbacks = (!self.rollbacks.is_empty()).then(|| rollbacks_text(&self.rollbacks));
+        let times = (!self.rows.is_empty()).then(|| self.times_text());
+        rollbacks.into_iter().chain(times).collect::<Vec<_>>().join("\n")
+    }
+
+    fn times_text(&self) -> String {
         let ms = |time: Option<f64>| time.map_or_else(|| "-".to_owned(), |time| format!("{time:.0} ms"));
         let percent =
             |share: Option<f64>| share.map_or_else(|| "-".to_owned(), |share| format!("{:.0} %", share * 100.0));
@@ -208,6 +217,29 @@ impl Report {
         let title = format!("{}: time relative to all-for-one", name(kind));
         chart(&title, "unit of work (ms)", "%", lines)
     }
+}
+
+fn rollbacks_text(rollbacks: &[Rollbacks]) -> String {
+    let redone = |Redone { mean, min, max }: &Redone| format!("{mean:.0} ({min} to {max})");
+    let saved = |Saving { share, standard_error }: &Saving| {
+        let error = standard_error.map(|error| format!(" ± {:.0}", error * 100.0)).unwrap_or_default();
+        format!("{:.0}{error} %", share * 100.0)
+    };
+    let rows = rollbacks.iter().map(|it| {
+        vec![
+            name(it.workload),
+            format!("{} ms", it.unit_ms),
+            it.crashes.to_string(),
+            it.runs.to_string(),
+            it.events.to_string(),
+            interval_text(it.checkpoint_every),
+            redone(&it.protocol),
+            redone(&it.restart_all),
+            it.saved.as_ref().map_or_else(|| "-".to_owned(), saved),
+        ]
+    });
+    let table = table("WORKLOAD|UNIT|CRASHES|RUNS|EVENTS|CHECKPOINTS|PROTOCOL|RESTART-ALL|SAVED", rows);
+    format!("Events that an app redoes: mean (range), and the saving with its standard error\n\n{table}")
 }
 
 fn lines_text(lines: &[Comparison]) -> String {

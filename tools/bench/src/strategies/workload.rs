@@ -21,6 +21,7 @@ pub(crate) enum Kind {
     Calculator,
 }
 
+#[derive(Clone)]
 pub(super) struct Workload {
     pub(super) roles: Vec<String>,
     /// The roles whose work is to fetch a page.
