@@ -8,6 +8,7 @@ quietly() { local output; output=$("$@" 2>&1) || { local status=$?; printf '%s\n
 # Only for idempotent operations of the container engine, which is not under test. Every failed attempt is printed.
 retried() { quietly "$@" || { sleep 3; quietly "$@"; } || { sleep 10; quietly "$@"; }; }
 replacement=rekindle-experiments-replacement
+pages=70
 cleanup() {
     [ $? = 0 ] || { compose logs --no-color --tail 10; docker logs --tail 10 "$replacement"; } >&2 || true
     # A container that was run beside the services keeps the network.
@@ -26,11 +27,23 @@ field() { python3 -c 'import json,sys; print(json.load(sys.stdin)[sys.argv[1]])'
 leader() { rekindle cluster status -o json | field leader_id; }
 phase() { rekindle session show "$1" -o json | field phase; }
 completed() { [ "$(phase "$1")" = completed ]; }
-runs() { [ "$(phase "$1")" = running ]; }
-# Slow enough for a fault to meet it: `lasted` sees to that.
-crawl() { quietly rekindle session start /examples/crawler/crawler.toml --session "$1" --env DELAY_MS=400; within 60 runs "$1"; }
+has_indexed() { [[ $(rekindle session query "$1") == *pages* ]]; }
+# Returns after the first round, when both agents run roles. `lasted` checks that the crawl was slow enough for its fault.
+crawl() {
+    within 60 rekindle health --agent west
+    quietly rekindle session start --app crawler --session "$1"
+    within 60 has_indexed "$1"
+}
+# Every crawl must count the same pages, words and links, whatever its fault was.
+completes() {
+    local summary
+    within 120 completed "$1"
+    summary=$(rekindle session result "$1")
+    [[ $summary == *"\"pages\":$pages,"* && $summary == "${first_summary:=$summary}" ]] ||
+        { echo "session $1 returned $summary; expected ${first_summary:-$pages pages}"; exit 1; }
+}
 lasted() { ! completed "$1" || { echo "the crawl completed before the fault was injected"; exit 1; }; }
-recovered() { rekindle recovery list "$1" -o json | grep -Eq "\"kind\":\"($2)\"" || { echo "no recovery of kind $2 was recorded for session $1"; exit 1; }; }
+recovered() { local all; all=$(rekindle recovery list "$1" -o json); [[ $all == *"$2"* ]] || { echo "no recovery of session $1 mentions $2: $all"; exit 1; }; }
 ended_with() { [ "$(docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' "$1")" = "exited $2" ]; }
 everybody_votes() { [ "$(rekindle cluster members -o json | grep -o '"votes":true' | wc -l)" = 3 ]; }
 
@@ -39,7 +52,7 @@ quietly compose up -d
 within 120 rekindle health --agent east
 within 60 rekindle health --agent west
 
-say "the cluster is validated"
+say "the cluster is validated with a deployment file"
 quietly compose run --rm -T validate
 echo "completed"
 
@@ -47,6 +60,9 @@ say "a Python app is deployed"
 rekindle init /tmp/hello > /dev/null
 rekindle deploy /tmp/hello/app.py
 rekindle session start --app hello --wait 2> /dev/null | grep "paid 42"
+
+say "the crawler is deployed"
+quietly rekindle deploy /usr/local/bin/rekindle-crawler --env DELAY_MS=400 --env "MAX_PAGES=$pages" --env INDEX=/tmp/index.json
 
 say "the leader's incoming traffic is dropped"
 lead=$(leader)
@@ -63,7 +79,7 @@ crawl one
 lead=$(leader)
 quietly crash "node$lead"
 lasted one
-within 120 completed one
+completes one
 quietly docker start "$(container "node$lead")"
 within 60 compose exec -T "node$lead" rekindle health
 echo "completed; node $lead is back"
@@ -75,7 +91,7 @@ docker network disconnect rekindle-experiments_default "$(container "node$other"
 quietly crash "node$lead"
 quietly docker start "$(container "node$lead")"
 lasted two
-within 120 completed two
+completes two
 docker network connect --alias "node$other" rekindle-experiments_default "$(compose ps -q "node$other")"
 within 60 compose exec -T "node$other" rekindle health
 echo "completed; node $other is back"
@@ -84,29 +100,29 @@ say "all containers are paused for five seconds"
 crawl three
 quietly compose pause; sleep 5; quietly compose unpause
 lasted three
-within 120 completed three
+completes three
 echo "completed"
 
 say "an agent is killed"
 crawl four
 quietly crash west
 quietly compose start west
-within 120 completed four
-recovered four 'supervisor|host'
+completes four
+recovered four 'agent `west`'
 echo "completed after a recovery"
 
-say "a worker is killed"
+say "an agent's workers are killed"
 crawl five
-docker exec "$(container west)" sh -c 'kill -9 $(pidof -s rekindle-crawler)'
-within 120 completed five
-recovered five worker
+docker exec "$(container west)" sh -c 'kill -9 $(pidof rekindle-crawler)'
+completes five
+recovered five 'signal 9'
 echo "completed after a recovery"
 
 say "an agent is isolated from the network"
 crawl six
 docker network disconnect rekindle-experiments_default "$(container west)"
-within 120 completed six
-recovered six 'supervisor|host'
+completes six
+recovered six 'agent `west`'
 docker network connect --alias west rekindle-experiments_default "$(compose ps -q west)"
 within 60 rekindle health --agent west
 echo "completed; west is back"
