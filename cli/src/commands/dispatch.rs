@@ -105,6 +105,10 @@ pub(crate) fn stand_in(args: &StandIn) -> Result<ExitCode> {
         StandIn::Replay => {
             rekindle_console::runtime::block_on_one_thread(rekindle_local::replay::serve()).and(Ok(ExitCode::SUCCESS))
         }
+        StandIn::Search => {
+            rekindle_local::search::serve(std::io::stdin().lock(), std::io::stdout().lock())?;
+            Ok(ExitCode::SUCCESS)
+        }
         StandIn::Cluster => {
             rekindle_local::simulated::serve(std::io::stdin().lock(), std::io::stdout().lock())?;
             Ok(ExitCode::SUCCESS)

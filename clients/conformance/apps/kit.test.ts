@@ -82,6 +82,14 @@ test("protocols, external roles, children and maps run too", async () => {
   await assert.rejects(testing.run(asking, "tell"), testing.ProtocolViolation);
 });
 
+test("the report names the branches that no run took", async () => {
+  const protocol = new Protocol("global protocol P(role a, role b) { choice at b { yes() from b to a; } or { no() from b to a; } }");
+  const voting = new App("poll").addProtocol("voting", { protocol }).external("b");
+  voting.role("a", async (ctx) => (await ctx.receive("b")).label);
+  const { untakenBranches } = await testing.simulate(voting, null, { signals: [{ role: "b", name: "yes" }] });
+  assert.deepEqual(untakenBranches, ["`b` sends `no` to `a`"]);
+});
+
 test("a role may return with an open wait, roll back, or be killed", async () => {
   const racing = app.workflow("racing", (ctx) => Promise.race([ctx.signal("never"), charge(1)]));
   const steps = { charge: () => "paid" };

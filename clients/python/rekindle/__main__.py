@@ -155,6 +155,8 @@ def _test(
     for run, names in {"no crash is injected": report.orphaned_steps, **report.crash_orphans}.items():
         if names:
             print(f"warning: when {run}, these steps are orphaned: {', '.join(names)}", file=sys.stderr)
+    for branch in report.untaken_branches:
+        print(f"not tested: no run took the branch in which {branch}", file=sys.stderr)
     if report.inconclusive:
         print(runner.explain_inconclusive(report.inconclusive), file=sys.stderr)
     print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)

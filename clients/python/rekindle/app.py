@@ -459,11 +459,6 @@ class App:
             raise AppError(f'app `{self.name}` has no role: declare one with `@app.role("name")`')
         return next(iter(self.roles.values()))
 
-    @property
-    def may_roll_back(self) -> bool:
-        """Whether a crash may make some role do something else than before."""
-        return any("deterministic" in it or "on_divergence" in it for it in self._role_settings.values())
-
     def manifest(self, file: str | os.PathLike[str]) -> dict[str, Any]:
         """Describes the app for the cluster. `file` is the Python file that workers load."""
         directory, filename = os.path.split(os.path.abspath(file))

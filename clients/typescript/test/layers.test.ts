@@ -90,7 +90,7 @@ test("every test file uses the time limit", () => {
 
 test("only these files use stack traces, source text, the inspector or patches", () => {
   const uses: [RegExp, string][] = [
-    [/\.stack\b|StackTrace/, "codecs/failures manifest source/sites testing/runner worker/steps/watchdog"],
+    [/\.stack\b|StackTrace/, "codecs/failures manifest source/sites worker/steps/watchdog"],
     [/\bcallSite\(/, "source/sites worker/matching/landmarks"],
     [
       /Function\.prototype\.toString|\b(textOf|shapeOf|parametersOf|sourceFile)\(|String\((run|fn)\)/,

@@ -3,6 +3,7 @@
 pub mod crash_test;
 mod nodes;
 pub mod replay;
+pub mod search;
 pub mod secret;
 pub mod shared;
 pub mod simulated;

@@ -1,5 +1,5 @@
 //! A cluster for the tests of an app: the real state machine and agent core in one thread, with virtual time. The test's own process
-//! is every worker.
+//! is every worker. [`crate::search`] drives this cluster, and [`serve`] offers it to the SDKs up to release 0.4, which drive it themselves.
 //!
 //! Both directions of the pipe carry frames of worker protocol 2. Frames of instance 0 are a [`Request`] or a [`Notice`], and all
 //! others pass between the engine and the test unchanged. Nothing is written before a `sync`, so neither side blocks the other.
@@ -8,6 +8,7 @@ mod messages;
 mod retractions;
 mod world;
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -20,9 +21,9 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_wire::frames::{Frame, InstanceId};
 use serde_json::value::RawValue;
 
-use self::messages::{Notice, Outbox, Request};
-use self::world::World;
-pub(crate) use self::world::without_extra_processes;
+use self::messages::Request;
+pub(crate) use self::messages::{Notice, Observer, Outbox};
+pub(crate) use self::world::{World, without_extra_processes};
 
 const READ_BYTES: usize = 1 << 20;
 
@@ -46,6 +47,18 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> Result<()> {
             count => buffer.extend_from_slice(&chunk[..count]),
         }
     }
+}
+
+/// Compiles a manifest. A file that `sources` lacks is read from the directory of the file `protocol`.
+pub(crate) fn compile(
+    manifest: &str,
+    protocol: &str,
+    sources: &BTreeMap<String, String>,
+) -> Result<Arc<RevisionSpec>, String> {
+    let directory = Path::new(protocol).parent().unwrap_or(Path::new(""));
+    let from_disk = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
+    let read = |path: &str| sources.get(path).cloned().or_else(|| from_disk(path));
+    Ok(Arc::new(rekindle_node::apps::local_revision(manifest, read)?.with_recovery_tables()))
 }
 
 #[derive(Default)]
@@ -79,12 +92,7 @@ impl Server {
     fn request(&mut self, request: Request, data: Bytes) -> Result<Reply> {
         match request {
             Request::Deploy { protocol, sources } => {
-                let directory = Path::new(&protocol).parent().unwrap_or(Path::new(""));
-                let from_disk = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
-                let read = |path: &str| sources.get(path).cloned().or_else(|| from_disk(path));
-                let spec = rekindle_node::apps::local_revision(std::str::from_utf8(&data)?, read);
-                let spec = spec.map(RevisionSpec::with_recovery_tables);
-                self.apps.push(Arc::new(spec.map_err(anyhow::Error::msg)?));
+                self.apps.push(compile(std::str::from_utf8(&data)?, &protocol, &sources).map_err(anyhow::Error::msg)?);
             }
             Request::Start { app, session, now, content_type } => {
                 self.world = None;

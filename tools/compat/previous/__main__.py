@@ -29,6 +29,8 @@ def use_current_sdks(tree: Path) -> None:
     for package in ("rekindle", "rekindle_worker"):
         shutil.rmtree(tree / "clients/python" / package)
         shutil.copytree(SDK / package, tree / "clients/python" / package)
+    for harness in _SELECTION["programs"]["harnesses"]:
+        shutil.copy(ROOT / harness, tree / harness)
 
 
 def use_released_sdks(tree: Path) -> None:

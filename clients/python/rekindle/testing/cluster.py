@@ -1,6 +1,6 @@
 """The pipe to the `rekindle` binary, which runs a real state machine and agent core in virtual time.
 
-`crates/local/src/simulated/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
+`crates/local/src/search/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
 """
 
 from __future__ import annotations
@@ -26,13 +26,11 @@ class Frame(NamedTuple):
 
 
 class Cluster:
-    """One process, which serves one run after another."""
+    """One process, which directs all runs of a test."""
 
     def __init__(self) -> None:
-        self.next_ms: int | None = None
-        """When something happens without a frame from a role, as of the last `sync`."""
         self._binary = _engine()[0]
-        self._process = start_stand_in("cluster", subprocess.PIPE)
+        self._process = start_stand_in("search", subprocess.PIPE)
         assert self._process.stdin is not None and self._process.stdout is not None
         self._input, self._output = self._process.stdin, self._process.stdout
 
@@ -45,34 +43,23 @@ class Cluster:
         self._process.wait()
 
     def request(self, kind: str, body: bytes = b"", /, **fields: Any) -> None:
-        """Queues a frame for the cluster itself."""
+        """Queues a frame for the search itself."""
         self.send(Frame(0, {"type": kind, **fields}, body))
 
     def send(self, frame: Frame) -> None:
         """Queues a frame."""
         header, body = json.dumps(frame.header).encode(), frame.body
-        # The next `sync` reports a broken pipe.
+        # The next `read` reports a broken pipe.
         with contextlib.suppress(BrokenPipeError):
             self._input.write(PREFIX.pack(frame.instance, len(header), len(body)) + header)
             self._input.write(body)
 
-    def sync(self) -> list[Frame]:
-        """Returns everything that follows from the queued frames without time passing."""
-        self.request("sync")
+    def read(self) -> Frame:
+        """Writes the queued frames, and waits for the binary's next one."""
         with contextlib.suppress(BrokenPipeError):
             self._input.flush()
-        frames: list[Frame] = []
-        while True:
-            instance, header_bytes, body_bytes = PREFIX.unpack(self._read(PREFIX.size))
-            header = json.loads(self._read(header_bytes))
-            if not instance and header["type"] == "synced":
-                self.next_ms = header["next"]
-                return frames
-            frames.append(Frame(instance, header, self._read(body_bytes)))
-
-    def refusal(self) -> str | None:
-        """Like `sync`, but returns only why a queued request was refused."""
-        return next((header["message"] for _, header, _ in self.sync() if header["type"] == "refused"), None)
+        instance, header_bytes, body_bytes = PREFIX.unpack(self._read(PREFIX.size))
+        return Frame(instance, json.loads(self._read(header_bytes)), self._read(body_bytes))
 
     def _read(self, count: int) -> bytes:
         data = self._output.read(count)

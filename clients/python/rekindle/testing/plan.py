@@ -1,22 +1,17 @@
-"""The description of one simulated session, and its outcome."""
+"""The description of one simulated session."""
 
 from __future__ import annotations
 
 from asyncio import AbstractEventLoop
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ..app import App
 from ..durations import Duration
-from ..errors import SessionError
-from ..worker.transport import Header
-from .cluster import Cluster
 from .mocks import Mocks
 
 Payload = tuple[str, bytes]
-Steps = dict[tuple[str, str], tuple[Header, bytes]]
-"""The `complete` frame of each attempt by role and key, in the order in which the attempts ended."""
 
 step_loop: ContextVar[AbstractEventLoop | None] = ContextVar("rekindle_step_loop", default=None)
 """The loop of an async test."""
@@ -58,12 +53,6 @@ class ScriptedSignal(NamedTuple):
     payload: Payload
     after_ms: int
 
-    def send(self, cluster: Cluster) -> None:
-        """Hands the signal to the cluster. One without a role is for `ctx.signal`."""
-        if not self.role:
-            return cluster.request("send", self.payload[1], name=self.label, content_type=self.payload[0])
-        cluster.request("signal", self.payload[1], role=self.role, label=self.label, content_type=self.payload[0])
-
 
 class Crash(NamedTuple):
     """Crashes a role after its n-th event or, if `step` is a key, while that attempt runs."""
@@ -75,6 +64,8 @@ class Crash(NamedTuple):
     """Roles that crash at the same moment."""
     is_failure: bool = False
     """The cluster sees a worker die, and the protocol may react to that."""
+    spares_steps: bool = False
+    """The running steps end first."""
 
 
 @dataclass(frozen=True)
@@ -97,44 +88,6 @@ class Plan:
     state: Any
 
     @property
-    def may_roll_back(self) -> bool:
-        """Whether runs may differ. They then share no outcomes, and only the way in which they end is compared."""
-        return any(app.may_roll_back for app in (self.app, *self.children))
-
-    @property
     def deployed(self) -> list[App]:
         """The apps to which `app` and `children` belong."""
         return list(dict.fromkeys(app.parent or app for app in (self.app, *self.children)))
-
-    def start(self, cluster: Cluster) -> None:
-        """Starts the session on a cluster that has forgotten all earlier runs."""
-        content_type, body = self.input
-        cluster.request(
-            "start", body, app=self.app.name, session=self.session, now=self.start_ms, content_type=content_type
-        )
-
-
-@dataclass
-class Outcome:
-    """What happened in one run."""
-
-    result: Payload = ("", b"")
-    error: SessionError | None = None
-    outputs: dict[str, list[Payload]] = field(default_factory=dict)
-    streams: dict[str, list[Payload]] = field(default_factory=dict)
-    messages: list[tuple[str, str, str]] = field(default_factory=list)
-    published: list[Payload] = field(default_factory=list)
-    replies: list[Payload] = field(default_factory=list)
-    labels: dict[str, str] = field(default_factory=dict)
-    events: dict[str, list[str]] = field(default_factory=dict)
-    """A description of each event, by role."""
-    families: dict[str, str] = field(default_factory=dict)
-    """The family of each role that has started."""
-    steps: Steps = field(default_factory=dict)
-    restless: set[str] = field(default_factory=set)
-    """Families that may never be seen to block, such as one with a heartbeat task. Their turns end without a wait."""
-    orphaned_steps: list[str] = field(default_factory=list)
-    has_crashed: bool = False
-    elapsed_ms: int = 0
-    inconclusive: bool = False
-    """The crash interrupted a step that declares no way to recover."""

@@ -1,9 +1,8 @@
-"""Runs a session once without a crash and once for each crash point, and compares the outcomes."""
+"""The options and the report of a test."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import os
 import time
@@ -17,21 +16,16 @@ from .. import codecs, workflows
 from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
-from ..errors import RekindleError, UsageError
+from ..errors import UsageError
 from ..workflows import Workflow
-from .cluster import Cluster
-from .deployment import deploy
-from .errors import Nondeterminism
 from .mocks import Mocks
-from .plan import Crash, Outcome, Payload, Plan, ScriptedSignal, Send, Signal
-from .session import Session
+from .plan import Crash, Plan, ScriptedSignal, Send, Signal, family_of
+from .search import Findings, Progress, search
 
 Replacements = Mapping[Any, Callable[..., Any]] | None
 Signals = Iterable[Send | Signal | tuple[Any, ...]] | Mapping[str, Any]
 CrashPoints = str | tuple[str, int] | None
 Kill = tuple[str | Sequence[str], int] | None
-Progress = Callable[[int, int], None] | None
-"""Receives the number of crash points that are done, and of all."""
 
 _MAX_CRASHES = 200
 
@@ -64,6 +58,8 @@ class Report:
     """The names of the steps whose effects a rollback has left behind."""
     crash_orphans: dict[str, list[str]] = field(default_factory=dict)
     """The same for each run with a crash that had any, by a description of the crash."""
+    untaken_branches: list[str] = field(default_factory=list)
+    """The branches of the protocol that no run took, each described by its first message."""
 
 
 def run(
@@ -195,7 +191,7 @@ def prepare(
         children=tuple(child for child in map(_definition, apps) if child is not app),
         mocks=Mocks(steps or {}, strict_mocks),
         state=state,
-        sizes=dict(sizes or {}),
+        sizes=_sizes(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
         signals=_signals(signals, app.is_plain),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),
@@ -217,10 +213,6 @@ def execute(
     plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES, kill: Kill = None, progress: Progress = None
 ) -> Report:
     """Runs the session without a crash, and then once for each crash point."""
-    if crash in ("nowhere", "none", "never"):
-        crash = None
-    if crash and kill:
-        raise UsageError("`crash` and `kill` exclude each other: a kill may change the outcome, and a crash may not")
     death = None if kill is None else _death(*kill)
     context = contextvars.copy_context()
     apps = [each for app in plan.deployed for each in (app, *app.workflows.values()) if each.has_protocol]
@@ -245,54 +237,26 @@ def _death(roles: str | Sequence[str], event: int) -> Crash:
 
 
 def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | None, progress: Progress) -> Report:
-    with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(contextlib.closing(Cluster()))
-        deploy(cluster, plan)
-        loop = asyncio.SelectorEventLoop()
-        stack.callback(_close, loop)
-        baseline = loop.run_until_complete(Session(plan, cluster, loop, death, None).run())
-        if death is not None:
-            _check_death(baseline, death)
-        crashes = inconclusive = 0
-        crash_orphans = {}
-        points = _crash_points(baseline, crash, max_crashes)
-        for done, (point, description) in enumerate(points):
-            if progress is not None:
-                progress(done, len(points))
-            try:
-                outcome = loop.run_until_complete(Session(plan, cluster, loop, point, baseline).run())
-                if outcome.inconclusive:
-                    inconclusive += 1
-                else:
-                    _compare(baseline, outcome, plan.may_roll_back)
-                    crashes += 1
-                if outcome.orphaned_steps:
-                    crash_orphans[f"role `{point.role}` crashes {description}"] = outcome.orphaned_steps
-            except RekindleError as error:
-                error.args = (f"when role `{point.role}` crashes {description}: {error}",)
-                raise
-    if baseline.error is not None:
-        if crashes:
-            ending = baseline.error.code.lower().replace("_", " ")
-            verdict = f"all {crashes} crash runs ended the same way ({ending}), with the same outputs"
-            baseline.error.args = (f"{baseline.error}\n{verdict}",)
-        if inconclusive:
-            baseline.error.args = (f"{baseline.error}\n{explain_inconclusive(inconclusive)}",)
-        raise baseline.error
+    findings = search(plan, inject=death, crash=_selection(crash), max_crashes=max_crashes, progress=progress)
+    if findings.error is not None:
+        raise findings.error
+    report = findings.report
+    roles = [role for role, _ in report["events"] if family_of(role) in plan.app.roles]
     return Report(
-        result=codecs.decode(*baseline.result, plan.app.first_role.result_type if baseline.result[0] else None),
-        outputs=_decoded(baseline.outputs),
-        streams=_decoded(baseline.streams),
-        messages=baseline.messages,
-        elapsed=timedelta(milliseconds=baseline.elapsed_ms),
-        crashes=crashes,
-        events=baseline.events,
-        inconclusive=inconclusive,
-        published=[codecs.decode(*value) for value in baseline.published],
-        replies=[codecs.decode(*value) for value in baseline.replies],
-        labels=baseline.labels,
-        orphaned_steps=baseline.orphaned_steps,
-        crash_orphans=crash_orphans,
+        result=codecs.decode(*findings.result, plan.app.first_role.result_type if findings.result[0] else None),
+        outputs=_decoded(findings, "output", roles),
+        streams=_decoded(findings, "stream", roles),
+        messages=[(sender, receiver, label) for sender, receiver, label in report["messages"]],
+        elapsed=timedelta(milliseconds=report["elapsed_ms"]),
+        crashes=report["crashes"],
+        events=dict(report["events"]),
+        inconclusive=report["inconclusive"],
+        published=_decoded(findings, "published", [""])[""],
+        replies=_decoded(findings, "reply", [""])[""],
+        labels=report["labels"],
+        orphaned_steps=report["orphaned_steps"],
+        crash_orphans=dict(report["crash_orphans"]),
+        untaken_branches=report["untaken_branches"],
     )
 
 
@@ -304,67 +268,25 @@ def explain_inconclusive(count: int) -> str:
     )
 
 
-def _close(loop: asyncio.AbstractEventLoop) -> None:
-    """Ends the tasks that steps left behind, as `asyncio.run` does."""
-    if tasks := [task for task in asyncio.all_tasks(loop) if task.cancel()]:
-        loop.run_until_complete(asyncio.wait(tasks, timeout=5))
-    loop.run_until_complete(loop.shutdown_asyncgens())
-    loop.close()
-
-
-def _check_death(outcome: Outcome, death: Crash) -> None:
-    for role in (death.role, *death.others):
-        if role not in outcome.events:
-            raise UsageError(f"`kill` names `{role}`, but the roles with code are {', '.join(outcome.events)}")
-    if not outcome.has_crashed:
-        raise UsageError(f"role `{death.role}` has only {len(outcome.events[death.role])} events")
-
-
-def _crash_points(baseline: Outcome, crash: CrashPoints, limit: int) -> list[tuple[Crash, str]]:
-    if not crash:
-        return []
-    chosen, event = crash if isinstance(crash, tuple) else (crash, None)
-    if chosen not in ("everywhere", *baseline.events, *baseline.families.values()):
+def _selection(crash: CrashPoints) -> dict[str, object] | None:
+    if not crash or crash in ("nowhere", "none", "never"):
+        return None
+    role, event = crash if isinstance(crash, tuple) else (crash, None)
+    if not isinstance(role, str):
         raise UsageError(f'`crash` must be "everywhere", a role with code or (role, event), but is {crash!r}')
-    families: dict[str, list[tuple[Crash, str]]] = {}
-    for role, events in baseline.events.items():
-        family = baseline.families.get(role)
-        if family is None or chosen not in ("everywhere", role, family):
-            continue
-        own = [(Crash(role), "at its start")]
-        own += [(Crash(role, number), f"after its event {number} ({text})") for number, text in enumerate(events, 1)]
-        if event is not None:
-            if not 0 <= event < len(own):
-                raise UsageError(f"role `{role}` has only {len(events)} events")
-            return [own[event]]
-        succeeded = [
-            key for (owner, key), (header, _) in baseline.steps.items() if owner == role and header["outcome"] == "ok"
-        ]
-        own += [(Crash(role, step=key), f"during the step `{key}`") for key in succeeded]
-        families.setdefault(family, []).extend(own)
-    points = []
-    for own in families.values():
-        points += own if len(own) <= limit else [own[index * len(own) // limit] for index in range(limit)]
-    return points
+    return {"role": None if role == "everywhere" else role, "event": event}
 
 
-def _compare(baseline: Outcome, outcome: Outcome, may_differ: bool) -> None:
-    if type(outcome.error) is not type(baseline.error):
-        endings = [error or "the session completed" for error in (outcome.error, baseline.error)]
-        raise Nondeterminism(f"{endings[0]}, but without a crash {endings[1]}")
-    if may_differ:
-        return
-    if baseline.error is None and outcome.result != baseline.result:
-        actual, expected = codecs.decode(*outcome.result), codecs.decode(*baseline.result)
-        raise Nondeterminism(f"the result is {actual!r}, but without a crash it is {expected!r}")
-    if outcome.outputs != baseline.outputs:
-        raise Nondeterminism(
-            f"the outputs are {_decoded(outcome.outputs)}, but without a crash {_decoded(baseline.outputs)}"
-        )
+def _sizes(sizes: Mapping[str, int]) -> dict[str, int]:
+    for family, size in sizes.items():
+        if type(size) is not int or size < 1:
+            raise UsageError(f"the size of `{family}` must be an integer of at least 1, but is {size!r}")
+    return dict(sizes)
 
 
-def _decoded(payloads: dict[str, list[Payload]]) -> dict[str, list[Any]]:
-    return {role: [codecs.decode(*payload) for payload in values] for role, values in payloads.items()}
+def _decoded(findings: Findings, kind: str, roles: list[str]) -> dict[str, list[Any]]:
+    payloads = findings.values.get(kind, {})
+    return {role: [codecs.decode(*it) for it in payloads.get(role, ())] for role in dict.fromkeys([*roles, *payloads])}
 
 
 def _signals(signals: Signals, is_plain: bool) -> list[ScriptedSignal]:

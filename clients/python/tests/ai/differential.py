@@ -11,6 +11,7 @@ import ssl
 import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,9 +23,8 @@ import rekindle
 from rekindle import codecs
 from rekindle.codecs.references import local_objects
 from rekindle.testing import runner
-from rekindle.testing.cluster import Cluster
-from rekindle.testing.deployment import deploy
 from rekindle.testing.plan import Crash
+from rekindle.testing.search import search
 from rekindle.testing.session import Session
 
 # Loading the certificates would be most of the cost of a client.
@@ -91,33 +91,24 @@ class World:
 
 
 class _Session(Session):
-    """Every step runs for real. Parallel steps finish before a replay, which therefore must change nothing."""
+    """Collects the warnings, and crashes when the world asks for it."""
 
-    world: World
+    def __init__(self, world: World, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.world = world
 
     def _on_write(self, id: int, header: str, parts: Any) -> None:
         if (fields := json.loads(header))["type"] == "log":
             self.world.warnings.append(fields["text"])
         super()._on_write(id, header, parts)
 
-    async def _take_turns(self) -> bool:
-        if self.world.is_crashing:
-            planned, self._crash = self._crash, Crash("main")
-            await self._strike(self._players["main"])
-            self._crash = planned
-            self._sync()
-        return await super()._take_turns()
-
-    async def _strike(self, player: Any) -> None:
-        for frame in [frame for frame in player.inbox if frame.header["type"] == "run"]:
-            self._deliver(player, frame)
-        while self._attempts and not self.world.is_crashing:
-            if (frame := self._attempts.release()) is None:
-                await self._pause()
-            else:
-                self._cluster.send(frame)
-        self.world.is_crashing = False
-        await super()._strike(player)
+    async def _poll(self, instances: list[int], wait_seconds: float) -> dict[str, Any]:
+        answer = await super()._poll(instances, wait_seconds)
+        # The search waits only once it has passed on all frames.
+        if self.world.is_crashing and wait_seconds:
+            self.world.is_crashing = False
+            answer["crash"] = max(self._instances)
+        return answer
 
 
 def compare(feature: Feature, model: MockModel, directory: Path) -> None:
@@ -131,28 +122,24 @@ def compare(feature: Feature, model: MockModel, directory: Path) -> None:
 
     workflow = rekindle.App("differential", max_restarts=0).workflow(main)
     plan = runner.prepare(workflow, None, signals=[("resume", it) for it in feature.answers], strict=True)
-    context, loop, stops = contextvars.copy_context(), asyncio.SelectorEventLoop(), []
+    context, stops = contextvars.copy_context(), []
     context.run(local_objects.set, {})
-    with contextlib.closing(Cluster()) as cluster, contextlib.ExitStack() as stack:
-        stack.callback(runner._close, loop)
-        deploy(cluster, plan)
-        crashes: list[Crash | None] = [None]
-        for crash in crashes:
-            session = _Session(plan, cluster, loop, crash, None)
-            world = session.world = World(feature, model, directory, is_durable=True)
-            print("durable:", crash)
-            try:
-                outcome = context.run(loop.run_until_complete, session.run())
-            except rekindle.SessionPaused as paused:
-                if not feature.stop or feature.stop not in str(paused):
-                    raise
-                assert all(world.effects.count(it) <= plain["effects"].count(it) for it in world.effects)
-                stops.append(crash)
-            else:
-                assert outcome.error is None, outcome.error
-                for aspect, value in world.observed(codecs.decode(*outcome.result)).items():
-                    assert value == plain[aspect], f"{aspect}: {value}\nplain: {plain[aspect]}"
-            if crash is None:
-                assert "warning" not in feature.when or any(feature.stop in it for it in world.warnings)
-                crashes += [Crash("main", event + 1) for event in range(len(session._outcome.events["main"]))]
+    crashes: list[Crash | None] = [None]
+    for crash in crashes:
+        world = World(feature, model, directory, is_durable=True)
+        print("durable:", crash)
+        findings = context.run(search, plan, inject=crash, create_session=partial(_Session, world))
+        if findings.error is None:
+            for aspect, value in world.observed(codecs.decode(*findings.result)).items():
+                assert value == plain[aspect], f"{aspect}: {value}\nplain: {plain[aspect]}"
+        elif isinstance(findings.error, rekindle.SessionPaused) and feature.stop and feature.stop in str(findings.error):
+            assert all(world.effects.count(it) <= plain["effects"].count(it) for it in world.effects)
+            stops.append(crash)
+        else:
+            raise findings.error
+        if crash is None:
+            assert "warning" not in feature.when or any(feature.stop in it for it in world.warnings)
+            # Every step runs for real. Parallel steps finish before a replay, which therefore must change nothing.
+            events = dict(findings.report["events"])["main"]
+            crashes += [Crash("main", event + 1, spares_steps=True) for event in range(len(events))]
     assert bool(stops) == bool(feature.stop), "the feature no longer stops"

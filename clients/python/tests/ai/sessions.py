@@ -1,48 +1,83 @@
 """Simulated sessions whose records a test can inspect, and run again with a crash."""
 
-import asyncio
-import contextlib
 import contextvars
+import json
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
 
 from rekindle import codecs
 from rekindle.codecs.references import local_objects
 from rekindle.testing import runner
-from rekindle.testing.cluster import Cluster
-from rekindle.testing.deployment import deploy
+from rekindle.testing.cluster import Frame
+from rekindle.testing.plan import Crash, Payload, Plan
+from rekindle.testing.search import search
 from rekindle.testing.session import Session
+
+Steps = dict[tuple[str, str], tuple[dict[str, Any], bytes]]
+
+
+@dataclass
+class Outcome:
+    plan: Plan
+    steps: Steps = field(default_factory=dict)
+    """The `complete` frame of each attempt by role and key, in the order in which the attempts ended."""
+    events: dict[str, list[str]] = field(default_factory=dict)
+    result: Payload = ("", b"")
+    has_crashed: bool = False
+
+
+class _Session(Session):
+    """Records the frames of the workers, and answers the steps in `recorded` without running them."""
+
+    def __init__(self, frames: list[Frame], recorded: Steps, outcome: Outcome, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._frames, self._recorded, self._outcome = frames, recorded, outcome
+        self._steps: dict[tuple[int, int], tuple[str, str]] = {}
+
+    async def _follow(self, frame: Frame) -> None:
+        id, header, _ = frame
+        self._outcome.has_crashed |= header["type"] == "crash"
+        if header["type"] == "run" and (recorded := self._recorded.get(self._steps[id, header["request"]])):
+            self._on_write(id, json.dumps(recorded[0] | {"request": header["request"]}), [recorded[1]])
+        else:
+            await super()._follow(frame)
+
+    def _on_write(self, id: int, header: str, parts: Any) -> None:
+        known = len(self._outbox)
+        super()._on_write(id, header, parts)
+        for frame in self._outbox[known:]:
+            self._frames.append(frame)
+            if frame.header["type"] == "step":
+                self._steps[id, frame.header["request"]] = (self._instances[id][1], frame.header["key"])
+            elif frame.header["type"] == "complete":
+                self._outcome.steps[self._steps[id, frame.header["request"]]] = (frame.header, frame.body)
 
 
 class Sessions:
-    def __init__(self):
-        self.frames = []
+    def __init__(self) -> None:
+        self.frames: list[Frame] = []
         """Everything that the workers sent to the cluster."""
-        self._plans = {}
         self._context = contextvars.copy_context()
         self._context.run(local_objects.set, {})
 
-    def run(self, app, input=None, signals=()):
-        return self._execute(runner.prepare(app, input, signals=signals, strict=True), None, None)
+    def run(self, app: Any, input: Any = None, signals: runner.Signals = ()) -> Outcome:
+        return self._execute(runner.prepare(app, input, signals=signals, strict=True), None, {})
 
-    def again(self, first, crash):
-        """Steps have their outcomes from `first`, if it has them."""
-        return self._execute(self._plans[id(first)], crash, first)
+    def again(self, first: Outcome, crash: Crash) -> Outcome:
+        """Steps have their outcomes from `first`, if it has them and the crash does not interrupt them."""
+        recorded = {step: frame for step, frame in first.steps.items() if step != (crash.role, crash.step)}
+        return self._execute(first.plan, crash, recorded)
 
     @staticmethod
-    def result(outcome):
-        assert outcome.error is None, outcome.error
+    def result(outcome: Outcome) -> Any:
         return codecs.decode(*outcome.result)
 
-    def _execute(self, plan, crash, baseline):
-        loop = asyncio.SelectorEventLoop()
-        with contextlib.closing(Cluster()) as cluster:
-            send = cluster.send
-            cluster.send = lambda frame: (self.frames.append(frame), send(frame))
-            deploy(cluster, plan)
-            try:
-                outcome = self._context.run(
-                    loop.run_until_complete, Session(plan, cluster, loop, crash, baseline).run()
-                )
-            finally:
-                runner._close(loop)
-        self._plans[id(outcome)] = plan
+    def _execute(self, plan: Plan, crash: Crash | None, recorded: Steps) -> Outcome:
+        outcome = Outcome(plan)
+        create_session = partial(_Session, self.frames, recorded, outcome)
+        findings = self._context.run(search, plan, inject=crash, create_session=create_session)
+        if findings.error is not None:
+            raise findings.error
+        outcome.events, outcome.result = dict(findings.report["events"]), findings.result
         return outcome

@@ -1,7 +1,7 @@
 /**
  * The pipe to the `rekindle` binary, which runs a real state machine and agent core in virtual time.
  *
- * `crates/local/src/simulated/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
+ * `crates/local/src/search/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
  */
 
 import { Binary } from "../binary.js";
@@ -10,20 +10,37 @@ import { Answer } from "../worker/transport/answer.js";
 import { frameWriter, readFrames } from "../worker/transport/connection.js";
 import type { ToWorker } from "../worker/transport/frames.js";
 
-export type Notice =
-  | { type: "launched"; instance: number; app: string }
-  | { type: "sent"; session: string; from: string; to: string; label: string }
-  | { type: "output" | "stream"; session: string; role: string }
-  | { type: "retracted"; session: string; role: string; outputs: number }
-  | { type: "published" | "replied"; session: string }
-  | { type: "recovered"; session: string; cause: string }
-  | { type: "paused"; session: string; reason: string }
-  | { type: "finished"; status: string; reason: string; orphaned: string[]; labels: Record<string, string> }
-  | { type: "expected"; roles: [string, string][] }
-  | { type: "refused"; message: string }
-  | { type: "stopping"; instance: number }
-  | { type: "undo"; id: number; after_ms?: number; execution: string }
-  | { type: "synced"; next: number | null };
+export type Directive =
+  | { type: "begin" | "end" | "progress" | "report" }
+  | { type: "launched"; instance: number; app: string; role: string }
+  | { type: "save" | "crash"; instance: number }
+  | { type: "poll"; instances: number[]; wait_ms: number }
+  | { type: "value"; kind: "result" | "output" | "stream" | "published" | "reply"; role: string };
+
+export interface Fault {
+  code: string;
+  message: string;
+  reason: string;
+  /** The role whose error is the cause. */
+  culprit: string | null;
+  in_first_run: boolean;
+}
+
+/** The body of `report`. */
+export interface Findings {
+  error: Fault | null;
+  elapsed_ms: number;
+  events: [role: string, events: string[]][];
+  messages: [string, string, string][];
+  labels: Record<string, string>;
+  orphaned_steps: string[];
+  crashes: number;
+  inconclusive: number;
+  crash_orphans: [crash: string, steps: string[]][];
+  untaken_branches: string[];
+}
+
+const BATCH_ENDS = new Set(["begin", "poll", "end", "report"]);
 
 export interface Frame<Header> {
   readonly id: bigint;
@@ -31,37 +48,42 @@ export interface Frame<Header> {
   readonly payload: Payload;
 }
 
-/** One process, which serves one run after another. */
+/** One process, which directs all runs of a test. */
 export class Cluster {
-  /** When something happens without a frame from a role, as of the last `sync`. */
-  nextMs = Infinity;
-  readonly #binary = new Binary("stand-in", "cluster");
+  readonly #binary = new Binary("stand-in", "search");
   readonly send = frameWriter<object>(this.#binary.child.stdin);
-  readonly #frames: Frame<Notice | ToWorker>[] = [];
-  #synced = new Answer<void>();
+  readonly #batches: Frame<Directive | ToWorker>[][] = [];
+  #arrival = new Answer<void>();
   #failure: Error | undefined;
 
   constructor() {
-    void this.#binary.ended.then((error) => this.#synced.reject((this.#failure = error)));
-    readFrames<Notice | ToWorker>(this.#binary.child.stdout, (id, header, payload) => {
-      if (header.type !== "synced") return void this.#frames.push({ id, header, payload });
-      this.nextMs = header.next ?? Infinity;
-      this.#synced.resolve();
+    void this.#binary.ended.then((error) => {
+      this.#failure = error;
+      this.#arrival.resolve();
+    });
+    const frames: Frame<Directive | ToWorker>[] = [];
+    readFrames<Directive | ToWorker>(this.#binary.child.stdout, (id, header, payload) => {
+      frames.push({ id, header, payload });
+      if (!BATCH_ENDS.has(header.type)) return;
+      this.#batches.push(frames.splice(0));
+      this.#arrival.resolve();
     });
   }
 
-  /** Queues a frame for the cluster itself. */
+  /** Queues a frame for the search itself. */
   request(type: string, fields: object = {}, payload?: Payload): void {
-    this.send(0n, { type, content_type: "", ...fields }, payload);
+    this.send(0n, { type, ...fields }, payload);
   }
 
-  /** Returns everything that follows from the queued frames without time passing. */
-  async sync(): Promise<Frame<Notice | ToWorker>[]> {
-    if (this.#failure !== undefined) throw this.#failure;
-    this.#synced = new Answer();
-    this.request("sync");
-    await this.#synced.promise;
-    return this.#frames.splice(0);
+  /** Returns the binary's frames, up to the next one that begins a run, needs an answer, or ends a run or the test. */
+  async read(): Promise<Frame<Directive | ToWorker>[]> {
+    for (;;) {
+      const batch = this.#batches.shift();
+      if (batch !== undefined) return batch;
+      if (this.#failure !== undefined) throw this.#failure;
+      this.#arrival = new Answer();
+      await this.#arrival.promise;
+    }
   }
 
   close(): Promise<void> {

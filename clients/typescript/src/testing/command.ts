@@ -24,7 +24,9 @@ export async function runTest(app: App, flags: string): Promise<void> {
   // Standard output carries only the result.
   console.log = console.info = console.debug = console.error;
   const options = { crash: "everywhere", signals: signals.map(parseSignal), sizes, maxCrashes };
-  const { result = null, crashes, inconclusive } = await simulate(target, parseJson(readFileSync(inputFile, "utf8")), options);
+  const input = parseJson(readFileSync(inputFile, "utf8"));
+  const { result = null, crashes, inconclusive, untakenBranches } = await simulate(target, input, options);
+  for (const branch of untakenBranches) console.error(`not tested: no run took the branch in which ${branch}`);
   console.error(`${crashes} crash runs ended like the run without a crash`);
   if (inconclusive > 0) console.error(`${inconclusive} were inconclusive: they interrupted a step without \`idempotent\` or a lookup`);
   const printable = (_key: string, value: unknown): unknown => (typeof value === "bigint" ? String(value) : value);

@@ -1,6 +1,7 @@
-/** The faults that a test finds, and how the cluster's reasons map to them. */
+/** The faults that a test finds. */
 
-import { RekindleError, SessionCancelled, type SessionError, SessionFailed, SessionPaused, SessionTimedOut } from "../errors.js";
+import { AppError, RekindleError, SessionCancelled, SessionFailed, SessionPaused, SessionTimedOut, UsageError } from "../errors.js";
+import type { Fault } from "./cluster.js";
 
 /** A role sent a message that its protocol does not allow, or returned too early. */
 export class ProtocolViolation extends RekindleError {
@@ -22,20 +23,24 @@ export class UnmockedStep extends RekindleError {
   override readonly code: string = "UNMOCKED_STEP";
 }
 
-/** The fault for which the agent stopped a role, if that is the reason of a restart or pause. */
-export function violation(reason: string): RekindleError | undefined {
-  if (/^role `[^`]+` (was stopped: its replay differs|raised ReplayDiffers)/.test(reason)) return new Nondeterminism(reason);
-  return /^role `[^`]+` was stopped: /.test(reason) ? new ProtocolViolation(reason) : undefined;
-}
+const ENDINGS = new Map<string, new (message: string, reason: string) => RekindleError>([
+  ["CANCELLED", SessionCancelled],
+  ["FAILED", SessionFailed],
+  ["PAUSED", SessionPaused],
+  ["TIMED_OUT", SessionTimedOut],
+]);
 
-export function pause(session: string, reason: string): RekindleError {
-  const message = `session \`${session}\` is paused: ${reason}`;
-  return violation(reason) ?? (reason.startsWith("deadlock: ") ? new Deadlock(message) : new SessionPaused(message, reason));
-}
+const FAULTS = new Map<string, new (message: string) => RekindleError>([
+  ["DEADLOCK", Deadlock],
+  ["INVALID_APP", AppError],
+  ["NONDETERMINISM", Nondeterminism],
+  ["PROTOCOL", ProtocolViolation],
+  ["UNMOCKED_STEP", UnmockedStep],
+  ["USAGE", UsageError],
+]);
 
-export function ending(status: string, reason: string): SessionError | undefined {
-  if (status === "Completed") return undefined;
-  if (status === "TimedOut") return new SessionTimedOut(`the session timed out: ${reason}`, reason);
-  if (status === "Cancelled") return new SessionCancelled(`the session was cancelled: ${reason}`, reason);
-  return new SessionFailed(`the session failed: ${reason}`, reason);
+export function fromFault({ code, message, reason }: Fault, cause: unknown): RekindleError {
+  const Ending = ENDINGS.get(code);
+  const error = Ending ? new Ending(message, reason) : new (FAULTS.get(code) ?? RekindleError)(message);
+  return Object.assign(error, cause === undefined ? {} : { cause });
 }

@@ -77,4 +77,6 @@ export interface Report<Result = unknown> {
   orphanedSteps: string[];
   /** The same for each run with a crash that had any, by a description of the crash. */
   crashOrphans: Record<string, string[]>;
+  /** The branches of the protocol that no run took, each described by its first message. */
+  untakenBranches: string[];
 }

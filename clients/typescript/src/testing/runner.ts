@@ -1,17 +1,15 @@
-/** Runs a session once without a crash and once for each crash point, and compares the outcomes. */
-
-import { inspect, isDeepStrictEqual } from "node:util";
+/** Has the binary search for a crash that changes a session's outcome, and reports what it finds. */
 
 import type { Workflow } from "../app.js";
-import { RekindleError, UsageError } from "../errors.js";
+import { decode } from "../codecs/plain.js";
 import { containRejections } from "../worker/rejections.js";
-import { Cluster } from "./cluster.js";
-import { Nondeterminism } from "./errors.js";
+import { Cluster, type Directive, type Findings, type Frame } from "./cluster.js";
+import { fromFault } from "./errors.js";
 import type { Report, TestOptions } from "./options.js";
 import { Plan } from "./plan.js";
-import { type Crash, Session } from "./session.js";
+import { Session } from "./session.js";
 
-type Point = Crash & { description: string };
+type Value = Frame<Directive & { type: "value" }>;
 
 /**
  * Runs a session and returns its result. It needs the `rekindle` binary, in `REKINDLE` or on `PATH`.
@@ -30,19 +28,14 @@ export async function run<Input, Result>(app: Workflow<Input, Result>, input?: I
 export async function simulate<Input, Result>(
   app: Workflow<Input, Result>,
   input?: Input,
-  { crash, kill, maxCrashes = 200, ...options }: TestOptions = {},
+  options: TestOptions = {},
 ): Promise<Report<Result>> {
-  if (crash && kill) throw new UsageError("`crash` and `kill` exclude each other: a kill may change the outcome, and a crash may not");
-  if (!(Number.isInteger(maxCrashes) && maxCrashes > 0)) throw new UsageError("`maxCrashes` must be a positive integer");
   const plan = new Plan(app, input, options);
   const cluster = new Cluster();
   const release = containRejections();
   try {
-    await plan.deploy(cluster);
-    const baseline = await runBaseline(plan, cluster, kill);
-    for (const point of crash ? crashPoints(baseline, crash, maxCrashes) : []) await runCrash(plan, cluster, point, baseline);
-    if (baseline.error !== undefined) throw baseline.error;
-    return baseline.transcript.report as Report<Result>;
+    plan.send(cluster);
+    return (await search(plan, cluster)) as Report<Result>;
   } finally {
     plan.mocks.warnOfMisspellings();
     await cluster.close();
@@ -50,62 +43,50 @@ export async function simulate<Input, Result>(
   }
 }
 
-async function runBaseline(plan: Plan, cluster: Cluster, kill: TestOptions["kill"]): Promise<Session> {
-  const kills = [kill?.[0] ?? []].flat();
-  const baseline = await new Session(plan, cluster, kill && { role: kills[0] ?? "", event: kill[1], kills }).run();
-  if (kill && !(baseline.hasCrashed && kills.every((role) => baseline.players.has(role)))) throw noSuchPoint("kill", baseline);
-  return baseline;
-}
-
-/** Adds the run to the baseline's report. */
-async function runCrash(plan: Plan, cluster: Cluster, point: Point, baseline: Session): Promise<void> {
-  const { report } = baseline.transcript;
-  const description = `role \`${point.role}\` crashes ${point.description}`;
-  try {
-    const session = await new Session(plan, cluster, point, baseline).run();
-    if (!session.isInconclusive) compare(baseline, session, plan.mayRollBack);
-    report[session.isInconclusive ? "inconclusive" : "crashes"] += 1;
-    const { orphanedSteps } = session.transcript.report;
-    if (orphanedSteps.length > 0) report.crashOrphans[description] = orphanedSteps;
-  } catch (error) {
-    if (!(error instanceof RekindleError)) throw error;
-    const message = `when ${description}: ${error.message}`;
-    throw Object.assign(error, { message, stack: error.stack?.replace(error.message, () => message) });
+async function search(plan: Plan, cluster: Cluster): Promise<Report> {
+  const values: Value[] = [];
+  let first: Session | undefined;
+  let last: Session | undefined;
+  for (;;) {
+    for (const { id, header, payload } of await cluster.read()) {
+      if (header.type === "value") {
+        values.push({ id, header, payload });
+      } else if (header.type === "begin") {
+        last = await new Session(plan, cluster).run();
+        first ??= last;
+      } else if (header.type === "report") {
+        const findings = decode(payload) as Findings;
+        const { error } = findings;
+        if (error !== null) throw fromFault(error, (error.in_first_run ? first : last)?.errors.get(error.culprit ?? ""));
+        return createReport(findings, values, first?.warnings ?? []);
+      }
+    }
   }
 }
 
-function crashPoints(baseline: Session, crash: NonNullable<TestOptions["crash"]>, limit: number): Point[] {
-  const [chosen, event] = typeof crash === "string" ? [crash] : crash;
-  const families = new Map<string, Point[]>();
-  for (const { name: role, family, events } of baseline.players.values()) {
-    if (!["everywhere", role, family].includes(chosen)) continue;
-    const places = ["at its start", ...events.map((text, index) => `after its event ${index + 1} (${text})`)];
-    const afterEvents = places.map((description, number) => ({ role, event: number, description }));
-    const duringSteps = [...baseline.attempts.outcomes.values()]
-      .filter((step) => step.role === role && step.completion.header.outcome === "ok")
-      .map(({ key }) => ({ role, event: 0, step: key, description: `during the step \`${key}\`` }));
-    const own = event === undefined ? [...afterEvents, ...duringSteps] : afterEvents.filter((point) => point.event === event);
-    families.set(family, [...(families.get(family) ?? []), ...own]);
+function createReport(findings: Findings, values: Value[], warnings: string[]): Report {
+  const report: Report = {
+    result: undefined,
+    elapsedMs: findings.elapsed_ms,
+    outputs: Object.fromEntries(findings.events.map(([role]) => [role, []])),
+    streams: Object.fromEntries(findings.events.map(([role]) => [role, []])),
+    events: Object.fromEntries(findings.events),
+    messages: findings.messages,
+    published: [],
+    replies: [],
+    labels: findings.labels,
+    warnings,
+    crashes: findings.crashes,
+    inconclusive: findings.inconclusive,
+    orphanedSteps: findings.orphaned_steps,
+    crashOrphans: Object.fromEntries(findings.crash_orphans),
+    untakenBranches: findings.untaken_branches,
+  };
+  for (const { header, payload } of values) {
+    const { kind, role } = header;
+    const lists = { output: report.outputs[role], stream: report.streams[role], published: report.published, reply: report.replies };
+    if (kind === "result") report.result = decode(payload);
+    else lists[kind]?.push(decode(payload));
   }
-  const points = [...families.values()].flatMap((own) => own.filter((_, index) => (index * limit) % own.length < limit));
-  if (points.length === 0) throw noSuchPoint("crash", baseline);
-  return points;
-}
-
-function noSuchPoint(option: string, { players }: Session): UsageError {
-  const roles = [...players.values()].map(({ name, events }) => `\`${name}\` has ${events.length} events`);
-  return new UsageError(`\`${option}\` names a role or an event that the session does not have: ${roles.join(", ")}`);
-}
-
-function compare(baseline: Session, crashed: Session, mayDiffer: boolean): void {
-  if (crashed.error?.name !== baseline.error?.name) {
-    const endings = [crashed, baseline].map(({ error }) => error?.message ?? "the session completed");
-    throw new Nondeterminism(endings.join(", but without a crash "));
-  }
-  for (const part of mayDiffer ? [] : (["result", "outputs"] as const)) {
-    const [actual, expected] = [crashed, baseline].map(({ transcript }) => transcript.report[part]);
-    if (isDeepStrictEqual(actual, expected)) continue;
-    const shown = [actual, expected].map((value) => inspect(value, { depth: 8 }));
-    throw new Nondeterminism(`the session has the ${part} ${shown.join(", but without a crash ")}`);
-  }
+  return report;
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
+use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::EntryTime;
-use rekindle_wire::frames::{Frame, InstanceId};
+use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]
@@ -58,7 +59,7 @@ pub(super) enum Request {
 
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
-pub(super) enum Notice<'a> {
+pub(crate) enum Notice<'a> {
     /// Precedes the frames of a new instance.
     Launched {
         instance: u64,
@@ -132,25 +133,41 @@ pub(super) enum Notice<'a> {
     },
 }
 
+/// Receives what happens in the simulated cluster.
+pub(crate) trait Observer {
+    fn frame(&mut self, frame: Frame<ToWorker>);
+
+    fn value(&mut self, notice: &Notice<'_>, value: &Payload);
+
+    fn notice(&mut self, notice: &Notice<'_>) {
+        self.value(notice, &Payload::default());
+    }
+
+    /// The records of a report, before the notices that follow from them.
+    fn records(&mut self, _session: &str, _records: &[Record]) {}
+}
+
 /// Encoded frames for the test.
 #[derive(Default)]
-pub(super) struct Outbox(BytesMut);
+pub(crate) struct Outbox(BytesMut);
 
 impl Outbox {
-    pub(super) fn frame(&mut self, frame: &Frame<impl Serialize>) {
+    pub(crate) fn push(&mut self, frame: &Frame<impl Serialize>) {
         frame.write_head(&mut self.0);
         self.0.extend_from_slice(&frame.body);
     }
 
-    pub(super) fn notice(&mut self, notice: &Notice<'_>) {
-        self.frame(&Frame { instance: InstanceId(0), header: notice, body: Bytes::new() });
-    }
-
-    pub(super) fn value(&mut self, notice: &Notice<'_>, value: &Payload) {
-        self.frame(&Frame { instance: InstanceId(0), header: notice, body: value.data.clone() });
-    }
-
-    pub(super) fn take(&mut self) -> BytesMut {
+    pub(crate) fn take(&mut self) -> BytesMut {
         self.0.split()
+    }
+}
+
+impl Observer for Outbox {
+    fn frame(&mut self, frame: Frame<ToWorker>) {
+        self.push(&frame);
+    }
+
+    fn value(&mut self, notice: &Notice<'_>, value: &Payload) {
+        self.push(&Frame { instance: InstanceId(0), header: notice, body: value.data.clone() });
     }
 }

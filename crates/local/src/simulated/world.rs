@@ -25,10 +25,10 @@ use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, NodeId, SessionId, StoreId};
 use rekindle_wire::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 
-use super::messages::{Notice, Outbox};
+use super::messages::{Notice, Observer};
 use super::retractions::Retractions;
 
-pub(super) struct World {
+pub(crate) struct World {
     machine: StateMachine,
     entries: u64,
     now: EntryTime,
@@ -68,7 +68,7 @@ pub(crate) fn without_extra_processes(spec: &RevisionSpec, hosting: Hosting) -> 
 }
 
 impl World {
-    pub(super) fn start(
+    pub(crate) fn start(
         apps: &[Arc<RevisionSpec>],
         (app, session): (String, String),
         input: Payload,
@@ -123,19 +123,19 @@ impl World {
         Ok(world)
     }
 
-    pub(super) fn accept(&mut self, frame: Frame<FromWorker>) {
+    pub(crate) fn accept(&mut self, frame: Frame<FromWorker>) {
         if let Some(process) = self.instances.get(&frame.instance) {
             self.engine.accept(*process, frame, self.now);
         }
     }
 
-    pub(super) fn signal(&mut self, role: String, label: String, payload: Payload) -> Result<(), Rejection> {
+    pub(crate) fn signal(&mut self, role: String, label: String, payload: Payload) -> Result<(), Rejection> {
         let payload = self.store_if_large(payload);
         let signal = SignalRequest { id: self.session.clone(), role, label, payload, question: None };
         self.apply(AppCommand::Signal(Box::new(signal)))
     }
 
-    pub(super) fn send(&mut self, name: String, payload: Payload) {
+    pub(crate) fn send(&mut self, name: String, payload: Payload) {
         let payload = self.store_if_large(payload);
         self.answers.push((name, payload));
     }
@@ -156,36 +156,36 @@ impl World {
         Some(AppCommand::Send { id, delivery })
     }
 
-    pub(super) fn cancel(&mut self, reason: String) -> Result<(), Rejection> {
+    pub(crate) fn cancel(&mut self, reason: String) -> Result<(), Rejection> {
         self.apply(AppCommand::Control { id: self.session.clone(), action: Action::Cancel, reason })
     }
 
-    pub(super) fn restart(&mut self, instance: InstanceId) {
+    pub(crate) fn restart(&mut self, instance: InstanceId) {
         self.engine.restart(instance, self.now);
     }
 
-    pub(super) fn kill(&mut self, instance: InstanceId) {
+    pub(crate) fn kill(&mut self, instance: InstanceId) {
         if let Some(process) = self.instances.get(&instance) {
             self.engine.exited(*process, "was killed by the test", self.now);
         }
     }
 
-    pub(super) fn advance(&mut self, to: EntryTime) {
+    pub(crate) fn advance(&mut self, to: EntryTime) {
         self.now = self.now.max(to);
     }
 
-    pub(super) fn next_deadline(&self) -> Option<EntryTime> {
+    pub(crate) fn next_deadline(&self) -> Option<EntryTime> {
         let timer = self.machine.app_index().next_due();
         timer.into_iter().chain(self.engine.session_deadline()).min()
     }
 
-    pub(super) fn expectations(&self) -> Vec<(String, String)> {
+    pub(crate) fn expectations(&self) -> Vec<(String, String)> {
         let session = self.machine.apps().find(&self.session);
         session.map(|session| self.engine.expectations(session.generation)).unwrap_or_default()
     }
 
     /// Runs the leader and the agent until they need input from a worker or virtual time to advance.
-    pub(super) fn settle(&mut self, out: &mut Outbox) {
+    pub(crate) fn settle(&mut self, out: &mut dyn Observer) {
         loop {
             let mut commands =
                 [wakes(&self.machine, vec![self.host.clone()], self.now), child_starts(&self.machine)].concat();
@@ -241,7 +241,7 @@ impl World {
         Some((summary, history::decode(self.history.get(&history::details_key(generation))?).ok()?))
     }
 
-    fn perform(&mut self, effect: Effect, out: &mut Outbox) {
+    fn perform(&mut self, effect: Effect, out: &mut dyn Observer) {
         match effect {
             Effect::Spawn { process, spec, .. } => {
                 self.processes.insert(process, spec.app.clone());
@@ -258,7 +258,7 @@ impl World {
                     let app = self.processes.get(&process).map_or("", String::as_str);
                     out.notice(&Notice::Launched { instance: frame.instance.0, app });
                 }
-                out.frame(&frame);
+                out.frame(frame);
             }
             Effect::SendToLeader(ToLeader::Report(mut report)) => {
                 self.publish(&report, out);
@@ -290,10 +290,11 @@ impl World {
     }
 
     /// Notifies the test of the records in a report. They include every message, because the test deploys with `durable_messages`.
-    fn publish(&mut self, report: &Report, out: &mut Outbox) {
+    fn publish(&mut self, report: &Report, out: &mut dyn Observer) {
         let apps = self.machine.apps();
         let Some(state) = apps.session(report.session) else { return };
         let (session, name) = (state.id.0.as_str(), |role| state.network(apps.spec_of(state)).role_name(role));
+        out.records(session, &report.records);
         let holds_outputs = apps.spec_of(state).has_nondeterministic_role();
         for record in &report.records {
             for (role, outputs) in self.retractions.follow(report.session, record).into_iter().filter(|_| holds_outputs)

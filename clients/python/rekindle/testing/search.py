@@ -1,0 +1,124 @@
+"""Has the binary search for a crash that changes the session's outcome, and hosts the roles of each run."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from .. import protocol_sources
+from ..app import App
+from ..errors import AppError, RekindleError
+from ..machines import project
+from ..worker.transport import Header
+from . import errors
+from .cluster import Cluster
+from .plan import Crash, Payload, Plan, family_of
+from .session import Session, background_polls
+
+Progress = Callable[[int, int], None] | None
+"""Receives the number of crash points that are done, and of all."""
+
+
+@dataclass
+class Findings:
+    """The binary's report, with the values of the first run."""
+
+    report: Header = field(default_factory=dict)
+    values: dict[str, dict[str, list[Payload]]] = field(default_factory=dict)
+    """By kind and role. The values of the session itself have an empty role."""
+    error: RekindleError | None = None
+
+    @property
+    def result(self) -> Payload:
+        """The session's result."""
+        return self.values["result"][""][0]
+
+
+def search(
+    plan: Plan,
+    *,
+    inject: Crash | None = None,
+    crash: Header | None = None,
+    max_crashes: int = 0,
+    progress: Progress = None,
+    create_session: Callable[[Plan, Cluster, asyncio.AbstractEventLoop], Session] = Session,
+) -> Findings:
+    """Runs the session with the crash `inject`, or without one and then once for each point that `crash` selects."""
+    findings = Findings()
+    first_and_last: list[Session] = []
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(contextlib.closing(Cluster()))
+        loop = asyncio.SelectorEventLoop()
+        stack.callback(_close, loop)
+        _begin(cluster, plan, inject=inject and inject._asdict(), crash=crash, max_crashes=max_crashes)
+        while not findings.report:
+            _, header, body = cluster.read()
+            if header["type"] == "begin":
+                first_and_last[1:] = [create_session(plan, cluster, loop)]
+                loop.run_until_complete(first_and_last[-1].run())
+            elif header["type"] == "progress" and progress is not None:
+                progress(header["done"], header["total"])
+            elif header["type"] == "value":
+                by_role = findings.values.setdefault(header["kind"], {})
+                by_role.setdefault(header["role"], []).append((header["content_type"], body))
+            elif header["type"] == "report":
+                findings.report = json.loads(body)
+    if (fault := findings.report["error"]) is None:
+        findings.error = plan.mocks.refusal
+        return findings
+    findings.error = errors.from_fault(fault)
+    if first_and_last:
+        findings.error.__cause__ = first_and_last[0 if fault["in_first_run"] else -1].exceptions.get(fault["culprit"])
+    elif isinstance(findings.error, AppError) and not _is_contained():
+        _check_roles(next(app for app in plan.deployed if app.name == fault["culprit"]))
+    return findings
+
+
+def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
+    for app in plan.deployed:
+        manifest = app.manifest(app.protocol)
+        sources = protocol_sources.collect(manifest, os.path.dirname(app.protocol)) if _is_contained() else {}
+        cluster.request("deploy", json.dumps(manifest).encode(), protocol=app.protocol, sources=sources)
+    for role, name, (content_type, body), after_ms in plan.signals:
+        cluster.request("signal", body, role=role or None, name=name, after_ms=after_ms, content_type=content_type)
+    terms = {"apps": "`--app FILE`"} if plan.command_line else {"apps": "`apps=[...]`", "signals": "`signals=`"}
+    cluster.request(
+        "search",
+        plan.input[1],
+        content_type=plan.input[0],
+        app=plan.app.name,
+        session=plan.session,
+        seed=plan.seed,
+        start_ms=plan.start_ms,
+        sizes=plan.sizes,
+        cancel_after_ms=plan.cancel_after_ms,
+        strict=bool(plan.strict),
+        background=background_polls(),
+        terms=terms | {"cancel_after": "`cancel_after`"},
+        **crashes,
+    )
+
+
+def _is_contained() -> bool:
+    return bool(os.environ.get("REKINDLE_TEST_IMAGE"))
+
+
+def _check_roles(app: App) -> None:
+    if app.inline_protocol or not app.has_protocol:
+        return
+    declared = sorted({*app.roles, *app.externals})
+    required = sorted(set(map(family_of, project(app.protocol, app.settings.get("global_protocol")))))
+    if declared != required:
+        raise AppError(f"app `{app.name}` declares the roles {declared}, but its protocol has {required}")
+
+
+def _close(loop: asyncio.AbstractEventLoop) -> None:
+    """Ends the tasks that steps left behind, as `asyncio.run` does."""
+    if tasks := [task for task in asyncio.all_tasks(loop) if task.cancel()]:
+        loop.run_until_complete(asyncio.wait(tasks, timeout=5))
+    loop.run_until_complete(loop.shutdown_asyncgens())
+    loop.close()

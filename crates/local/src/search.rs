@@ -1,0 +1,76 @@
+//! The crash search behind the test kits of all SDKs. It runs a session on the [simulated cluster](crate::simulated), once without a
+//! crash and once for each crash point, and compares the outcomes.
+//!
+//! The test's own process is every worker, and decides nothing: it hosts instances, and reports whether they are blocked.
+//! `search/messages.rs` defines the conversation.
+
+mod attempts;
+mod branches;
+mod comparison;
+mod faults;
+mod link;
+mod messages;
+mod plan;
+mod players;
+mod points;
+mod run;
+mod transcript;
+mod waits;
+
+use std::io::{Read, Write};
+
+use rekindle_statemachine::apps::payload::Payload;
+
+use self::branches::Coverage;
+use self::faults::Fault;
+use self::link::Link;
+use self::messages::{Directive, Report};
+use self::plan::Plan;
+use self::run::{Outcome, Run};
+
+/// Serves one test.
+pub fn serve(input: impl Read + 'static, output: impl Write + 'static) -> anyhow::Result<()> {
+    let mut link = Link::new(input, output);
+    let mut report = Report::default();
+    report.error = Plan::receive(&mut link).and_then(|plan| search(&plan, &mut link, &mut report)).err();
+    let Payload { content_type, data } = Payload::json(serde_json::to_string(&report)?);
+    link.direct_with(&Directive::Report { content_type: &content_type }, data);
+    link.close();
+    Ok(())
+}
+
+fn search(plan: &Plan, link: &mut Link, report: &mut Report) -> Result<(), Fault> {
+    let (mut baseline, ending) = Run::start(plan, link, plan.options.inject.clone(), None)?.finish();
+    baseline.transcript.publish(link, report);
+    report.events = baseline.players.events(&plan.target);
+    report.elapsed_ms = baseline.elapsed_ms;
+    ending?;
+    points::check_injection(plan, &baseline)?;
+    let mut coverage = Coverage::new(&plan.target.network);
+    coverage.add(&baseline.trails);
+
+    let points = points::choose(plan, &baseline)?;
+    let total = points.len();
+    for (done, (crash, description)) in points.into_iter().enumerate() {
+        link.direct(&Directive::Progress { done, total });
+        let (outcome, ending) = Run::start(plan, link, Some(crash), Some(&baseline))?.finish();
+        ending.and_then(|()| judge(&baseline, &outcome, report)).map_err(|fault| fault.after_crash(&description))?;
+        coverage.add(&outcome.trails);
+        if !outcome.transcript.orphaned_steps.is_empty() {
+            report.crash_orphans.push((description, outcome.transcript.orphaned_steps));
+        }
+        baseline.restless = outcome.restless;
+    }
+    report.untaken_branches = coverage.untaken();
+    baseline.transcript.error.map_or(Ok(()), |error| Err(error.in_all_runs(report.crashes, report.inconclusive)))
+}
+
+fn judge(baseline: &Outcome, outcome: &Outcome, report: &mut Report) -> Result<(), Fault> {
+    if outcome.is_inconclusive {
+        report.inconclusive += 1;
+    } else {
+        comparison::compare(&baseline.transcript, &outcome.transcript, baseline.players.may_roll_back())?;
+        report.crashes += 1;
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! The running step attempts of a run, and the order in which the cluster learns their outcomes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use rekindle_statemachine::apps::journal::Verdict;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId};
+
+/// Steps of different roles end in the order in which they began, unless one takes longer than this.
+const OVERTAKE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The role and the key of an attempt.
+pub(super) type Identity = (String, String);
+
+/// A `complete` frame, after its place in some order.
+type Completion = (usize, Frame<FromWorker>);
+
+struct Attempt {
+    identity: Identity,
+    instance: InstanceId,
+    request: u64,
+    began: Instant,
+    /// Its place among the outcomes of the first run.
+    rank: Option<usize>,
+    completion: Option<Completion>,
+}
+
+/// Holds each `complete` frame back until no role can move without it.
+#[derive(Default)]
+pub(super) struct Attempts {
+    running: Vec<Attempt>,
+    completions: usize,
+    released: BTreeMap<Identity, Completion>,
+}
+
+impl Attempts {
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    pub(super) fn has(&self, instance: InstanceId) -> bool {
+        self.running.iter().any(|attempt| attempt.instance == instance)
+    }
+
+    /// The keys of a role's successful attempts, in the order of their ends.
+    pub(super) fn successes(&self, role: &str) -> Vec<&str> {
+        let own = self.released.range((role.to_owned(), String::new())..).take_while(|((owner, _), _)| owner == role);
+        let ranked: BTreeMap<_, _> = own
+            .filter(|(_, (_, frame))| matches!(frame.header, FromWorker::Complete { outcome: Verdict::Ok, .. }))
+            .map(|((_, key), (rank, _))| (rank, key.as_str()))
+            .collect();
+        ranked.into_values().collect()
+    }
+
+    /// Returns whether the attempt has to run. It does not if `reuses` is set and it has an outcome in `earlier`.
+    pub(super) fn begin(
+        &mut self,
+        identity: Identity,
+        (instance, request): (InstanceId, u64),
+        earlier: Option<&Attempts>,
+        reuses: bool,
+    ) -> bool {
+        let recorded = earlier.and_then(|earlier| earlier.released.get(&identity));
+        let rank = recorded.map(|(rank, _)| *rank);
+        self.running.push(Attempt { identity, instance, request, began: Instant::now(), rank, completion: None });
+        let Some((_, frame)) = recorded.filter(|_| reuses) else { return true };
+        let mut frame = Frame { instance, ..frame.clone() };
+        if let FromWorker::Complete { request: number, .. } = &mut frame.header {
+            *number = request;
+        }
+        self.complete(request, frame);
+        false
+    }
+
+    pub(super) fn complete(&mut self, request: u64, frame: Frame<FromWorker>) {
+        let place = (frame.instance, request);
+        if let Some(attempt) = self.running.iter_mut().find(|attempt| (attempt.instance, attempt.request) == place) {
+            self.completions += 1;
+            attempt.completion = Some((self.completions, frame));
+        }
+    }
+
+    /// Forgets the attempts of an instance that is gone.
+    pub(super) fn forget(&mut self, instance: InstanceId) {
+        self.running.retain(|attempt| attempt.instance != instance);
+    }
+
+    /// Returns the next `complete` frame, unless that attempt is still running.
+    pub(super) fn release(&mut self) -> Option<Frame<FromWorker>> {
+        let at = self.next()?;
+        let (_, frame) = self.running[at].completion.take()?;
+        let identity = self.running.remove(at).identity;
+        let rank = self.released.get(&identity).map_or(self.released.len(), |(rank, _)| *rank);
+        self.released.insert(identity, (rank, frame.clone()));
+        Some(frame)
+    }
+
+    fn next(&self) -> Option<usize> {
+        let numbered = || self.running.iter().enumerate();
+        if let Some((_, at)) = numbered().filter_map(|(at, attempt)| Some((attempt.rank?, at))).min() {
+            return Some(at);
+        }
+        for oldest in &self.running {
+            // A race between the steps of one role is decided by their real durations.
+            let own = numbered().filter(|(_, attempt)| attempt.instance == oldest.instance);
+            let first = own.filter_map(|(at, attempt)| Some((attempt.completion.as_ref()?.0, at))).min();
+            if first.is_some() || oldest.began.elapsed() < OVERTAKE_TIMEOUT {
+                return first.map(|(_, at)| at);
+            }
+        }
+        None
+    }
+}

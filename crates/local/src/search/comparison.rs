@@ -1,0 +1,77 @@
+//! Compares a run that had a crash with the one that had none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_statemachine::apps::payload::Payload;
+use serde_json::value::RawValue;
+
+use super::faults::{Fault, Kind};
+use super::transcript::Transcript;
+
+const SHOWN_BYTES: usize = 2_000;
+/// Below this depth, JSON is compared as text.
+const MAX_DEPTH: usize = 64;
+
+/// With `may_differ`, only the way in which the runs end is compared.
+pub(super) fn compare(baseline: &Transcript, crashed: &Transcript, may_differ: bool) -> Result<(), Fault> {
+    let differs = |actual: &str, expected: &str| {
+        Err(Fault::new(Kind::Nondeterminism, format!("{actual}, but without a crash {expected}")))
+    };
+    let code = |run: &Transcript| run.error.as_ref().map(|error| error.code);
+    if code(crashed) != code(baseline) {
+        return differs(ending(crashed), ending(baseline));
+    }
+    if may_differ {
+        return Ok(());
+    }
+    if !is_same(&crashed.result, &baseline.result) {
+        return differs(&format!("the result is {}", shown(&crashed.result)), &shown(&baseline.result));
+    }
+    for role in crashed.outputs.keys().chain(baseline.outputs.keys()).collect::<BTreeSet<_>>() {
+        let [actual, expected] = [crashed, baseline].map(|run| run.outputs.get(role).map_or(&[][..], Vec::as_slice));
+        let same = actual.iter().zip(expected).take_while(|(one, other)| is_same(one, other)).count();
+        if same < actual.len().max(expected.len()) {
+            let [actual, expected] =
+                [actual, expected].map(|all| all.get(same).map_or_else(|| "missing".to_owned(), shown));
+            return differs(
+                &format!("the outputs are different: number {} of `{role}` is {actual}", same + 1),
+                &expected,
+            );
+        }
+    }
+    Ok(())
+}
+
+fn ending(run: &Transcript) -> &str {
+    run.error.as_ref().map_or("the session completed", |error| &error.message)
+}
+
+fn is_same(one: &Payload, other: &Payload) -> bool {
+    let is_json = one.content_type.split(';').next().is_some_and(|media_type| media_type.ends_with("json"));
+    one == other
+        || (is_json && one.content_type == other.content_type && is_same_json(&one.data, &other.data, MAX_DEPTH))
+}
+
+/// Ignores the order of an object's keys. Numbers are compared as text, which keeps all their digits.
+fn is_same_json(one: &[u8], other: &[u8], depth: usize) -> bool {
+    if one == other || depth == 0 {
+        return one == other;
+    }
+    let are_same =
+        |(one, other): (&&RawValue, &&RawValue)| is_same_json(one.get().as_bytes(), other.get().as_bytes(), depth - 1);
+    if let [Ok(one), Ok(other)] = [one, other].map(serde_json::from_slice::<BTreeMap<String, &RawValue>>) {
+        return one.keys().eq(other.keys()) && one.values().zip(other.values()).all(are_same);
+    }
+    let [Ok(one), Ok(other)] = [one, other].map(serde_json::from_slice::<Vec<&RawValue>>) else { return false };
+    one.len() == other.len() && one.iter().zip(&other).all(are_same)
+}
+
+fn shown(value: &Payload) -> String {
+    if value.content_type.is_empty() {
+        return "nothing".to_owned();
+    }
+    let start = &value.data[..value.data.len().min(SHOWN_BYTES)];
+    let text = String::from_utf8_lossy(start);
+    let text = if text.contains(char::is_control) { start.escape_ascii().to_string() } else { text.into_owned() };
+    if start.len() < value.data.len() { format!("{text}… ({} bytes)", value.data.len()) } else { text }
+}

@@ -1,0 +1,174 @@
+//! The frames of instance 0 between a test and the search. All other frames are those of worker protocol 2.
+//!
+//! The test sends its apps and signals, and then `search`. From then on it writes only in answer to `poll`, so neither side blocks the
+//! other. `stopping` and `undo` also arrive on instance 0, as they do from an agent.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::faults::Fault;
+
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(super) enum Request {
+    /// The body is a manifest.
+    Deploy(Sources),
+    /// The body is the payload.
+    Signal(Signal),
+    /// The body is the session's input.
+    Search(Box<Options>),
+    /// Ends the answer to [`Directive::Poll`].
+    Polled {
+        states: Vec<State>,
+        /// Why the test's mocks end the search.
+        refusal: Option<String>,
+        /// An instance that has to crash now, in addition to the planned crash.
+        crash: Option<u64>,
+    },
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Sources {
+    /// The manifest's paths are relative to the directory of this file.
+    pub(super) protocol: String,
+    /// Files by those paths, which are then not read from disk.
+    pub(super) sources: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Signal {
+    /// The external role that sends it. Without one, it answers the first wait for its name in any session.
+    pub(super) role: Option<String>,
+    pub(super) name: String,
+    pub(super) after_ms: u64,
+    #[serde(default)]
+    pub(super) content_type: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Options {
+    /// `APP` or `APP.WORKFLOW`.
+    pub(super) app: String,
+    pub(super) session: String,
+    /// Makes the random values and idempotency keys differ from those of other tests.
+    pub(super) seed: String,
+    pub(super) start_ms: u64,
+    #[serde(default)]
+    pub(super) content_type: String,
+    pub(super) sizes: BTreeMap<String, u32>,
+    pub(super) cancel_after_ms: Option<u64>,
+    /// A crash in the first run.
+    pub(super) inject: Option<Crash>,
+    /// The crash points of the further runs.
+    pub(super) crash: Option<Selection>,
+    pub(super) max_crashes: usize,
+    /// Also compare the runs in which the crash leaves the outcome of a step unknown.
+    pub(super) strict: bool,
+    /// Set if a role may stay busy while the session continues.
+    pub(super) background: Option<Background>,
+    pub(super) terms: Terms,
+}
+
+/// Crashes a role after its n-th event or, if `step` is a key, while that attempt runs.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Crash {
+    pub(super) role: String,
+    pub(super) event: usize,
+    pub(super) step: Option<String>,
+    /// Roles that crash at the same moment.
+    pub(super) others: Vec<String>,
+    /// The cluster sees a worker die, and the protocol may react to that.
+    pub(super) is_failure: bool,
+    /// The running steps end first.
+    pub(super) spares_steps: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Selection {
+    /// A role or a family. Default: all.
+    pub(super) role: Option<String>,
+    pub(super) event: Option<usize>,
+}
+
+/// How many polls a busy role gets before its turn ends, time is skipped, or a deadlock is reported.
+#[derive(Clone, Copy, Deserialize)]
+pub(super) struct Background {
+    pub(super) turn: u32,
+    pub(super) skip: u32,
+    pub(super) deadlock: u32,
+}
+
+/// How messages name the options of the test.
+#[derive(Deserialize)]
+pub(super) struct Terms {
+    /// `None` stands for the flag `--signal`.
+    pub(super) signals: Option<String>,
+    pub(super) apps: String,
+    pub(super) cancel_after: String,
+}
+
+/// What an instance does once it has handled all its frames.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    /// Only a frame can make it do anything.
+    Blocked,
+    /// It waits for something outside the session, which the SDK may be able to name.
+    Busy(Option<String>),
+    Gone,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(super) enum Directive<'a> {
+    /// Precedes each run but the first.
+    Progress { done: usize, total: usize },
+    /// A run begins. It uses the instance ids of earlier runs again.
+    Begin,
+    /// Precedes the frames of a new instance.
+    Launched { instance: u64, app: &'a str, role: &'a str },
+    /// The instance has to save at its next opportunity. Unlike `due`, this does not wait until the role blocks.
+    Save { instance: u64 },
+    /// The test drops the instance, as if its process had died.
+    Crash { instance: u64 },
+    /// The test waits up to `wait_ms` for a frame, and lets its roles run until they block. It then sends all their frames, and the
+    /// states of these instances.
+    Poll { instances: &'a [u64], wait_ms: u64 },
+    /// The test drops all instances of the run.
+    End,
+    /// The body is a value of the first run.
+    Value { kind: ValueKind, role: &'a str, content_type: &'a str },
+    /// The last frame. The body is a [`Report`].
+    Report { content_type: &'a str },
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum ValueKind {
+    Result,
+    Output,
+    Stream,
+    Published,
+    Reply,
+}
+
+/// The first run, and what the others have added.
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    pub(super) error: Option<Fault>,
+    pub(super) elapsed_ms: u64,
+    /// By role.
+    pub(super) events: Vec<(String, Vec<String>)>,
+    /// The sender, the receiver and the label.
+    pub(super) messages: Vec<[String; 3]>,
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) orphaned_steps: Vec<String>,
+    pub(super) crashes: usize,
+    pub(super) inconclusive: usize,
+    /// By a description of the crash.
+    pub(super) crash_orphans: Vec<(String, Vec<String>)>,
+    pub(super) untaken_branches: Vec<String>,
+}

@@ -1,0 +1,473 @@
+//! One run of a session.
+//!
+//! Roles take turns in a fixed order, and a turn lasts until its role is blocked. A step ends only when no role can move, and time passes
+//! only when no step runs. A crash and its replay fit into one turn, so the other roles cannot observe them, and every race resolves as
+//! in the run without a crash.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rekindle_statemachine::apps::journal::{Record, Verdict};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
+
+use super::attempts::{Attempts, Identity};
+use super::branches::Trails;
+use super::faults::{Fault, Kind};
+use super::link::{Incoming, Link, unreadable};
+use super::messages::{Crash, Directive, Request, State};
+use super::plan::{Plan, Scripted};
+use super::players::{Player, Players, Wait};
+use super::transcript::Transcript;
+use super::waits;
+use crate::simulated::{Notice, Observer, World};
+
+/// A role may become blocked without a frame, so a busy one is polled often. The end of a step has a frame, which ends the wait.
+const ROLE_POLL_INTERVAL_MS: u64 = 1;
+const STEP_POLL_INTERVAL_MS: u64 = 20;
+/// How long a role may wait for something outside the session, unless the SDK has background tasks.
+const TURN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What has happened in a run.
+pub(super) struct Outcome {
+    pub(super) players: Players,
+    pub(super) attempts: Attempts,
+    pub(super) transcript: Transcript,
+    pub(super) trails: Trails,
+    /// Families that may never be seen to block, such as one with a heartbeat task. Their turns end without a wait.
+    pub(super) restless: BTreeSet<String>,
+    pub(super) elapsed_ms: u64,
+    pub(super) has_crashed: bool,
+    /// The crash interrupted a step that declares no way to recover.
+    pub(super) is_inconclusive: bool,
+}
+
+pub(super) struct Run<'a> {
+    plan: &'a Plan,
+    link: &'a mut Link,
+    /// The first run, whose outcomes the steps return instead of running again.
+    baseline: Option<&'a Outcome>,
+    world: World,
+    outcome: Outcome,
+    /// Until it has happened.
+    crash: Option<Crash>,
+    /// The player whose crash the test's process has asked for.
+    requested_crash: Option<usize>,
+    interrupted: Option<Identity>,
+    unsent: Vec<&'a Scripted>,
+    /// The signals that may be sent a second time.
+    spare_answers: Vec<&'a Scripted>,
+    cancel_after_ms: Option<u64>,
+    waits_at_timeout: String,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn start(
+        plan: &'a Plan,
+        link: &'a mut Link,
+        crash: Option<Crash>,
+        baseline: Option<&'a Outcome>,
+    ) -> Result<Self, Fault> {
+        let outcome = Outcome {
+            players: Players::default(),
+            attempts: Attempts::default(),
+            transcript: Transcript::default(),
+            trails: Trails::new(&plan.target),
+            restless: baseline.map(|baseline| baseline.restless.clone()).unwrap_or_default(),
+            elapsed_ms: 0,
+            has_crashed: false,
+            is_inconclusive: false,
+        };
+        Ok(Run {
+            plan,
+            link,
+            baseline,
+            world: plan.start()?,
+            outcome,
+            crash,
+            requested_crash: None,
+            interrupted: None,
+            unsent: plan.signals.iter().collect(),
+            spare_answers: plan.signals.iter().filter(|signal| signal.role.is_none()).collect(),
+            cancel_after_ms: plan.options.cancel_after_ms,
+            waits_at_timeout: String::new(),
+        })
+    }
+
+    /// Runs the session to its end, or to a fault.
+    pub(super) fn finish(mut self) -> (Outcome, Result<(), Fault>) {
+        self.link.direct(&Directive::Begin);
+        let ending = self.drive();
+        self.link.direct(&Directive::End);
+        if let Some(error) = self.outcome.transcript.error.as_mut().filter(|error| error.code == Kind::TimedOut) {
+            error.message += &self.waits_at_timeout;
+        }
+        (self.outcome, ending)
+    }
+
+    fn drive(&mut self) -> Result<(), Fault> {
+        self.settle()?;
+        self.send_signals()?;
+        let mut polls = 0;
+        while !self.is_over() {
+            if let Some(at) = self.requested_crash.take() {
+                self.inject(at, &Crash::default(), Vec::new())?;
+            }
+            if self.take_turns()? || self.end_step() {
+                polls = 0;
+            } else if self.outcome.attempts.is_empty() {
+                let has_moved = self.poll_all(polls > 0)? || self.report_idle()? || self.skip_time(polls)?;
+                polls = if has_moved { 0 } else { polls + 1 };
+            } else {
+                self.poll(&[], STEP_POLL_INTERVAL_MS)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_over(&self) -> bool {
+        self.outcome.transcript.is_finished || self.outcome.is_inconclusive
+    }
+
+    fn player(&mut self, at: usize) -> &mut Player {
+        &mut self.outcome.players.all[at]
+    }
+
+    /// Lets the cluster do everything that needs neither a frame nor time.
+    fn settle(&mut self) -> Result<(), Fault> {
+        let mut recorder = Recorder { plan: self.plan, link: self.link, outcome: &mut self.outcome, fault: None };
+        self.world.settle(&mut recorder);
+        recorder.fault.map_or(Ok(()), Err)
+    }
+
+    fn accept(&mut self, frame: Frame<FromWorker>) -> Result<(), Fault> {
+        self.world.accept(frame);
+        self.settle()
+    }
+
+    /// Collects the frames of all roles, and updates the states of these players.
+    fn poll(&mut self, asked: &[usize], wait_ms: u64) -> Result<(), Fault> {
+        let Outcome { players, attempts, .. } = &mut self.outcome;
+        let instances: Vec<_> = asked.iter().map(|at| players.all[*at].instance.0).collect();
+        self.link.direct(&Directive::Poll { instances: &instances, wait_ms });
+        loop {
+            match self.link.read()? {
+                Incoming::Worker(frame) => match frame.header {
+                    FromWorker::Complete { request, .. } => attempts.complete(request, frame),
+                    // The real clock decides when a role sends these, so they would make runs differ.
+                    FromWorker::Idle { .. } | FromWorker::Log { .. } | FromWorker::Checkpoint { local: true, .. } => {}
+                    _ => players.queue_outgoing(frame),
+                },
+                Incoming::Request(Request::Polled { states, refusal, crash }, _) => {
+                    for (at, state) in asked.iter().zip(states) {
+                        players.all[*at].state = state;
+                    }
+                    self.requested_crash =
+                        crash.and_then(|id| players.running(InstanceId(id))).or(self.requested_crash);
+                    return refusal.map_or(Ok(()), |message| Err(Fault::new(Kind::UnmockedStep, message)));
+                }
+                Incoming::Request(..) => return Err(unreadable("a search has begun already")),
+            }
+        }
+    }
+
+    /// Returns whether a role has moved outside its turn.
+    fn poll_all(&mut self, waits: bool) -> Result<bool, Fault> {
+        let players = &self.outcome.players.all;
+        let alive: Vec<_> = (0..players.len()).filter(|at| players[*at].state != State::Gone).collect();
+        self.poll(&alive, if waits { ROLE_POLL_INTERVAL_MS } else { 0 })?;
+        let players = &self.outcome.players.all;
+        let needs_turn = self.plan.options.background.is_none() && players.iter().any(Player::is_busy);
+        Ok(needs_turn || players.iter().any(Player::has_frames))
+    }
+
+    fn take_turns(&mut self) -> Result<bool, Fault> {
+        let mut has_moved = false;
+        for at in 0..self.outcome.players.all.len() {
+            if self.player(at).has_frames() || (self.plan.options.background.is_none() && !self.yields(at)) {
+                self.take_turn(at)?;
+                has_moved = true;
+            }
+        }
+        Ok(has_moved)
+    }
+
+    /// Whether the turn of a player without frames is over.
+    fn yields(&self, at: usize) -> bool {
+        let Outcome { players, attempts, restless, .. } = &self.outcome;
+        let player = &players.all[at];
+        !player.is_busy() || attempts.has(player.instance) || restless.contains(&player.family)
+    }
+
+    fn take_turn(&mut self, at: usize) -> Result<(), Fault> {
+        let background = self.plan.options.background;
+        let (mut polls, mut last_frame) = (0, Instant::now());
+        while !self.is_over() {
+            if self.player(at).has_frames() {
+                self.exchange(at)?;
+                (polls, last_frame) = (0, Instant::now());
+            } else if self.yields(at) {
+                break;
+            } else if background.map_or(last_frame.elapsed() < TURN_TIMEOUT, |limits| polls < limits.turn) {
+                polls += 1;
+                self.poll(&[at], ROLE_POLL_INTERVAL_MS)?;
+            } else if background.is_some() {
+                let family = self.player(at).family.clone();
+                self.outcome.restless.insert(family);
+            } else {
+                let role = &self.player(at).name;
+                let problem =
+                    format!("role `{role}` waits for something outside the session; use `ctx.sleep` or a step");
+                return Err(Fault::new(Kind::Deadlock, problem));
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the waiting frames in both directions, up to the crash.
+    fn exchange(&mut self, at: usize) -> Result<(), Fault> {
+        while !self.is_doomed(at)
+            && let Some(frame) = self.player(at).inbox.pop_front()
+        {
+            self.deliver(at, frame);
+        }
+        self.poll(&[at], 0)?;
+        // The cluster sees the frames only after the crash has struck, so that its answers cannot begin a new instance before.
+        let mut frames = Vec::new();
+        while !self.is_doomed(at)
+            && let Some(frame) = self.player(at).outbox.pop_front()
+        {
+            let player = &mut self.outcome.players.all[at];
+            self.plan.check_names(&player.name, &player.spec, &frame.header)?;
+            player.note_sent(&frame.header);
+            if matches!(frame.header, FromWorker::Checkpoint { .. }) {
+                self.link.direct(&Directive::Save { instance: frame.instance.0 });
+            }
+            frames.push(frame);
+        }
+        let is_doomed = self.is_doomed(at);
+        match self.crash.take_if(|_| is_doomed) {
+            Some(crash) => self.inject(at, &crash, frames),
+            None => frames.into_iter().try_for_each(|frame| self.accept(frame)),
+        }
+    }
+
+    fn deliver(&mut self, at: usize, mut frame: Frame<ToWorker>) {
+        self.player(at).note_received(&frame.header);
+        match &mut frame.header {
+            ToWorker::Start { seed, generation, .. } => {
+                seed.insert_str(0, &self.plan.options.seed);
+                // A child's generation is a position in the log, which a crash moves.
+                *generation = 1;
+            }
+            ToWorker::Abort { .. } => self.outcome.attempts.forget(frame.instance),
+            ToWorker::Run { request, .. } if !self.begin_step(at, frame.instance, *request) => return,
+            _ => {}
+        }
+        self.link.send(&frame);
+        if matches!(frame.header, ToWorker::Start { .. }) {
+            // Roles save at every opportunity, so that crashes exercise their restoring.
+            self.link.direct(&Directive::Save { instance: frame.instance.0 });
+        }
+    }
+
+    /// Returns whether the role has to run the attempt.
+    fn begin_step(&mut self, at: usize, instance: InstanceId, request: u64) -> bool {
+        let player = &self.outcome.players.all[at];
+        let key = if let Some(Wait::Step { key, .. }) = player.waits.get(&request) { key.as_str() } else { "" };
+        let identity = (player.name.clone(), key.to_owned());
+        if let Some(crash) = &mut self.crash
+            && crash.role == player.name
+            && crash.step.as_deref() == Some(key)
+        {
+            crash.step = None;
+            self.interrupted = Some(identity);
+            return false;
+        }
+        let earlier = self.baseline.filter(|baseline| !baseline.players.may_roll_back());
+        let reuses = self.interrupted.as_ref() != Some(&identity);
+        self.outcome.attempts.begin(identity, (instance, request), earlier.map(|run| &run.attempts), reuses)
+    }
+
+    fn end_step(&mut self) -> bool {
+        let Some(frame) = self.outcome.attempts.release() else { return false };
+        // A lookup that failed leaves its error, and may be retried.
+        let is_unknown =
+            matches!(frame.header, FromWorker::Complete { outcome: Verdict::Unknown, .. }) && frame.body.is_empty();
+        self.outcome.is_inconclusive = is_unknown && self.baseline.is_some() && !self.plan.options.strict;
+        self.outcome.players.queue_outgoing(frame);
+        true
+    }
+
+    fn is_doomed(&self, at: usize) -> bool {
+        let player = &self.outcome.players.all[at];
+        let is_due =
+            |crash: &Crash| crash.role == player.name && crash.step.is_none() && player.events.len() >= crash.event;
+        player.has_started && self.crash.as_ref().is_some_and(is_due)
+    }
+
+    /// Crashes a player, whose `last_frames` still reach the cluster.
+    fn inject(&mut self, at: usize, crash: &Crash, mut last_frames: Vec<Frame<FromWorker>>) -> Result<(), Fault> {
+        if crash.spares_steps {
+            last_frames.extend(self.finish_steps(at)?);
+        }
+        self.outcome.has_crashed = true;
+        let others = crash.others.iter().filter_map(|name| self.outcome.players.named(name));
+        let victims: Vec<_> = std::iter::once(at).chain(others).collect();
+        let instances: Vec<_> = victims.into_iter().map(|at| self.outcome.players.crash(at)).collect();
+        for instance in &instances {
+            self.outcome.attempts.forget(*instance);
+            self.link.direct(&Directive::Crash { instance: instance.0 });
+        }
+        last_frames.into_iter().try_for_each(|frame| self.accept(frame))?;
+        for instance in instances {
+            if crash.is_failure {
+                self.world.kill(instance);
+            } else {
+                self.world.restart(instance);
+            }
+            self.settle()?;
+        }
+        Ok(())
+    }
+
+    /// Runs the steps that the cluster has allowed, and returns their `complete` frames.
+    fn finish_steps(&mut self, at: usize) -> Result<Vec<Frame<FromWorker>>, Fault> {
+        for frame in std::mem::take(&mut self.player(at).inbox) {
+            if matches!(frame.header, ToWorker::Run { .. }) {
+                self.deliver(at, frame);
+            }
+        }
+        let mut frames = Vec::new();
+        while self.requested_crash.take().is_none() && !self.outcome.attempts.is_empty() {
+            match self.outcome.attempts.release() {
+                Some(frame) => frames.push(frame),
+                None => self.poll(&[], STEP_POLL_INTERVAL_MS)?,
+            }
+        }
+        Ok(frames)
+    }
+
+    /// The cluster then finds the roles that wait in vain.
+    fn report_idle(&mut self) -> Result<bool, Fault> {
+        let mut frames = Vec::new();
+        for player in &mut self.outcome.players.all {
+            if player.state == State::Blocked && !std::mem::replace(&mut player.has_reported_idle, true) {
+                let header = FromWorker::Idle { seen: player.seen };
+                frames.push(Frame { instance: player.instance, header, body: Bytes::new() });
+            }
+        }
+        let has_reported = !frames.is_empty();
+        frames.into_iter().try_for_each(|frame| self.accept(frame))?;
+        Ok(has_reported)
+    }
+
+    /// Skips to the next timer, signal or cancellation. Returns false if real work has to finish first.
+    fn skip_time(&mut self, polls: u32) -> Result<bool, Fault> {
+        let options = &self.plan.options;
+        let timer_ms = self.world.next_deadline().map(|deadline| deadline.0.saturating_sub(options.start_ms));
+        let next_ms = self.unsent.iter().map(|signal| signal.after_ms).chain(timer_ms).min();
+        let is_stuck = next_ms.or(self.cancel_after_ms).is_none();
+        let limit = options.background.map_or(0, |limits| if is_stuck { limits.deadlock } else { limits.skip });
+        if polls < limit && self.outcome.players.all.iter().any(Player::is_busy) {
+            return Ok(false);
+        }
+        if let Some(cancel_ms) =
+            self.cancel_after_ms.take_if(|cancel_ms| next_ms.is_none_or(|next_ms| *cancel_ms < next_ms))
+        {
+            self.advance(cancel_ms)?;
+            self.world.cancel(format!("{} has passed", options.terms.cancel_after))?;
+        } else if let Some(next_ms) = next_ms {
+            self.advance(next_ms)?;
+            self.send_signals()?;
+        } else if let Some(answer) = self.spare_answer() {
+            answer.send(&mut self.world)?;
+        } else {
+            return Err(Fault::new(Kind::Deadlock, format!("no role can continue:{}", self.describe_waits())));
+        }
+        self.settle()?;
+        Ok(true)
+    }
+
+    /// A signal to repeat, because the test's own crash may have withdrawn its question or callback.
+    fn spare_answer(&mut self) -> Option<&'a Scripted> {
+        let players = &self.outcome.players;
+        let is_asked = |answer: &&Scripted| {
+            let mut waits = players.all.iter().flat_map(|player| player.waits.values());
+            waits.any(|wait| matches!(wait, Wait::Signal { name, is_question: true } if *name == answer.name))
+        };
+        let at = self.spare_answers.iter().rposition(is_asked)?;
+        (self.outcome.has_crashed && players.may_roll_back()).then(|| self.spare_answers.remove(at))
+    }
+
+    fn advance(&mut self, to_ms: u64) -> Result<(), Fault> {
+        if self
+            .plan
+            .target
+            .timeout_ms
+            .is_some_and(|timeout_ms| self.outcome.elapsed_ms < timeout_ms && timeout_ms <= to_ms)
+        {
+            self.waits_at_timeout = self.describe_waits();
+        }
+        self.outcome.elapsed_ms = self.outcome.elapsed_ms.max(to_ms);
+        self.world.advance(EntryTime(self.plan.options.start_ms.saturating_add(to_ms)));
+        self.settle()
+    }
+
+    fn send_signals(&mut self) -> Result<(), Fault> {
+        let elapsed_ms = self.outcome.elapsed_ms;
+        let due: Vec<_> = self.unsent.extract_if(.., |signal| signal.after_ms <= elapsed_ms).collect();
+        for signal in due {
+            if !self.is_over() {
+                signal.send(&mut self.world)?;
+                self.settle()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn describe_waits(&self) -> String {
+        waits::describe(self.plan, &self.world, &self.outcome.players, &self.unsent)
+    }
+}
+
+/// Adds what the cluster does to the outcome.
+struct Recorder<'a> {
+    plan: &'a Plan,
+    link: &'a mut Link,
+    outcome: &'a mut Outcome,
+    /// The first one.
+    fault: Option<Fault>,
+}
+
+impl Observer for Recorder<'_> {
+    fn frame(&mut self, frame: Frame<ToWorker>) {
+        match frame.header {
+            ToWorker::Stopping { .. } | ToWorker::Undo { .. } => self.link.send(&frame),
+            _ => self.outcome.players.queue_incoming(frame, self.plan, self.link),
+        }
+    }
+
+    fn value(&mut self, notice: &Notice<'_>, value: &Payload) {
+        match *notice {
+            Notice::Launched { instance, app } => self.outcome.players.launch(InstanceId(instance), app),
+            Notice::Recovered { cause, .. } if self.fault.is_none() && !self.outcome.players.may_roll_back() => {
+                self.fault = Fault::violation(cause);
+            }
+            Notice::Paused { session, reason } if self.fault.is_none() => {
+                self.fault = Some(Fault::pause(reason, (session != self.plan.options.session).then_some(session)));
+            }
+            _ => self.outcome.transcript.note(notice, value, self.plan),
+        }
+    }
+
+    fn records(&mut self, session: &str, records: &[Record]) {
+        if session == self.plan.options.session {
+            for record in records {
+                self.outcome.trails.follow(&self.plan.target.network, record);
+            }
+        }
+    }
+}
