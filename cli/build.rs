@@ -9,6 +9,14 @@ use std::{env, fs};
 
 /// The examples that `rekindle init` also offers.
 const EXAMPLE_TEMPLATES: [&str; 2] = ["../examples/agent-team", "../examples/support-chat"];
+/// The Rust SDK and the crates that it needs, each with its directory.
+const RUST_CRATES: [(&str, &str); 3] = [
+    ("rekindle-sdk", "../clients/rust-sdk"),
+    ("rekindle-macros", "../clients/rust-macros"),
+    ("rekindle-protocol", "../protocol"),
+];
+/// The entries of those directories that a library's build reads.
+const CRATE_ENTRIES: [&str; 6] = ["Cargo.toml", "LICENSE", "README.md", "build.rs", "proto", "src"];
 /// The function that `foundation/os/src/libstdcxx.rs` replaces.
 const CONDITION_WAIT: &str = "_ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE";
 
@@ -22,15 +30,22 @@ fn main() {
     }
 
     println!("cargo::rerun-if-changed=templates");
-    let template = |path: &PathBuf| format!("({:?}, {}),", name(path), embed(path, path));
+    let template = |path: &PathBuf| format!("({:?}, {}),", name(path), embed(path, &files(path)));
     let directories = [children(Path::new("templates")), EXAMPLE_TEMPLATES.map(PathBuf::from).into()].concat();
     let templates: String = directories.iter().filter(|it| it.is_dir()).map(template).collect();
     write("templates.rs", &format!("&[{templates}]"));
-    write("python_package.rs", &embed(Path::new("../clients/python"), Path::new("../clients/python/rekindle")));
+    write("python_package.rs", &embed(Path::new("../clients/python"), &files(Path::new("../clients/python/rekindle"))));
+    write("rust_crates.rs", &format!("&[{}]", RUST_CRATES.map(embed_crate).concat()));
 }
 
-/// A Rust expression that embeds the files below `directory`, with their paths relative to `root`.
-fn embed(root: &Path, directory: &Path) -> String {
+fn embed_crate((package, directory): (&str, &str)) -> String {
+    let root = Path::new(directory);
+    let entries = CRATE_ENTRIES.iter().map(|entry| root.join(entry)).filter(|path| path.exists());
+    format!("({package:?}, {}),", embed(root, &entries.flat_map(|path| files(&path)).collect::<Vec<_>>()))
+}
+
+/// A Rust expression that embeds the files, with their paths relative to `root`.
+fn embed(root: &Path, files: &[PathBuf]) -> String {
     let row = |file: &PathBuf| {
         // Watch each file, not the directory, where Python writes bytecode. A new module is noticed through the file that imports it.
         println!("cargo::rerun-if-changed={}", file.display());
@@ -38,7 +53,7 @@ fn embed(root: &Path, directory: &Path) -> String {
         let path = format!("/{}", file.display());
         format!("({relative:?}, include_bytes!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {path:?}))),\n")
     };
-    format!("&[{}]", files(directory).iter().map(row).collect::<String>())
+    format!("&[{}]", files.iter().map(row).collect::<String>())
 }
 
 fn files(path: &Path) -> Vec<PathBuf> {

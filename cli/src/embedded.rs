@@ -8,9 +8,16 @@ pub(crate) static PYTHON_PACKAGE: Files = include!(concat!(env!("OUT_DIR"), "/py
 /// Declares the extras of the Python package.
 pub(crate) static PYTHON_PROJECT: &str = include_str!("../../clients/python/pyproject.toml");
 
+/// The Rust SDK and the crates that it needs, by name.
+pub(crate) static RUST_CRATES: &[(&str, Files)] = include!(concat!(env!("OUT_DIR"), "/rust_crates.rs"));
+
+/// The manifest from which those crates inherit.
+pub(crate) static RUST_WORKSPACE: &str = include_str!("../../Cargo.toml");
+
 /// The directories of `cli/templates` and some examples, by name.
 pub(crate) static TEMPLATES: &[(&str, Files)] = include!(concat!(env!("OUT_DIR"), "/templates.rs"));
 
 /// The `AGENTS.md` of a new project, for each language.
 pub(crate) static PYTHON_RULES: &str = include_str!("../templates/AGENTS.python.md");
+pub(crate) static RUST_RULES: &str = include_str!("../templates/AGENTS.rust.md");
 pub(crate) static TYPESCRIPT_RULES: &str = include_str!("../templates/AGENTS.typescript.md");

@@ -1,5 +1,6 @@
 //! `rekindle init`: a new project from a template.
 
+mod cargo;
 mod npm;
 
 use std::fs::{self, File};
@@ -13,7 +14,7 @@ use rekindle_statemachine::apps::limits::NAME_BYTES;
 use serde_json::json;
 
 use crate::args::starter::Init;
-use crate::embedded::{PYTHON_RULES, TEMPLATES, TYPESCRIPT_RULES};
+use crate::embedded::{PYTHON_RULES, RUST_RULES, TEMPLATES, TYPESCRIPT_RULES};
 
 /// The app's name in the templates.
 const PLACEHOLDER: &str = "my-app";
@@ -24,9 +25,8 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
     // An existing repository keeps its own settings.
     let files: Vec<_> = files.iter().filter(|(name, _)| !(name.starts_with('.') && exists(name))).collect();
-    let is_typescript = files.iter().any(|(name, _)| *name == "package.json");
-    let archive = is_typescript.then_some(npm::ARCHIVE);
-    if let Some(name) = files.iter().map(|(name, _)| *name).chain(archive).find(|name| exists(name)) {
+    let language = Language::of(files.iter().map(|(name, _)| *name));
+    if let Some(name) = files.iter().map(|(name, _)| *name).chain(language.sdk()).find(|name| exists(name)) {
         bail!("{} already exists, so nothing was written\nhint: name a new directory", directory.join(name).display());
     }
     fs::create_dir_all(directory).with_context(|| format!("cannot create the directory {}", directory.display()))?;
@@ -37,34 +37,97 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     let mut written: Vec<PathBuf> = Vec::new();
     for (name, content) in files {
         let text = String::from_utf8_lossy(content).replace(placeholder, &app);
+        let text = if *name == cargo::MANIFEST { cargo::project_manifest(&text, &app) } else { text };
         written.push(create(directory, name, text.as_bytes())?);
     }
     if !exists(RULES_FILE) {
-        let rules = if is_typescript { TYPESCRIPT_RULES } else { PYTHON_RULES };
-        written.push(create(directory, RULES_FILE, rules.as_bytes())?);
+        written.push(create(directory, RULES_FILE, language.rules().as_bytes())?);
     }
-    if let Some(name) = archive {
-        let content = npm::install_and_pack(directory).context("cannot pack the TypeScript SDK")?;
-        written.push(create(directory, name, &content)?);
+    for (name, content) in language.sdk_files(directory)? {
+        create(directory, &name, &content)?;
     }
-    let entry = written.iter().find(|path| path.file_stem().is_some_and(|stem| stem == "app"));
-    let entry = entry.context("the template has no app file")?;
+    written.extend(language.sdk().map(|name| directory.join(name)));
+    let entry = directory.join(language.entry());
     let names: Vec<_> = written.iter().map(|path| path.to_string_lossy()).collect();
     output.value(&json!({"app": app, "file": entry.to_string_lossy(), "files": names}), |_| {
-        let entry = shown(&shell_word(entry));
-        let program = if is_typescript {
-            format!("(cd {} && npm install && npm start)", shown(&shell_word(directory)))
-        } else {
-            format!("python {entry}      ")
-        };
-        let script = format!("  {program}    # runs one session in its own process\n");
-        format!(
-            "created the app {app}:\n{}\nnext:\n{script}  rekindle run {entry}    # runs one session on a temporary cluster\n  \
-             rekindle dev {entry}    # keeps a cluster and the web UI running, and redeploys on save",
-            names.iter().map(|name| format!("  {}\n", shown(name))).collect::<String>(),
-        )
+        let listed: String = names.iter().map(|name| format!("  {}\n", shown(name))).collect();
+        format!("created the app {app}:\n{listed}\nnext:\n{}", language.next_steps(directory))
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Clone, Copy)]
+enum Language {
+    Python,
+    TypeScript,
+    Rust,
+}
+
+impl Language {
+    fn of<'a>(mut files: impl Iterator<Item = &'a str>) -> Self {
+        let found = files.find_map(|name| match name {
+            "package.json" => Some(Language::TypeScript),
+            cargo::MANIFEST => Some(Language::Rust),
+            _ => None,
+        });
+        found.unwrap_or(Language::Python)
+    }
+
+    fn entry(self) -> &'static str {
+        match self {
+            Language::Python => "app.py",
+            Language::TypeScript => "app.ts",
+            Language::Rust => "src/main.rs",
+        }
+    }
+
+    fn rules(self) -> &'static str {
+        match self {
+            Language::Python => PYTHON_RULES,
+            Language::TypeScript => TYPESCRIPT_RULES,
+            Language::Rust => RUST_RULES,
+        }
+    }
+
+    /// The file or directory with the project's copy of the SDK.
+    fn sdk(self) -> Option<&'static str> {
+        match self {
+            Language::Python => None,
+            Language::TypeScript => Some(npm::ARCHIVE),
+            Language::Rust => Some(cargo::VENDOR),
+        }
+    }
+
+    fn sdk_files(self, project: &Path) -> Result<Vec<(String, Vec<u8>)>> {
+        match self {
+            Language::Python => Ok(Vec::new()),
+            Language::TypeScript => {
+                let archive = npm::install_and_pack(project).context("cannot pack the TypeScript SDK")?;
+                Ok(vec![(npm::ARCHIVE.to_owned(), archive)])
+            }
+            Language::Rust => cargo::vendored().context("cannot unpack the Rust SDK"),
+        }
+    }
+
+    fn next_steps(self, project: &Path) -> String {
+        let entry = shown(&shell_word(&project.join(self.entry())));
+        let directory = shown(&shell_word(project));
+        let program = match self {
+            Language::Python => format!("python {entry}      "),
+            Language::TypeScript => format!("(cd {directory} && npm install && npm start)"),
+            Language::Rust => {
+                return format!(
+                    "  cd {directory}\n  cargo run     # runs one session in its own process\n  \
+                     cargo test    # crashes each role at each event"
+                );
+            }
+        };
+        format!(
+            "  {program}    # runs one session in its own process\n  \
+             rekindle run {entry}    # runs one session on a temporary cluster\n  \
+             rekindle dev {entry}    # keeps a cluster and the web UI running, and redeploys on save"
+        )
+    }
 }
 
 fn create(directory: &Path, name: &str, content: &[u8]) -> Result<PathBuf> {

@@ -52,6 +52,20 @@ def test_an_installed_package_without_schemas_is_not_asked_for_them(tmp_path):
     assert json.loads(cli("run", created["file"], PYTHONPATH=str(earlier)).stdout)
 
 
+@pytest.mark.parametrize(("directory", "package"), [("My Shop", "my-shop"), ("2048", "app-2048")])
+def test_a_rust_project_contains_the_crates_that_no_registry_has(tmp_path, directory, package):
+    project = tmp_path.resolve() / directory
+    cli("init", project, "--template", "rust")
+    assert "cargo test" in (project / "AGENTS.md").read_text()
+    crates = {}
+    for manifest in project.rglob("Cargo.toml"):
+        command = ["cargo", "metadata", "--offline", "--no-deps", "--format-version=1", "--manifest-path", manifest]
+        [crates[str(manifest.parent)]] = json.loads(subprocess.check_output(command, cwd=ROOT))["packages"]
+    assert crates[str(project)]["name"] == package
+    needed = [each for crate in crates.values() for each in crate["dependencies"] if each["name"].startswith("rekindle")]
+    assert {each["path"] for each in needed} == set(crates) - {str(project)} != set()
+
+
 @pytest.mark.parametrize("template", ["agent-team", "support-chat"])
 def test_an_example_is_a_template_under_the_name_of_the_project(tmp_path, template):
     cli("init", tmp_path / "helpdesk", "--template", template)
