@@ -88,7 +88,7 @@ pub(crate) fn test(args: &Test, global: &Global, output: &Output) -> Result<Exit
         Some(Language::Python) => apps::python::test(args, output),
         Some(Language::Node) => apps::typescript::test(args, output),
         Some(Language::Executable) => Err(exit::usage(
-            "`test` takes a Python or TypeScript app, or a deployment file\nhint: `rekindle run` runs this app",
+            "`test` takes a Python or TypeScript app, or a deployment file\nhint: test a Rust app with `rekindle_sdk::testing` and `cargo test`",
         )),
         None if as_app::is_app(&args.file, &args.sizes.by_family()) => Err(exit::usage(
             "this deployment file runs as an app, and of apps `test` takes only Python and TypeScript ones\nhint: `rekindle run` runs it",

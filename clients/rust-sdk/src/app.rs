@@ -16,7 +16,7 @@ pub(crate) use self::manifest::Revision;
 use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result};
 use crate::host::{Program, role_key};
-use crate::instance::compensations::{Registry, Undo};
+use crate::instance::compensations::{ApplyMocks, Registry, Undo};
 use crate::instance::functions::Function;
 use crate::limit::Limit;
 use crate::payload::{Decode, Encode, milliseconds};
@@ -364,6 +364,11 @@ impl App {
             }
         }
         Program { roles: hosted, registry: self.registry.into() }
+    }
+
+    pub(crate) fn with_mocks(mut self, mocks: ApplyMocks) -> Self {
+        self.registry.mocks = Some(mocks);
+        self
     }
 
     fn invalid(&self, problem: impl Display) -> Error {

@@ -112,6 +112,12 @@ kinds! {
     Unauthenticated = "UNAUTHENTICATED",
     /// The token lacks the permission.
     Forbidden = "FORBIDDEN",
+    /// In a test: a replay differed, or a crash changed the result or the outputs.
+    Nondeterminism = "NONDETERMINISM",
+    /// In a test: all roles wait, and no message, signal or timer can arrive.
+    Deadlock = "DEADLOCK",
+    /// In a test with strict mocks: a function without a mock was about to run.
+    UnmockedStep = "UNMOCKED_STEP",
 }
 
 /// Why a call of this crate failed.

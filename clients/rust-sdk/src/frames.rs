@@ -11,7 +11,7 @@ pub(crate) use self::calls::{
     CallInfo, Cause, Concurrency, Facts, Flow, KEY_BYTES, LateSuccess, LedgerCall, Lookup, Outcome, RequestSignature,
     StepLimit, Take,
 };
-pub(crate) use self::codec::{BUFFER_BYTES, read, write};
+pub(crate) use self::codec::{BUFFER_BYTES, read, read_as, write};
 pub(crate) use self::from_agent::{
     Adopt, Attached, ChildStatus, Claim, Close, CloseCode, Delivery, Frame, FromAgent, Run, UndoOrder,
 };

@@ -133,7 +133,8 @@ impl Instance {
             compensations: Vec::new(),
             now_ms,
             started_ms: now_ms,
-            checkpoint_due: false,
+            // In a test, roles save at every opportunity.
+            checkpoint_due: registry.mocks.is_some(),
             unsent_checkpoint: None,
             held_checkpoint: None,
             choices: Choices::default(),
@@ -160,6 +161,12 @@ impl Instance {
     /// Waits for the late successes that have to be compensated. The agent can store one only while it has the session.
     pub(crate) async fn wait_for_stragglers(&self) {
         drop(self.stragglers.write().await);
+    }
+
+    /// Whether the role waits for the agent, and no step that has timed out may still succeed.
+    pub(crate) fn is_blocked(&self) -> bool {
+        let state = self.state();
+        (state.waits_for_agent() || state.inbox.is_withdrawing()) && self.stragglers.try_write().is_ok()
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -356,6 +363,7 @@ impl Instance {
             | FromAgent::Reclaim { .. }
             | FromAgent::Recorded { .. }
             | FromAgent::Close(_)
+            | FromAgent::Probe(_)
             | FromAgent::Unknown => {}
         }
         None

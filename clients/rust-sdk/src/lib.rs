@@ -23,6 +23,7 @@ mod role;
 mod schedule;
 mod serving;
 mod step;
+pub mod testing;
 pub mod typed;
 mod uuid;
 mod workflow;

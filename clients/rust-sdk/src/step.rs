@@ -134,6 +134,9 @@ impl<T: Encode + Decode + 'static> Step<T> {
     /// the same values gets the recorded outcome. Without them, a replay is unchecked; and after a rollback, an idempotent step runs again
     /// and is reported, and any other pauses the session. The timeline shows their start.
     pub fn arguments(mut self, values: &impl serde::Serialize) -> Self {
+        if self.instance.registry.mocks.is_some() && self.compared.values.is_empty() {
+            self.plan.options.input = values.encode().unwrap_or_default();
+        }
         self.compared.values.push(canonical::to_value(values).ok());
         let tree = serde_json::to_value(values).ok();
         let exact = tree.clone().filter(|_| json::check_readable(values).and_then(|()| json::to_vec(values)).is_ok());

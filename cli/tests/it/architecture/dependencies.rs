@@ -197,6 +197,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-worker",
         ],
     ),
+    ("my-app", &["rekindle-sdk"]),
     ("rekindle-virtual", &[]),
     ("rekindle-testkit", &[]),
 ];

@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -25,6 +26,13 @@ struct Header<H> {
 
 /// Reads the next frame; `None` when the agent has closed the socket.
 pub(crate) async fn read(socket: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Option<Frame>> {
+    read_as(socket).await
+}
+
+/// Like [`read`], for a peer that has further types of frames.
+pub(crate) async fn read_as<K: DeserializeOwned>(
+    socket: &mut (impl AsyncBufRead + Unpin),
+) -> io::Result<Option<Frame<K>>> {
     if socket.fill_buf().await?.is_empty() {
         return Ok(None);
     }

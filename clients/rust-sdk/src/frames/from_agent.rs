@@ -1,5 +1,6 @@
 //! The frames that a worker receives.
 
+use futures::channel::oneshot;
 use serde::Deserialize;
 
 use super::calls::Outcome;
@@ -7,9 +8,9 @@ use super::start::Start;
 use crate::payload::Payload;
 
 #[derive(Debug)]
-pub(crate) struct Frame {
+pub(crate) struct Frame<K = FromAgent> {
     pub(crate) instance: u64,
-    pub(crate) kind: FromAgent,
+    pub(crate) kind: K,
     /// 0 if the frame does not advance the role's clock.
     pub(crate) now_ms: u64,
     pub(crate) payload: Payload,
@@ -76,6 +77,9 @@ pub(crate) enum FromAgent {
         grants: Vec<String>,
     },
     Close(Close),
+    /// A test asks whether only another frame can make the role do anything. An instance that has ended drops the sender.
+    #[serde(skip)]
+    Probe(oneshot::Sender<bool>),
     #[serde(other)]
     Unknown,
 }

@@ -112,6 +112,14 @@ pub(super) async fn drive(
             }
         };
         let Some((frame, place)) = input else { continue };
+        if let FromAgent::Probe(answer) = frame.kind {
+            let is_woken = wakeup.woken.load(Ordering::SeqCst);
+            if is_woken {
+                instance.state().requests.begin_turn(true);
+            }
+            let _ = answer.send(!is_woken && instance.is_blocked());
+            continue;
+        }
         seen += 1;
         replay.note_frame(&frame.kind);
         let run = if let FromAgent::Run(run) = &frame.kind { Some(run.clone()) } else { None };

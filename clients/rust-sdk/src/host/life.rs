@@ -4,14 +4,11 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use futures::FutureExt;
-
 use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result, is_terminal, summary};
 use crate::frames::{Adopt, ToAgent, UndoMode};
 use crate::instance::cancellation::Stage;
 use crate::instance::compensations::Compensation;
-use crate::instance::functions::Action;
 use crate::instance::plan::{Options, Plan};
 use crate::instance::progress::Progress;
 use crate::instance::{Instance, State, checkpoint, ledger};
@@ -138,9 +135,8 @@ async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past)
 
 /// Runs a compensation as an idempotent step.
 async fn compensate(instance: &Instance, Compensation { step, result, undo }: Compensation) -> Result<(), Error> {
-    let action: Action =
-        Arc::new(move || (undo.function)(result.clone()).map(|done| done.map(|()| Ok(Payload::default()))).boxed());
-    let options = Options { idempotent: true, compensates: Some(step.order), ..Options::default() };
+    let action = undo.bind(result.clone());
+    let options = Options { idempotent: true, compensates: Some(step.order), input: result, ..Options::default() };
     let plan = Plan { key: format!("undo/{}", step.key), name: format!("compensate {}", step.name), action, options };
     run_step(instance, plan).await
 }

@@ -7,7 +7,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use super::functions::{Functions, identity};
+use super::functions::{Action, Functions, identity};
+use super::plan::Plan;
 use crate::error::{Error, ErrorKind, Result};
 use crate::frames::Adopt;
 use crate::payload::{Decode, Payload};
@@ -44,6 +45,11 @@ impl Undo {
         });
         Undo { function, identity: identity::<F>() }
     }
+
+    /// The action that undoes the step with this result.
+    pub(crate) fn bind(self, result: Payload) -> Action {
+        Arc::new(move || (self.function)(result.clone()).map(|done| done.map(|()| Ok(Payload::default()))).boxed())
+    }
 }
 
 /// A step that has succeeded.
@@ -65,7 +71,11 @@ pub(crate) struct Compensation {
 pub(crate) struct Registry {
     compensations: Vec<(String, Undo)>,
     pub(crate) steps: Functions,
+    pub(crate) mocks: Option<ApplyMocks>,
 }
+
+/// In a test, replaces the functions of an attempt.
+pub(crate) type ApplyMocks = Box<dyn Fn(&mut Plan) + Send + Sync>;
 
 impl Registry {
     pub(crate) fn insert(&mut self, name: &str, undo: Undo) -> Result<(), String> {

@@ -108,6 +108,7 @@ pub(crate) fn settling_step(settle: &Settle, registry: &Registry) -> Result<Plan
         timeout: intent.timeout,
         undo: Some(registry.function(&intent.compensation)?),
         settles: Some(settle.attempt),
+        input: input.clone(),
         ..Options::default()
     };
     let action = (registry.steps.find(&intent.function)?.bind)(input);

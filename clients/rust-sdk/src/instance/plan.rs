@@ -8,6 +8,7 @@ use super::compensations::Undo;
 use super::functions::Action;
 use crate::error::{BoxError, Error, ErrorKind};
 use crate::frames::{LedgerCall, RequestSignature, StepLimit};
+use crate::payload::Payload;
 use crate::retry::Retry;
 
 const CANCEL_GRACE: Duration = Duration::from_secs(5);
@@ -34,6 +35,8 @@ pub(crate) struct Options {
     pub(crate) preview: Option<String>,
     /// A digest.
     pub(crate) arguments: Option<String>,
+    /// What a mock of the step gets.
+    pub(crate) input: Payload,
     pub(crate) limit: Option<StepLimit>,
     pub(crate) unknown: Option<Action>,
     pub(crate) undo: Option<Undo>,

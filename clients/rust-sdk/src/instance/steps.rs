@@ -80,7 +80,10 @@ impl Steps {
         let idempotency_key = identity.derive(identity.origin.as_ref().unwrap_or(&step.plan.key), &identity.execution);
         let (abandon, abandoned) = oneshot::channel();
         step.abandon = Some(abandon);
-        let (plan, port) = (Arc::clone(&step.plan), instance.port.clone());
+        let (mut plan, port) = (Arc::clone(&step.plan), instance.port.clone());
+        if let Some(apply_mocks) = &instance.registry.mocks {
+            apply_mocks(Arc::make_mut(&mut plan));
+        }
         let role_failed = Arc::clone(&step.role_failed);
         let beginning = match (timed_out, (interrupted || step.is_in_doubt) && !plan.options.idempotent) {
             (true, _) => Beginning::TimedOut,

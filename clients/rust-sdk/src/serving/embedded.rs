@@ -16,9 +16,15 @@ use crate::logging;
 
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The `rekindle` binary: that in `REKINDLE`, or else that on the `PATH`.
+/// The `rekindle` binary: that in `REKINDLE`, or that which Cargo has built with the running test, or else that on the `PATH`.
 pub(crate) fn binary() -> PathBuf {
-    std::env::var_os("REKINDLE").filter(|path| !path.is_empty()).unwrap_or_else(|| "rekindle".into()).into()
+    let built = || {
+        let executable = std::env::current_exe().ok()?;
+        let tests = executable.parent().filter(|directory| directory.ends_with("deps"))?;
+        Some(tests.with_file_name("rekindle")).filter(|path| path.is_file())
+    };
+    let named = std::env::var_os("REKINDLE").filter(|path| !path.is_empty());
+    named.map(PathBuf::from).or_else(built).unwrap_or_else(|| "rekindle".into())
 }
 
 #[derive(Deserialize)]

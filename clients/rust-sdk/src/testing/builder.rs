@@ -1,0 +1,197 @@
+//! The options of a test.
+
+use std::marker::PhantomData;
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::messages::{Crash, Options, Request, Selection};
+use super::mocks::{Mock, Mocks};
+use super::report::Report;
+use super::search;
+use crate::app::App;
+use crate::error::{Error, Result};
+use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
+use crate::workflow::Workflow;
+
+const MAX_CRASHES: usize = 200;
+
+/// A session with the result `O`, whose roles and steps run on the test's Tokio runtime. Time is skipped while all roles wait.
+#[must_use = "a test runs only in `run` or `simulate`"]
+pub struct Test<O> {
+    apps: Vec<App>,
+    input: Result<Payload, Error>,
+    signals: Vec<Result<(Request, Payload), Error>>,
+    /// The simulated time of the signals that are added next.
+    signal_time: Duration,
+    mocks: Mocks,
+    options: Options,
+    result: PhantomData<fn() -> O>,
+}
+
+impl<O: Decode> Test<O> {
+    /// Prepares a session of one of the app's workflows, or of its protocol.
+    pub fn new<I: Encode>(app: App, workflow: Workflow<I, O>, input: &I) -> Self {
+        let options = Options {
+            app: workflow.name(),
+            session: "test".to_owned(),
+            seed: format!("{:032x}", rand::random::<u128>()),
+            start_ms: milliseconds(UNIX_EPOCH.elapsed().unwrap_or_default()),
+            max_crashes: MAX_CRASHES,
+            ..Options::default()
+        };
+        Test {
+            apps: vec![app],
+            input: encode(input, "the input"),
+            signals: Vec::new(),
+            signal_time: Duration::ZERO,
+            mocks: Mocks::default(),
+            options,
+            result: PhantomData,
+        }
+    }
+
+    /// Runs `function` in place of the steps with this name. A panic in it fails the test.
+    ///
+    /// It gets the input of [`Context::step_with`](crate::Context::step_with), or else the step's
+    /// [`arguments`](crate::Step::arguments), or else `()`. A lookup is named `"look up STEP"` and gets the same. A compensation is
+    /// named `"compensate STEP"` and gets the step's result.
+    pub fn mock<I, T, F, Fut>(mut self, name: &str, function: F) -> Self
+    where
+        I: Decode,
+        T: Encode + Decode + 'static,
+        F: Fn(I) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.mocks.by_name.insert(name.to_owned(), Mock::new(function));
+        self
+    }
+
+    /// Lets the real step, lookup or compensation of this name run, even with [`strict_mocks`](Self::strict_mocks).
+    pub fn real(mut self, name: &str) -> Self {
+        self.mocks.by_name.insert(name.to_owned(), Mock::Real);
+        self
+    }
+
+    /// Ends the test instead of running a function that neither [`mock`](Self::mock) nor [`real`](Self::real) names.
+    pub fn strict_mocks(mut self) -> Self {
+        self.mocks.is_strict = true;
+        self
+    }
+
+    /// Answers the first wait for this signal or request, in the session or one of its children. A callback's name is `"callback"`.
+    pub fn send(self, name: &str, payload: &(impl Encode + ?Sized)) -> Self {
+        self.script(None, name, payload)
+    }
+
+    /// Sends a message as an external role, as soon as the protocol allows it.
+    pub fn signal(self, role: &str, label: &str, payload: &(impl Encode + ?Sized)) -> Self {
+        self.script(Some(role), label, payload)
+    }
+
+    /// Holds back the following calls of [`send`](Self::send) and [`signal`](Self::signal) until this time after the session's start.
+    pub fn at(mut self, time: Duration) -> Self {
+        self.signal_time = time;
+        self
+    }
+
+    /// Cancels the session if it waits at this simulated time.
+    pub fn cancel_after(mut self, time: Duration) -> Self {
+        self.options.cancel_after_ms = Some(milliseconds(time));
+        self
+    }
+
+    /// Repeats the session with one crash per run: after each event of each role, and during each step.
+    ///
+    /// Those runs reuse the outcomes of the first run's steps, except for the step that the crash interrupts. If a role can roll back,
+    /// every run has its own steps, result and outputs. These crashes trigger no `on failure` or `crash` branch.
+    pub fn crash_everywhere(self) -> Self {
+        self.select(None, None)
+    }
+
+    /// Like [`crash_everywhere`](Self::crash_everywhere), for one role or family.
+    pub fn crash(self, role: &str) -> Self {
+        self.select(Some(role), None)
+    }
+
+    /// Like [`crash`](Self::crash), only after the role's n-th event. 0 is its start.
+    pub fn crash_at(self, role: &str, event: usize) -> Self {
+        self.select(Some(role), Some(event))
+    }
+
+    /// The most crash points per role or family; a longer run is sampled evenly. Default: 200.
+    pub fn max_crashes(mut self, points: usize) -> Self {
+        self.options.max_crashes = points;
+        self
+    }
+
+    /// Also compares the runs in which a crash interrupts a step that is not idempotent and has no lookup.
+    pub fn strict(mut self) -> Self {
+        self.options.strict = true;
+        self
+    }
+
+    /// Kills the workers of these roles after the n-th event of the first. That counts as a failure, and excludes the other crashes.
+    pub fn kill(mut self, roles: &[&str], event: usize) -> Self {
+        let mut roles = roles.iter().map(|role| (*role).to_owned());
+        let role = roles.next().unwrap_or_default();
+        self.options.inject = Some(Crash { role, event, others: roles.collect(), is_failure: true });
+        self
+    }
+
+    /// The session's id. Default: `test`.
+    pub fn id(mut self, id: &str) -> Self {
+        id.clone_into(&mut self.options.session);
+        self
+    }
+
+    /// The size of a family, instead of its `count`.
+    pub fn size(mut self, family: &str, members: u32) -> Self {
+        self.options.sizes.insert(family.to_owned(), members);
+        self
+    }
+
+    /// Adds another app whose sessions the test's session starts. Mocks and crashes apply to it too.
+    pub fn child_app(mut self, app: App) -> Self {
+        self.apps.push(app);
+        self
+    }
+
+    /// Runs the test, and returns the session's result.
+    ///
+    /// # Errors
+    /// | [`ErrorKind`](crate::ErrorKind) | cause |
+    /// |---|---|
+    /// | `Failed`, `Paused`, `TimedOut`, `Cancelled` | the session did not complete |
+    /// | `Protocol` | a role broke the protocol |
+    /// | `Nondeterminism` | a replay differed, or a crash changed the outcome |
+    /// | `Deadlock` | no role could continue |
+    /// | `UnmockedStep` | [`strict_mocks`](Self::strict_mocks) refused a function |
+    /// | `InvalidApp`, `Usage`, `Payload` | the app, an option or a value does not fit |
+    /// | `Unavailable` | the `rekindle` binary does not run |
+    pub async fn run(self) -> Result<O, Error> {
+        Ok(self.simulate().await?.result)
+    }
+
+    /// Like [`run`](Self::run), but returns a report that also has the outputs, the messages and the simulated time.
+    pub async fn simulate(self) -> Result<Report<O>, Error> {
+        let mut requests = self.signals.into_iter().collect::<Result<Vec<_>, _>>()?;
+        requests.push((Request::Search(self.options.into()), self.input?));
+        let (findings, values) = Box::pin(search::run(self.apps, requests, self.mocks.into())).await?;
+        values.into_report(findings)
+    }
+
+    fn script(mut self, role: Option<&str>, name: &str, payload: &(impl Encode + ?Sized)) -> Self {
+        let after_ms = milliseconds(self.signal_time);
+        let request = Request::Signal { role: role.map(str::to_owned), name: name.to_owned(), after_ms };
+        self.signals.push(encode(payload, &format!("the signal `{name}`")).map(|payload| (request, payload)));
+        self
+    }
+
+    fn select(mut self, role: Option<&str>, event: Option<usize>) -> Self {
+        self.options.crash = Some(Selection { role: role.map(str::to_owned), event });
+        self
+    }
+}
+
+fn encode(value: &(impl Encode + ?Sized), what: &str) -> Result<Payload, Error> {
+    value.encode().map_err(|error| error.context(what))?.within(VALUE_BYTES, what)
+}

@@ -1,0 +1,122 @@
+//! The frames of instance 0 between a test and the binary's search. `crates/local/src/search/messages.rs` explains them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::frames::FromAgent;
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(super) enum Request {
+    Deploy { sources: BTreeMap<String, String> },
+    Signal { role: Option<String>, name: String, after_ms: u64 },
+    Search(Box<Options>),
+    Polled { states: Vec<State>, refusal: Option<String> },
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Options {
+    pub(super) app: &'static str,
+    pub(super) session: String,
+    pub(super) seed: String,
+    pub(super) start_ms: u64,
+    pub(super) sizes: BTreeMap<String, u32>,
+    pub(super) cancel_after_ms: Option<u64>,
+    pub(super) inject: Option<Crash>,
+    pub(super) crash: Option<Selection>,
+    pub(super) max_crashes: usize,
+    pub(super) strict: bool,
+    pub(super) terms: Terms,
+}
+
+#[derive(Serialize)]
+pub(super) struct Crash {
+    pub(super) role: String,
+    pub(super) event: usize,
+    pub(super) others: Vec<String>,
+    pub(super) is_failure: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Selection {
+    pub(super) role: Option<String>,
+    pub(super) event: Option<usize>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Terms {
+    signals: &'static str,
+    apps: &'static str,
+    cancel_after: &'static str,
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Terms {
+            signals: "it to `Test::send`, or for an external role to `Test::signal`",
+            apps: "it to `Test::child_app`",
+            cancel_after: "the time of `Test::cancel_after`",
+        }
+    }
+}
+
+#[derive(PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    Blocked,
+    /// Without a cause, because Tokio does not show what a task waits for.
+    Busy(()),
+    Gone,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub(super) enum Incoming {
+    Directive(Directive),
+    Agent(FromAgent),
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(super) enum Directive {
+    Begin,
+    Launched { instance: u64, app: String },
+    Save { instance: u64 },
+    Crash { instance: u64 },
+    Poll { instances: Vec<u64>, wait_ms: u64 },
+    End,
+    Value { kind: ValueKind, role: String },
+    Report,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum ValueKind {
+    Result,
+    Output,
+    Stream,
+    Published,
+    Reply,
+}
+
+/// The body of `report`.
+#[derive(Deserialize)]
+pub(super) struct Findings {
+    pub(super) error: Option<Fault>,
+    pub(super) elapsed_ms: u64,
+    pub(super) events: Vec<(String, Vec<String>)>,
+    pub(super) messages: Vec<[String; 3]>,
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) orphaned_steps: Vec<String>,
+    pub(super) crashes: usize,
+    pub(super) inconclusive: usize,
+    pub(super) crash_orphans: Vec<(String, Vec<String>)>,
+    pub(super) untaken_branches: Vec<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Fault {
+    pub(super) code: String,
+    pub(super) message: String,
+}

@@ -1,0 +1,91 @@
+//! What a test gets back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::messages::{Findings, ValueKind};
+use crate::error::Error;
+use crate::payload::{Decode, Payload};
+
+/// The run without a crash, which all other runs matched. A role of a child session is listed as `SESSION/ROLE`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Report<O> {
+    /// The session's result.
+    pub result: O,
+    /// Simulated time.
+    pub elapsed: Duration,
+    /// The values of [`Context::output`](crate::Context::output), by role.
+    pub outputs: BTreeMap<String, Vec<Payload>>,
+    /// The values of [`Context::stream`](crate::Context::stream), by role.
+    pub streams: BTreeMap<String, Vec<Payload>>,
+    /// The values of [`Context::publish`](crate::Context::publish), in order.
+    pub published: Vec<Payload>,
+    /// The replies to requests, in order.
+    pub replies: Vec<Payload>,
+    /// The sender, the receiver and the label of each message.
+    pub messages: Vec<[String; 3]>,
+    /// A description of each event, by role. [`Test::crash_at`](super::Test::crash_at) and [`Test::kill`](super::Test::kill) count these.
+    pub events: BTreeMap<String, Vec<String>>,
+    /// The session's labels at its end.
+    pub labels: BTreeMap<String, String>,
+    /// The warnings about mocks, and those in the session's log.
+    pub warnings: Vec<String>,
+    /// The number of runs with a crash.
+    pub crashes: usize,
+    /// The number of further runs, which were not compared because the crash left the outcome of a step unknown.
+    pub inconclusive: usize,
+    /// The names of the steps whose effects a rollback has left behind.
+    pub orphaned_steps: Vec<String>,
+    /// The same for each run with a crash that had any, by a description of the crash.
+    pub crash_orphans: BTreeMap<String, Vec<String>>,
+    /// The branches of the protocol that no run took, each described by its first message.
+    pub untaken_branches: Vec<String>,
+}
+
+/// The parts of a report that precede the binary's findings.
+#[derive(Default)]
+pub(super) struct Values {
+    result: Payload,
+    outputs: BTreeMap<String, Vec<Payload>>,
+    streams: BTreeMap<String, Vec<Payload>>,
+    published: Vec<Payload>,
+    replies: Vec<Payload>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Values {
+    pub(super) fn add(&mut self, kind: &ValueKind, role: String, value: Payload) {
+        match kind {
+            ValueKind::Result => self.result = value,
+            ValueKind::Output => self.outputs.entry(role).or_default().push(value),
+            ValueKind::Stream => self.streams.entry(role).or_default().push(value),
+            ValueKind::Published => self.published.push(value),
+            ValueKind::Reply => self.replies.push(value),
+        }
+    }
+
+    pub(super) fn into_report<O: Decode>(mut self, findings: Findings) -> Result<Report<O>, Error> {
+        for (role, _) in &findings.events {
+            self.outputs.entry(role.clone()).or_default();
+            self.streams.entry(role.clone()).or_default();
+        }
+        Ok(Report {
+            result: self.result.decode().map_err(|error| error.context("the session's result"))?,
+            elapsed: Duration::from_millis(findings.elapsed_ms),
+            outputs: self.outputs,
+            streams: self.streams,
+            published: self.published,
+            replies: self.replies,
+            messages: findings.messages,
+            events: findings.events.into_iter().collect(),
+            labels: findings.labels,
+            warnings: self.warnings,
+            crashes: findings.crashes,
+            inconclusive: findings.inconclusive,
+            orphaned_steps: findings.orphaned_steps,
+            crash_orphans: findings.crash_orphans.into_iter().collect(),
+            untaken_branches: findings.untaken_branches,
+        })
+    }
+}

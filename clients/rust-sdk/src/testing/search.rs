@@ -1,0 +1,72 @@
+//! Has the binary search for a crash that changes the session's outcome, and hosts the roles of each run.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::messages::{Directive, Findings, Incoming, Request};
+use super::mocks::Mocks;
+use super::report::Values;
+use super::stand_in::StandIn;
+use super::workers::Workers;
+use crate::app::{App, Revision};
+use crate::error::{Error, ErrorKind};
+use crate::host::Program;
+use crate::logging;
+use crate::payload::{Encode, Payload};
+
+/// `requests` end with the one that starts the search.
+pub(super) async fn run(
+    apps: Vec<App>,
+    requests: Vec<(Request, Payload)>,
+    mocks: Arc<Mocks>,
+) -> Result<(Findings, Values), Error> {
+    let mut stand_in = StandIn::start("search")?;
+    let mut programs = BTreeMap::new();
+    for app in apps {
+        let (name, program) = deploy(&mut stand_in, app, Arc::clone(&mocks)).await?;
+        programs.insert(name, Arc::new(program));
+    }
+    for (request, payload) in requests {
+        stand_in.send(0, request, payload).await?;
+    }
+
+    let mut values = Values::default();
+    let mut first_warnings = None;
+    let findings: Findings = loop {
+        let frame = stand_in.read().await?;
+        match frame.kind {
+            Incoming::Directive(Directive::Begin) => {
+                let warnings = Workers::new(&programs).run(&mut stand_in, &mocks).await?;
+                first_warnings.get_or_insert(warnings);
+            }
+            Incoming::Directive(Directive::Value { kind, role }) => values.add(&kind, role, frame.payload),
+            Incoming::Directive(Directive::Report) => break frame.payload.decode()?,
+            _ => {}
+        }
+    };
+
+    mocks.resume_panic();
+    values.warnings = mocks.warnings();
+    values.warnings.iter().for_each(logging::warn);
+    values.warnings.extend(first_warnings.unwrap_or_default());
+    match (&findings.error, mocks.refusal()) {
+        (Some(fault), refusal) => {
+            Err(Error::coded(refusal.as_ref().map_or(&fault.code, Error::code), &fault.message, None))
+        }
+        (None, Some(refusal)) => Err(refusal),
+        (None, None) => Ok((findings, values)),
+    }
+}
+
+/// Returns the app's name and its code.
+async fn deploy(stand_in: &mut StandIn, app: App, mocks: Arc<Mocks>) -> Result<(String, Program), Error> {
+    let Revision { manifest, sources } = app.revision(&[])?;
+    let mut manifest: Value = manifest.parse().map_err(|error| Error::new(ErrorKind::InvalidApp, error))?;
+    // The cluster checks the app as a hosted one, which needs a command. It starts no process.
+    manifest["command"] = json!(["test"]);
+    stand_in.send(0, Request::Deploy { sources }, manifest.encode()?).await?;
+    let program = app.with_mocks(Box::new(move |plan| mocks.apply(plan))).into_program();
+    Ok((manifest["name"].as_str().unwrap_or_default().to_owned(), program))
+}

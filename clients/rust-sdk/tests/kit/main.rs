@@ -1,0 +1,22 @@
+//! The test kit, used as a user would. It is a process of its own, because `trials` changes the working directory.
+
+mod crashes;
+mod mocks;
+mod protocols;
+mod trials;
+
+use std::fmt::Debug;
+
+use rekindle_sdk::testing::Test;
+use rekindle_sdk::{App, Decode, Error, ErrorKind, RoleFn, Workflow};
+
+/// A test of one workflow without input.
+fn solo<O: Decode>(function: impl RoleFn<()>) -> Test<O> {
+    Test::new(App::without_protocol("app").max_restarts(1).workflow("main", function), Workflow::new("app.main"), &())
+}
+
+#[track_caller]
+fn assert_fails(outcome: Result<impl Debug, Error>, kind: ErrorKind, text: &str) {
+    let error = outcome.expect_err("the test fails");
+    assert!(error.kind() == kind && error.to_string().contains(text), "{error:?}");
+}

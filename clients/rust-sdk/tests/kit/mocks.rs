@@ -1,0 +1,125 @@
+//! Mocks, signals and skipped time.
+
+use std::collections::BTreeSet;
+use std::future::ready;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use rekindle_sdk::testing::Test;
+use rekindle_sdk::{Context, Error, ErrorKind, Result, Retry, attempt, idempotency_key};
+
+use crate::{assert_fails, solo};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn checkout() -> Test<String> {
+    solo(async |ctx: Context| {
+        let charge =
+            ctx.step_with("charge", async |_: u32| Ok("real".to_owned()), 5).idempotent().retry(Retry::default());
+        let receipt = charge.compensate(async |_| Ok(())).await?;
+        match ctx.signal("delivered").receive_within(3 * DAY).await? {
+            Some(true) => Ok(format!("{receipt}, delivered")),
+            Some(false) => Err(Error::terminal("lost").into()),
+            None => Ok(format!("{receipt}, overdue")),
+        }
+    })
+}
+
+fn paid() -> Test<String> {
+    checkout().mock("charge", async |cents: u32| Ok(format!("paid {cents}")))
+}
+
+#[tokio::test]
+async fn days_pass_at_once_and_only_the_interrupted_step_runs_again() -> Result {
+    let (sender, keys) = mpsc::channel();
+    let charge = move |_: u32| {
+        sender.send(idempotency_key().expect("in a step")).expect("the test listens");
+        ready(if attempt() == Ok(1) { Err("busy".into()) } else { Ok("paid".to_owned()) })
+    };
+    let report = checkout().mock("charge", charge).strict_mocks().crash_everywhere().simulate().await?;
+    assert_eq!((report.result.as_str(), report.elapsed.as_secs() / DAY.as_secs()), ("paid, overdue", 3));
+    assert_eq!(report.crashes, report.events["main"].len() + 2);
+    let keys: Vec<_> = keys.try_iter().collect();
+    assert_eq!((keys.len(), BTreeSet::from_iter(&keys).len()), (3, 1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn signals_and_cancellations_arrive_at_their_time() -> Result {
+    let delivered = || paid().at(2 * DAY).send("delivered", &true);
+    let report = delivered().simulate().await?;
+    assert_eq!((report.result.as_str(), report.elapsed), ("paid 5, delivered", 2 * DAY));
+
+    let (sender, refunds) = mpsc::channel();
+    let refund = move |receipt: String| ready(sender.send(receipt).map_err(Into::into));
+    let cancelled = delivered().mock("compensate charge", refund).cancel_after(DAY);
+    assert_fails(cancelled.run().await, ErrorKind::Cancelled, "cancel_after");
+    assert_eq!(refunds.try_iter().collect::<Vec<_>>(), ["paid 5"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn real_code_is_refused_or_reported() -> Result {
+    let misspelt = || checkout().mock("chrage", async |_: u32| Ok(String::new()));
+    assert_fails(misspelt().strict_mocks().run().await, ErrorKind::UnmockedStep, "no step has matched `chrage`");
+    let report = misspelt().simulate().await?;
+    assert_eq!(report.result, "real, overdue");
+    assert!(report.warnings[0].contains("`chrage` matched no step, and the real `charge` ran"));
+
+    let lost = || paid().strict_mocks().send("delivered", &false).crash_everywhere();
+    assert_fails(lost().run().await, ErrorKind::UnmockedStep, "`compensate charge` has no mock");
+    assert_fails(lost().real("compensate charge").run().await, ErrorKind::Failed, "lost\nall ");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lookup_has_its_own_mock_and_gets_the_declared_arguments() -> Result {
+    let mail = || {
+        let test = solo::<u32>(async |ctx: Context| {
+            Ok(ctx.step("mail", async || Ok(0)).arguments(&7).unknown(async || Ok(0)).await?)
+        });
+        test.mock("mail", async |id: u32| Ok(id)).strict_mocks().crash_everywhere()
+    };
+    assert_fails(mail().run().await, ErrorKind::UnmockedStep, "`look up mail` has no mock");
+    assert_eq!(mail().mock("look up mail", async |id: u32| Ok(id)).run().await?, 7);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_mock_with_another_input_fails_the_test() {
+    let test = checkout().mock("charge", async |name: String| Ok(name));
+    assert_fails(test.run().await, ErrorKind::Payload, "the input of the mock `charge`");
+}
+
+#[tokio::test]
+#[should_panic = "the amount"]
+async fn an_assertion_in_a_mock_fails_the_test() {
+    let charge = async |cents: u32| {
+        assert_eq!(cents, 6, "the amount");
+        Ok(String::new())
+    };
+    let _ = checkout().mock("charge", charge).run().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_late_success_is_compensated_by_the_mock() -> Result {
+    static HAS_TIMED_OUT: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+    let (sender, calls) = mpsc::channel();
+    let booked = sender.clone();
+    let book = move |()| {
+        tokio::task::block_in_place(|| HAS_TIMED_OUT.wait());
+        ready(booked.send("book").map_err(Into::into))
+    };
+    let test = solo::<bool>(async |ctx: Context| {
+        let booking =
+            ctx.step("book", async || Ok(())).timeout(Duration::from_millis(200)).compensate(async |()| Ok(())).await;
+        HAS_TIMED_OUT.get_or_init(|| ());
+        Ok(booking.is_err())
+    });
+    let release = move |()| ready(sender.send("release").map_err(Into::into));
+    assert!(test.mock("book", book).mock("compensate book", release).run().await?);
+    // On an overloaded machine the timeout may drop the step before it begins.
+    let calls: Vec<_> = calls.try_iter().collect();
+    assert!(calls == ["book", "release"] || calls.is_empty(), "{calls:?}");
+    Ok(())
+}
