@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Usage: check.sh DIRECTORY [wheel] [tarball] [deb] [image] [pip-git] [cargo-git]
+# Usage: check.sh DIRECTORY [wheel] [tarball] [deb] [image] [pip-git] [cargo-git] [rust]
 # Installs Rekindle by each route, by default by all, and runs the demo and a new project with it.
 # The packages in DIRECTORY are installed in a container without a network. The git routes compile HEAD on this host. To reuse
 # the dependencies of `make dist`, pass its CARGO_TARGET_DIR; QUICK=1 also leaves Rekindle's own crates unoptimised.
+# `rust` checks the Rust template, with the binary in REKINDLE or else in the tarball. RUST_PROJECT names a directory that keeps it.
 set -euo pipefail
-[ $# -ge 1 ] || { sed -n 's/^# //; 2,5p' "$0" >&2; exit 2; }
+[ $# -ge 1 ] || { sed -n 's/^# //; 2,6p' "$0" >&2; exit 2; }
 root=$(realpath "$(dirname "$0")/../..")
 dist=$(realpath "$1")
 shift
@@ -81,7 +82,12 @@ check_cargo_git() {
     on_host "$work/cargo/bin"
 }
 
-[ $# -gt 0 ] || set -- wheel tarball deb image pip-git cargo-git
+check_rust() {
+    [ -n "${REKINDLE:-}" ] || tar -xzf "$dist"/rekindle-*-linux.tar.gz -C "$work" --strip-components=1
+    REKINDLE=$(realpath "${REKINDLE:-$work/bin/rekindle}") "$root/tools/packaging/check-rust.sh" "$dist" "${RUST_PROJECT:-$work/shop}"
+}
+
+[ $# -gt 0 ] || set -- wheel tarball deb image pip-git cargo-git rust
 [ ! -f "$dist/SHA256SUMS" ] || (cd "$dist" && sha256sum --check --quiet SHA256SUMS)
 for route; do
     echo "$route"
