@@ -13,7 +13,8 @@ from tools.cluster import Dev, Supervisor, until
 def attach(cluster, workers, logs, file):
     """Serves one of the suite's apps from an attached worker. Deploys any other file."""
     path = Path(file)
-    if path.parent not in (APPS, Path(LANGUAGES["rust"]).parent):
+    # A role of `typed` needs a process of its own.
+    if path.parent not in (APPS, Path(LANGUAGES["rust"]).parent) or path.name == "typed":
         return Dev.deploy(cluster, file)
     workers.enter_context(Supervisor(cluster, logs / f"{path.name}.log", file, "--version", path.name))
 
