@@ -159,6 +159,20 @@ test("an input that no longer decodes, or loses a field to a default, stops the 
   assert.deepEqual(extended?.arguments.filter(([, , isOptional]) => isOptional).map(([name]) => name), ["order.tax", "note"]);
 });
 
+test("a receiver warns about an unknown field beside a default", async () => {
+  type Prices = Record<string, unknown>[];
+  const warnings = async (price: object): Promise<string[]> => {
+    const parse = (prices: unknown): Prices => (prices as Prices).map(({ amount, code = "USD", currency = code }) => ({ amount, currency }));
+    const agent = new Agent(appOf((ctx) => ctx.receive("b", { parse })));
+    await agent.start({ ledger: { matching: {} } });
+    const frames = await agent.send({ type: "message", request: 1, from: "b", label: "charge", now: 0, payload: encode([price]) });
+    only(frames, "done");
+    return frames.flatMap((it) => (it.type === "log" ? it.text : []));
+  };
+  assert.match((await warnings({ amount: 990, unit: "JPY" })).join(), /`charge` has an unknown field: .* `unit` and gives `currency` its default/);
+  for (const price of [{}, { currency: "JPY", note: "" }, { code: "JPY", note: "" }]) assert.deepEqual(await warnings({ amount: 990, ...price }), []);
+});
+
 test("a replay keeps the verdict on a signal", async () => {
   const run = async (parse?: Parser<unknown>, first?: Frame[]): Promise<Frame[]> => {
     const agent = new Agent(appOf((ctx) => ctx.signal("go", { parse }).catch(() => "caught")));

@@ -93,7 +93,7 @@ export class Instance implements Caller {
     this.backlog = new Backlog(start.ledger?.matching?.recorded);
     this.patches = new Patches(this.memos);
     this.setup = new Setup(this.memos, this.link, this.memos.isSupported && !role?.mayDiverge && !start.stopping);
-    this.decodings = new Decodings(this.memos, this.backlog);
+    this.decodings = new Decodings(this.memos, this.backlog, this.link);
     this.signatures = new Signatures(start, this.app.pausesOnChange, this.decodings, this.environment.state);
     this.lineage = new Lineage(start);
     this.progress = new Progress(start, this.backlog, new Uuids(start.ledger, this.link, this.lineage));

@@ -6,12 +6,15 @@ import * as plain from "../../codecs/plain.js";
 import { PayloadError } from "../../errors.js";
 import type { Parser } from "../../parser.js";
 import { shortDigest } from "../../source/text.js";
+import type { Link } from "../transport/link.js";
 import type { Backlog } from "./backlog.js";
 import type { Memos } from "./memos.js";
 
 /** So many fit into a memo. */
 const MAX_FIELDS = 180;
 const MAX_DEFAULTS = 256;
+/** Each costs two more calls of the parser. */
+const MAX_PROBED_FIELDS = 16;
 const MAX_DEPTH = 8;
 const REJECTED = "rejected";
 
@@ -34,6 +37,7 @@ export class Decodings {
   constructor(
     private readonly memos: Memos,
     private readonly backlog: Backlog,
+    private readonly link: Link,
   ) {}
 
   isDefault(key: string, value: unknown): boolean {
@@ -94,8 +98,27 @@ export class Decodings {
       const problem = `${what} loses its recorded field \`${lost}\`, while \`${fresh}\` takes a default`;
       this.memos.dispute(`${key}/${lost}`, `${problem}; if the field was renamed, let the parser read the old name too`);
     }
-    this.#noteDefaults(plain.decode(payload), value, 0);
+    const raw = plain.decode(payload);
+    if (first === undefined) this.#warnOfRename(datum, raw, value);
+    this.#noteDefaults(raw, value, 0);
     return value;
+  }
+
+  /** The sender may know a field by another name. */
+  #warnOfRename<T>(datum: Datum<T>, raw: unknown, value: T): void {
+    const verdicts = new Map<string, boolean>();
+    for (const { dropped, added } of mismatches(raw, value, "", 0)) {
+      for (const path of dropped) {
+        if (!verdicts.has(path) && verdicts.size < MAX_PROBED_FIELDS) verdicts.set(path, isIgnored(datum, path, value));
+      }
+      const ignored = dropped.find((path) => verdicts.get(path) === true);
+      // The parser may have computed a new field from each one that it has read and dropped.
+      const defaulted = added[dropped.filter((path) => verdicts.get(path) === false).length];
+      if (ignored === undefined || defaulted === undefined) continue;
+      const problem = `its parser ignores \`${ignored}\` and gives \`${defaulted}\` its default`;
+      this.link.warnOnce(`${datum.what} has an unknown field: ${problem}, which is wrong if that is a rename`);
+      return;
+    }
   }
 
   #noteDefaults(raw: unknown, parsed: unknown, depth: number): void {
@@ -113,6 +136,18 @@ export class Decodings {
 
 function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !ArrayBuffer.isView(value);
+}
+
+/** The objects from which a parser has dropped fields and to which it has added others. Paths skip the indices of arrays. */
+function* mismatches(raw: unknown, parsed: unknown, prefix: string, depth: number): Generator<{ dropped: string[]; added: string[] }> {
+  if (!isObject(raw) || !isObject(parsed) || Array.isArray(raw) !== Array.isArray(parsed) || depth > MAX_DEPTH) return;
+  const onlyIn = (one: object, other: object): string[] => Object.keys(one).filter((key) => !(key in other)).map((key) => prefix + key);
+  const dropped = onlyIn(raw, parsed);
+  const added = onlyIn(parsed, raw);
+  if (dropped.length > 0 && added.length > 0) yield { dropped, added };
+  for (const [key, item] of Object.entries(parsed)) {
+    if (isObject(item)) yield* mismatches(raw[key], item, Array.isArray(raw) ? prefix : `${prefix}${key}.`, depth + 1);
+  }
 }
 
 function fieldsOf(value: unknown): Fields {
