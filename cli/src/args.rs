@@ -152,6 +152,12 @@ pub(crate) enum Command {
     /// List, pause, trigger and backfill the schedules of apps
     #[command(subcommand)]
     Schedule(schedules::Schedule),
+    /// Check an app's protocol, and compare the code of its Python roles with it, without running them
+    ///
+    /// It warns about a message, a test of a label or a return that is wrong on every path, and names the roles that it cannot
+    /// follow. The exit status is 1 if the protocol is invalid or there is a warning. `test`, `dev` and `deploy` print the same
+    /// warnings, and continue.
+    Check(apps::Check),
     /// Crash roles at each of their events, and compare the results with a run without a crash
     ///
     /// The test compares the role's messages, and its outputs if the session ends. The real code runs once for each event, so

@@ -78,6 +78,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
         Command::Schedule(schedule) => commands::apps::schedules::run(&schedule, &global, output),
         Command::App(app) => commands::apps::manage(&app, &global, output),
+        Command::Check(check) => commands::apps::lint::run(&check, output),
         Command::Test(test) => commands::dispatch::test(&test, &global, output),
         Command::Mcp(mcp) => commands::apps::mcp::run(&mcp, &global),
         Command::Outside { part } => rekindle_console::external_role::worker::run(&part),

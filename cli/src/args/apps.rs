@@ -33,6 +33,16 @@ pub(crate) struct AppSource {
     pub(crate) env: Vec<(String, String)>,
 }
 
+/// `check`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Check {
+    /// The app file (.py, .ts, .js or an executable), or a Python MODULE:VARIABLE such as shop.flow:app
+    pub(crate) file: PathBuf,
+    /// Environment variable with which the app is imported; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    pub(crate) env: Vec<(String, String)>,
+}
+
 /// `dev`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Dev {

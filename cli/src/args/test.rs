@@ -51,6 +51,11 @@ impl Test {
 /// `stand-in`
 #[derive(Subcommand, Debug)]
 pub(crate) enum StandIn {
+    /// Compile the protocols of the manifest on standard input, and print their state machines
+    Networks {
+        /// The directory to which the manifest's paths are relative
+        directory: PathBuf,
+    },
     /// Run a worker and record the messages that it sends and receives
     Record {
         /// The directory for the recording

@@ -6,6 +6,7 @@ pub(crate) mod deploy;
 pub(crate) mod dev;
 mod embedded;
 pub(crate) mod init;
+pub(crate) mod lint;
 pub(crate) mod mcp;
 pub(super) mod python;
 pub(super) mod run;

@@ -100,6 +100,7 @@ pub(crate) fn test(args: &Test, global: &Global, output: &Output) -> Result<Exit
 /// The helper processes that `rekindle test` starts.
 pub(crate) fn stand_in(args: &StandIn) -> Result<ExitCode> {
     match args {
+        StandIn::Networks { directory } => apps::lint::print_networks(directory),
         StandIn::Record { folder, command } => crash_test::stand_in::record(folder, command),
         StandIn::Play { folder, ends } => crash_test::stand_in::play(folder, *ends),
         StandIn::Replay => {

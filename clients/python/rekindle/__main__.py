@@ -93,6 +93,11 @@ def _dispatch(arguments: list[str]) -> None:
                 from . import interface
 
                 manifest["schemas"] = interface.describe(app)
+            # It is a variable and not a flag, because the binary may be newer than this package.
+            if request := os.environ.get("REKINDLE_LINT_REQUEST"):
+                from . import lint
+
+                manifest["lint"] = lint.report(app, **json.loads(request))
         _write(json.dumps(manifest, indent=2) + "\n", options.out)
     elif options.command == "codegen":
         from .codegen import generate
@@ -108,6 +113,9 @@ def _dispatch(arguments: list[str]) -> None:
         serve(options.session, options.role, options.app, options.http)
     elif options.command == "test":
         app = workflows.choose(load(options.file, options.module, options.variable), options.workflow)
+        from . import lint
+
+        lint.warn(app.parent or app)
         _test(app, options.input, options.signal, options.crash, options.size, options.app, options.events)
     elif "REKINDLE_WORKER_FD" in os.environ:
         _worker(options.file, options.module, options.variable)

@@ -11,7 +11,8 @@ MANUAL = Path(__file__).parents[3] / "docs/reference/python-sdk.md"
 
 ALLOWED = {
     "syntax trees": "codecs/functions worker/released/hash_order worker/replay/checkpoints/loops "
-    "worker/replay/checkpoints/outlines",
+    "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
+    "lint/patterns lint/sources lint/statements",
     "frames": "app serving/roles workflows worker/diagnostics/debugger worker/diagnostics/watchdog worker/replay/places "
     "worker/replay/primitives worker/transport/introspection",
     "ctypes": "codecs/sets worker/transport/mappings",

@@ -22,7 +22,7 @@ LAYERS = {
     "diagnostics": "worker.diagnostics",
     "api": "",
     "instance": "worker",
-    "entry points": "__init__ __main__ ai langgraph mcp openai_agents pydantic_ai serving sql steps testing",
+    "entry points": "__init__ __main__ ai langgraph lint mcp openai_agents pydantic_ai serving sql steps testing",
 }
 
 

@@ -8,6 +8,7 @@ pub mod app_file;
 pub mod bundle;
 pub mod describe;
 mod ignore;
+pub mod lint;
 pub mod payload;
 pub mod python;
 pub mod recovery_table;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use rekindle_console::apps::app_file::{self, AppFile};
+use rekindle_console::apps::lint::Lint;
 use rekindle_console::apps::target::Target;
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
@@ -15,7 +16,7 @@ use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::apps::limits::{BLOB_BYTES, BUNDLE_BYTES};
 use serde_json::json;
 
-use super::text;
+use super::{lint, text};
 use crate::args::Global;
 use crate::args::apps::Deploy;
 use crate::commands::{block_on, client};
@@ -26,7 +27,9 @@ const STORE_HINT: &str = "hint: if every agent has the same `--blobs URL`, the l
 pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async {
         note_env_files(&Target::resolve(&args.app.file)?);
-        let (app, client) = (AppFile::read_with(&args.app.file, &args.app.env).await?, client(global)?);
+        let app = AppFile::read_with(&args.app.file, &args.app.env, Lint::Brief).await?;
+        lint::warn(&app, output);
+        let client = client(global)?;
         if args.check {
             let checked = with_bundle(&app, async |request| check(&client, request).await).await?;
             return report_check(&checked, output);

@@ -11,6 +11,7 @@ use rekindle_agent::DEV_ROOT_VARIABLE;
 use rekindle_agent::python::INSTALL_VARIABLE;
 use rekindle_console::apps::app_file::AppFile;
 use rekindle_console::apps::bundle::{self, NotPortable};
+use rekindle_console::apps::lint::Lint;
 use rekindle_console::exit;
 use rekindle_console::terminal::output::{Output, Tone, shown};
 use rekindle_console::terminal::stderr_log::say;
@@ -23,7 +24,7 @@ use rekindle_statemachine::printable;
 use rekindle_web::{Access, Site};
 use serde_json::json;
 
-use super::{embedded, text};
+use super::{embedded, lint, text};
 use crate::args::Global;
 use crate::args::apps::Dev;
 use crate::commands::data_dir::DataFolder;
@@ -45,7 +46,7 @@ pub(crate) fn run(args: &Dev, global: &Global, output: &Output) -> Result<ExitCo
     global.secret_file.as_deref().map(ClusterSecret::read).transpose()?;
     block_on_agent(async {
         let loaded = SystemTime::now();
-        let app = AppFile::read_local(&args.app.file, &args.app.env).await?;
+        let app = AppFile::read_local(&args.app.file, &args.app.env, Lint::Brief).await?;
         let mut interrupts = Interrupts::new()?;
         let web = rekindle_web::listen(args.web)?;
         let data = DataFolder::new(args.data_dir.clone())?;
@@ -104,7 +105,7 @@ impl Server<'_> {
         loop {
             seen = sources.changed(&seen).await;
             let redeployed = async {
-                let app = AppFile::read_local(&self.args.app.file, &self.args.app.env).await?;
+                let app = AppFile::read_local(&self.args.app.file, &self.args.app.env, Lint::Brief).await?;
                 sources.others = app.other_files();
                 self.deploy(app).await
             };
@@ -114,6 +115,7 @@ impl Server<'_> {
 
     /// Workers run a copy of the code, so that a broken save reaches neither running sessions nor new ones.
     async fn deploy(&self, mut app: AppFile) -> Result<v1::DeployReply> {
+        lint::warn(&app, self.output);
         // The interpreter that has just imported the app is on this host.
         app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
         let root = app.project.root.to_string_lossy().into_owned();

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_console::apps::app_file::AppFile;
+use rekindle_console::apps::lint::Lint;
 use rekindle_console::exit;
 use rekindle_console::runtime::signalled;
 use rekindle_console::terminal::output::{Output, shell_word, shown};
@@ -34,7 +35,7 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
     let launch = Launch::read(args.session.as_deref(), args.input.as_deref(), &args.sizes, args.from.as_deref())?;
     let (id, answers) = (launch.request.id.clone(), Answers::new(&args.signal, args.web.is_some())?);
     block_on_agent(async {
-        let mut app = AppFile::read_local(&args.file, &args.env).await?;
+        let mut app = AppFile::read_local(&args.file, &args.env, Lint::Off).await?;
         let mut interrupts = Interrupts::new()?;
         let web = args.web.map(rekindle_web::listen).transpose()?;
         let data = DataFolder::new(args.data_dir.clone())?;

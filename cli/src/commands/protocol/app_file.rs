@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
 use rekindle_console::apps::app_file::AppFile;
+use rekindle_console::apps::lint::Lint;
 use rekindle_console::{exit, protocols};
 use rekindle_node::apps::local_revision;
 use rekindle_protocol::network::Network;
@@ -27,7 +28,7 @@ pub(super) fn read(file: &Path, options: &RecoveryOptions) -> Result<Vec<Workflo
     if !options.include.is_empty() {
         return Err(exit::usage("--include applies only to a Scribble module"));
     }
-    let app = block_on(AppFile::read_local(file, &[]))?;
+    let app = block_on(AppFile::read_local(file, &[], Lint::Off))?;
     let request = app.in_place()?;
     let revision =
         local_revision(&request.manifest, |path| request.sources.get(path).cloned()).map_err(|error| anyhow!(error))?;

@@ -1,5 +1,7 @@
 //! `rekindle protocol check`, and `explain` for its codes.
 
+mod runtime;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,6 +21,7 @@ use rekindle_protocol::program::{Dialect, Program};
 use rekindle_statemachine::printable;
 use serde::Serialize;
 
+use self::runtime::RunsAsApp;
 use crate::args::{Deny, ProtocolCheck};
 
 /// Maximum size of a manifest or a baseline.
@@ -47,6 +50,9 @@ struct FileVerdict {
     accepted: Vec<Accepted>,
     /// The valid protocols that exceed a cluster's limits, with the reason.
     not_run: Vec<NotRun>,
+    /// The invalid protocols that an app can run nevertheless.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    runs_as_app: Vec<RunsAsApp>,
     /// The number of errors beyond those listed.
     more_errors: usize,
     /// The number of warnings and notes beyond those listed.
@@ -73,11 +79,15 @@ fn not_run(program: &Program, accepted: &[Accepted]) -> Vec<NotRun> {
 fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
     let options = CheckOptions { fair: args.fair, complete: args.complete };
     let dialect = if args.strict { Dialect::Strict } else { Dialect::Lenient };
+    let mut runs_as_app = Vec::new();
     let (Verdict { mut report, accepted }, not_run) = match protocols::read_as(dialect, file, &args.include) {
         Ok(Ok(program)) => {
             let program = program.with_sizes(args.sizes.by_family());
             let verdict = program.verdict(options);
             let not_run = not_run(&program, &verdict.accepted);
+            if verdict.report.has_errors() {
+                runs_as_app = runtime::runs_as_app(program, &verdict.accepted);
+            }
             (verdict, not_run)
         }
         Ok(Err(report)) => (Verdict { report, accepted: Vec::new() }, Vec::new()),
@@ -100,6 +110,7 @@ fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
         warnings,
         accepted,
         not_run,
+        runs_as_app,
     };
     output.value(&verdict, |verdict| text(verdict, &report, output))?;
     Ok(valid)
@@ -156,6 +167,7 @@ fn text(verdict: &FileVerdict, report: &Report, output: &Output) -> String {
         text.push_str(&format!("{warning} protocol `{protocol}` cannot be run: {why}\n"));
     }
     if verdict.verdict == "invalid" {
+        text.extend(verdict.runs_as_app.iter().map(RunsAsApp::note));
         text.push_str(&format!("{file}: {}", output.paint(Tone::Bad, "invalid")));
         return text;
     }

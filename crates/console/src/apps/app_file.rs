@@ -9,6 +9,7 @@ use rekindle_files::format_size;
 use rekindle_launch::python::{Dependencies, Project, Variables};
 use rekindle_launch::{WORKING_DIRECTORY_FILE, dotenv};
 use rekindle_proto::v1;
+use rekindle_protocol::network::Network;
 use rekindle_protocol::program::{Program, load};
 use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
@@ -16,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::bundle::{self, Entry};
 use super::describe::{Description, Language, Manifest, describe};
+use super::lint::{Lint, Report};
 use super::target::Target;
 use crate::deployment::as_app;
 use crate::protocols;
@@ -35,6 +37,8 @@ pub struct AppFile {
     pub directory: PathBuf,
     working_directory: PathBuf,
     pub project: Project,
+    /// Empty if it was read with [`Lint::Off`].
+    pub lint: Report,
     /// The `.env` files that were loaded.
     env_files: Vec<PathBuf>,
     manifest: Manifest,
@@ -50,18 +54,18 @@ pub struct AppFile {
 impl AppFile {
     /// Loads the file in a process of its language, and compiles its protocol.
     pub async fn read(file: &Path) -> Result<Self> {
-        AppFile::read_with(file, &[]).await
+        AppFile::read_with(file, &[], Lint::Off).await
     }
 
     /// Like [`AppFile::read_with`], for workers on this host. The project's `.env` supplies variables that nothing else sets.
-    pub async fn read_local(file: &Path, variables: &[(String, String)]) -> Result<Self> {
+    pub async fn read_local(file: &Path, variables: &[(String, String)], lint: Lint) -> Result<Self> {
         let env_files = Target::resolve(file)?.env_files();
         let mut defaults = unset(dotenv::load(&env_files, |file, line| {
             // The line may hold a secret, so it is not quoted.
             let file = shown(&file.to_string_lossy());
             say(&format!("warning: {file}, line {line} is skipped: it is not NAME=VALUE, or a quote is not closed"));
         })?);
-        let mut app = AppFile::load(file, &unset(defaults.clone().into_iter().chain(variables.to_vec()))).await?;
+        let mut app = AppFile::load(file, unset(defaults.clone().into_iter().chain(variables.to_vec())), lint).await?;
         // The agent reads secrets from the files itself, so that the revision does not hold their values.
         let secrets = app.manifest.secrets();
         if !secrets.is_empty() {
@@ -78,20 +82,31 @@ impl AppFile {
 
     /// Like [`AppFile::read`], with variables for the workers. They are also set while the app is loaded, unless this process's environment
     /// already defines them.
-    pub async fn read_with(file: &Path, variables: &[(String, String)]) -> Result<Self> {
-        let mut app = AppFile::load(file, &unset(variables.to_vec())).await?;
+    pub async fn read_with(file: &Path, variables: &[(String, String)], lint: Lint) -> Result<Self> {
+        let mut app = AppFile::load(file, unset(variables.to_vec()), lint).await?;
         app.add_environment(variables)?;
         Ok(app)
     }
 
-    async fn load(file: &Path, variables: &Variables) -> Result<Self> {
-        let Description { directory, working_directory, project, manifest, entries, files, executables, has_sources } =
-            describe(file, variables).await?;
+    async fn load(file: &Path, mut variables: Variables, lint: Lint) -> Result<Self> {
+        variables.extend(lint.request());
+        let Description {
+            directory,
+            working_directory,
+            project,
+            manifest,
+            entries,
+            files,
+            executables,
+            has_sources,
+            lint,
+        } = describe(file, &variables).await?;
         let (env_files, sources) = Default::default();
         let mut app = AppFile {
             directory,
             working_directory,
             project,
+            lint,
             env_files,
             manifest,
             entries,
@@ -261,12 +276,30 @@ fn load_protocol(directory: &Path, manifest: &Manifest) -> Result<Option<Program
 fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<String, String>> {
     let Some(program) = load_protocol(directory, manifest)? else { return Ok(BTreeMap::new()) };
     let inline = manifest.get::<String>("protocol_text").and(manifest.get::<String>("protocol"));
+    compile(&program, manifest)?;
+    let files = program.sources().iter().filter(|source| inline.as_ref() != Some(&source.path));
+    Ok(files.map(|source| (source.path.clone(), source.text.clone())).collect())
+}
+
+fn compile(program: &Program, manifest: &Manifest) -> Result<Network> {
     let name = manifest.get::<String>("global_protocol");
     // A family without a `count` gets its size when a session starts, so compile with a typical size.
     let sizes = program.typical_sizes(name.as_deref()).unwrap_or_else(|| program.sizes().clone());
-    program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
-    let files = program.sources().iter().filter(|source| inline.as_ref() != Some(&source.path));
-    Ok(files.map(|source| (source.path.clone(), source.text.clone())).collect())
+    program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)
+}
+
+/// The compiled protocols of a manifest, by workflow. The empty name stands for the app's own protocol.
+pub fn networks(directory: &Path, manifest: &str) -> Result<BTreeMap<String, Network>> {
+    let own: Manifest = serde_json::from_str(manifest).context("the manifest is not a JSON object")?;
+    let mut manifests: BTreeMap<String, Manifest> = own.get("workflows").unwrap_or_default();
+    manifests.insert(String::new(), own);
+    let mut networks = BTreeMap::new();
+    for (name, manifest) in manifests {
+        if let Some(program) = load_protocol(directory, &manifest)? {
+            networks.insert(name, compile(&program, &manifest)?);
+        }
+    }
+    Ok(networks)
 }
 
 /// Keeps only the variables that are not set in this process's environment.

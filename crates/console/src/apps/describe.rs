@@ -17,6 +17,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use tokio::process::Command;
 
+use super::lint::Report;
 use super::python::Python;
 use super::target::{NODE_EXTENSIONS, Target, split_variable};
 use crate::deployment::as_app;
@@ -108,13 +109,24 @@ pub(super) struct Description {
     pub(super) executables: Vec<PathBuf>,
     /// Whether the files in `directory` are bundled with the app.
     pub(super) has_sources: bool,
+    pub(super) lint: Report,
 }
 
 impl Description {
     fn new(directory: PathBuf, manifest: Manifest) -> Self {
         let (working_directory, project) = (directory.clone(), Project::at(&directory));
-        let (entries, files, executables) = Default::default();
-        Description { directory, working_directory, project, manifest, entries, files, executables, has_sources: true }
+        let (entries, files, executables, lint) = Default::default();
+        Description {
+            directory,
+            working_directory,
+            project,
+            manifest,
+            entries,
+            files,
+            executables,
+            has_sources: true,
+            lint,
+        }
     }
 }
 
@@ -167,6 +179,7 @@ async fn describe_alone(file: &Path, variables: &Variables) -> Result<Descriptio
     let manifest = manifest.ok().with_context(|| format!("{name} exited while it was imported\nhint: {hint}"))?;
     let mut app = Description::new(target.directory().to_owned(), Manifest(manifest));
     app.files = app.manifest.take("files")?;
+    app.lint = app.manifest.take("lint").unwrap_or_default();
     if language == Language::Executable {
         executable::locate(&mut app)?;
         (app.working_directory, app.project) = (app.directory.clone(), Project::at(&app.directory));

@@ -56,6 +56,7 @@ fn merge(app: &mut Description, mut other: Description, wanted: Option<Vec<Strin
     if let (None, Some(name)) = (app.manifest.get::<String>("result_role"), result_role) {
         app.manifest.set("result_role", &name)?;
     }
+    app.lint.include(other.lint, &wanted);
     for name in wanted {
         ensure!(!roles.contains_key(&name), "the role `{name}` is declared twice");
         let mut settings = offered.remove(&name).with_context(|| format!("it has no role `{name}`"))?;

@@ -1,0 +1,55 @@
+"""`rekindle check`: walks the code of each role through its state machine. Only the command line imports this.
+
+`docs/internals/lint.md` explains the method.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import sys
+import time
+from typing import Any
+
+from ..app import App
+from ..errors import summary
+from .findings import Finding
+from .machine import compile_networks
+from .roles import check, own_roles
+
+_BRIEF_S = 3.0
+
+
+def report(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
+    """Returns the findings as JSON. A failure of the lint is a part of the report.
+
+    Args:
+        app: The imported app.
+        directory: Texts name files relative to it.
+        is_brief: Limits the time, for commands that have another purpose.
+    """
+    deadline = time.monotonic() + _BRIEF_S if is_brief else math.inf
+    try:
+        networks = compile_networks(app, _BRIEF_S if is_brief else None) if own_roles(app) else {}
+        verdicts = check(app, networks, deadline)
+    except Exception as error:
+        return {"warnings": [], "failure": summary(error)}
+
+    def entry(role: str, finding: Finding, lead: str = "") -> dict[str, Any]:
+        text = finding._replace(message=lead + finding.message).render(directory)
+        file, line, _ = finding.place
+        return {"role": role, "file": file, "line": line, "message": finding.message, "text": text}
+
+    return {
+        "warnings": [entry(it.role, warning) for it in verdicts for warning in it.warnings],
+        "followed": [it.role for it in verdicts if not it.obstacle],
+        "not_followed": [
+            entry(it.role, it.obstacle, f"role `{it.role}` is not followed: ") for it in verdicts if it.obstacle
+        ],
+    }
+
+
+def warn(app: App) -> None:
+    """Prints the warnings to standard error."""
+    for warning in report(app, os.getcwd(), is_brief=True)["warnings"]:
+        print(f"warning: {warning['text']}", file=sys.stderr)
