@@ -110,17 +110,18 @@ impl Change {
         })
     }
 
-    /// After an edit it always stops, because a renamed step would repeat the effect under another key.
+    /// After an edit an omitted effect always stops, because a renamed step would repeat it under another key.
     pub(super) fn omission(record: &Record, build: Option<u64>) -> Self {
         let shown = &record.call.shown;
-        let text =
-            format!("it does not return to {}, which had begun and may have had its effect", record.describe(shown));
+        let is_effect = record.call.is_effect();
+        let state = if is_effect { "had begun and may have had its effect" } else { "is still open" };
+        let text = format!("it does not return to {}, which {state}", record.describe(shown));
         let texts = (text, format!("{shown}, which had begun and was not requested again in its place"));
         Change::new(
             record,
             vec![Deviation::Omission],
             texts,
-            record.signature().is_some_and(|it| it.pauses || it.build != build),
+            record.signature().is_some_and(|it| it.pauses || (is_effect && it.build != build)),
         )
     }
 

@@ -228,3 +228,16 @@ def test_a_deleted_call_is_named(shop):
     shop.start(lambda ctx: bill(["fee", "goods"]))
     with shop.release(lambda ctx: bill(["goods"])), pytest.raises(rekindle.SessionPaused, match=r"skips .*charge\(.fee"):
         shop.finish()
+
+
+@pytest.mark.parametrize("on_change", ["report", "pause"])
+def test_a_deleted_open_question_is_named_before_the_next_effect(shop, on_change):
+    shop.start(lambda ctx: ctx.signal("approve", about="goods"), on_change=on_change)
+    shop.session.send("approve", True, question=1)
+    with shop.release(lambda ctx: shop.charge("goods"), on_change=on_change):
+        if on_change == "pause":
+            with pytest.raises(rekindle.SessionPaused, match="does not return to question `approve"):
+                shop.finish()
+            assert shop.charges() == []
+        assert (shop.accept() if on_change == "pause" else shop.finish()) == "goods"
+    assert shop.listed() == [("approve", "changed")]
