@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import os
 import sys
@@ -19,6 +20,7 @@ from .messages import Exchange
 from .paths import Path
 from .values import (
     CONTEXT,
+    ENDLESS,
     MESSAGE_CALLS,
     NONE,
     SUPPRESSOR,
@@ -80,6 +82,8 @@ def model(frame: Frame, place: Place, path: Path, call: Call) -> Outcomes | None
         return []
     if is_one_of(callee, contextlib.suppress):
         return [(path, SUPPRESSOR)]
+    if is_one_of(callee, itertools.count):
+        return [(path, ENDLESS)]
     if is_logging(callee):
         return [(path, NONE)]
     values = _method(frame, place, call, callee) if isinstance(callee, Method) else _tasks(call)

@@ -11,7 +11,7 @@ from .merging import merge, repeat
 from .messages import Exchange
 from .paths import Path
 from .sources import Comprehension, bound_names
-from .values import UNKNOWN, Items, Many, Method, Stream, Table, Value, members, sequence, shared
+from .values import ENDLESS, UNKNOWN, Items, Many, Method, Stream, Table, Value, members, sequence, shared
 
 _MAX_UNROLLED = 8
 
@@ -53,7 +53,7 @@ def _over(frame: Frame, node: ast.expr, iterable: Value, paths: list[Path], body
         return body([(head, option) for head in heads for option in options])
 
     repeat(frame.walk, paths, iteration)
-    return finished
+    return [] if iterable is ENDLESS else finished
 
 
 def comprehend(frame: Frame, node: Comprehension, path: Path) -> Outcomes:

@@ -11,7 +11,7 @@ from .frames import Body, Frame, Outcomes
 from .machine import CRASH, Cursor, Move, family_of, listed
 from .merging import repeat
 from .paths import Branch, Path
-from .values import NONE, UNKNOWN, Call, Choices, Known, Many, Prefixed, Received, Table, Value, text_of
+from .values import ENDLESS, NONE, UNKNOWN, Call, Choices, Known, Many, Prefixed, Received, Table, Value, text_of
 
 _MAX_INTERLEAVED_MEMBERS = 4
 """The members of a larger family are tried in one order only."""
@@ -96,11 +96,15 @@ class Exchange:
             return [(path, UNKNOWN)]
         if any(argument.can_talk() for argument in list(self._call.parts())[1:]):
             path = self._walk.doubt(path, self._place, "the items of `ctx.dispatch` may send or receive")
-        self._walk.sent.update(it.label for it in self._machine.all_moves if it.sends and family_of(it.peer) == family)
         ends = self._after_pool(path.cursor, family)
         if not ends:
             self._violate(path, f"dispatches to `{family}`")
         outcomes: Outcomes = [(self._walk.graph.advance(path, self._place, end), UNKNOWN) for end in ends]
+        if self._call.argument(1, "items") is ENDLESS:
+            for after, _ in outcomes:
+                self._walk.graph.end(after)
+            return []
+        self._walk.sent.update(it.label for it in self._machine.all_moves if it.sends and family_of(it.peer) == family)
         for after, _ in outcomes:
             self._frame.may_raise(after)
         return outcomes

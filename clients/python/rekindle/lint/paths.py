@@ -52,6 +52,7 @@ class Graph:
         self._ends: set[int] = set()
         self._violations: dict[int, Finding] = {}
         self._passed: set[Place] = set()
+        self._unwritten: set[Place] = set()
         self._doubt: Finding | None = None
 
     def add(self, before: Iterable[int], mark: Hashable = None) -> int:
@@ -87,7 +88,7 @@ class Graph:
         Written code is taken to be reachable. The end of a function is not, because its branches may cover all cases.
         """
         if not is_written:
-            self._passed.add(finding.place)
+            self._unwritten.add(finding.place)
         self._violations[self.add([path.point])] = finding
         self._doubt = self._doubt or path.doubt
 
@@ -97,7 +98,8 @@ class Graph:
         Raises:
             CannotFollow: There seems to be one, but the role's position was in doubt.
         """
-        found = next((it for it in self._violations.values() if it.place not in self._passed), None)
+        excused = self._passed | self._unwritten
+        found = next((it for it in self._violations.values() if it.place not in excused), None)
         if found is None and self._violations:
             found = self._unavoidable(may_arrive)
         if found and self._doubt:
@@ -112,7 +114,8 @@ class Graph:
             if isinstance(mark, Branch) and not may_arrive(mark.move):
                 continue
             reached = (self._violations.get(point) for point in _reach(points, self._after))
-            if (found := next(filter(None, reached), None)) is None:
+            found = min(filter(None, reached), key=lambda it: it.place in self._passed, default=None)
+            if found is None:
                 continue
             if isinstance(mark, Branch):
                 return found._replace(message=f"after `{mark.move.label}` from `{mark.move.peer}`, {found.message}")

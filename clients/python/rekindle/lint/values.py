@@ -33,6 +33,8 @@ UNKNOWN = Value()
 CONTEXT = Value()
 TASK_GROUP = Value()
 SUPPRESSOR = Value()
+ENDLESS = Value()
+"""An iterator that never runs out."""
 
 
 class Choices(NamedTuple):
