@@ -156,8 +156,9 @@ def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: 
     logging.getLogger("rekindle").setLevel(logging.ERROR)
     sdk, lease = options.python_sdk.absolute(), options.lease if options.attached else None
     with interpreters.serve_killable(binary, app, directory, sdk, options.nodes, lease) as (cluster, deploy):
-        killer = Killer(directory, max_wait=20, faults=options.faults if options.attached else [])
-        outages, coverage = Outages(cluster, deploy, killer), Coverage(directory / "pairs.txt")
+        # A slow machine, which needs a longer timeout, would otherwise spend its time on restarts.
+        killer = Killer(directory, max_wait=options.timeout / 15, faults=options.faults if options.attached else [])
+        outages, coverage = Outages(cluster, deploy, killer, max(120, options.timeout / 4)), Coverage(directory / "pairs.txt")
         blackouts = Blackouts(cluster, killer) if options.every_point else None
 
         def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Trial | Sweep:

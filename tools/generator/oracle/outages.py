@@ -13,18 +13,18 @@ from tools.cluster import Cluster
 from ..kills import Killer
 
 _POLL_INTERVAL = 0.2
-_MAX_WAIT = 120
 _WAITING_SHARE = 1 / 3
 
 
 class Outages:
-    """Serves the requests once a share of the running programs waits.
+    """Serves the requests once a share of the running programs waits, or after `max_wait` seconds.
 
     Attributes:
         struck: The sessions that were on the agent during an outage, by its kind.
     """
 
-    def __init__(self, cluster: Cluster, deploy: Callable[[int], object], killer: Killer) -> None:
+    def __init__(self, cluster: Cluster, deploy: Callable[[int], object], killer: Killer, max_wait: float) -> None:
+        self._max_wait = max_wait
         self._cluster, self._deploy, self.killer = cluster, deploy, killer
         self._batch: asyncio.Task[None] | None = None
         self._requests: list[str] = []
@@ -39,7 +39,7 @@ class Outages:
         await asyncio.shield(self._batch)
 
     async def _serve(self) -> None:
-        deadline = time.monotonic() + _MAX_WAIT
+        deadline = time.monotonic() + self._max_wait
         async with self._turn:
             while len(self._requests) < self.killer.running * _WAITING_SHARE and time.monotonic() < deadline:
                 await asyncio.sleep(_POLL_INTERVAL)
@@ -65,5 +65,5 @@ class Outages:
             cluster.restart_node(name)
 
     def _note_sessions(self, kind: str) -> None:
-        with rekindle.Client(self._cluster.endpoints, timeout=_MAX_WAIT) as client:
+        with rekindle.Client(self._cluster.endpoints, timeout=self._max_wait) as client:
             self.struck[kind].update(info.id for info in client.list(status="running") if info.agent)
