@@ -80,7 +80,7 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
         }
         // The recorded outcome of a lost round is this same effect. Any other run has its own, with its own compensation.
         let execution = if late.abandoned { late.execution.clone() } else { format!("{}+{order}", late.execution) };
-        let Call { shown, arguments, signature, .. } = known.map(|(_, call)| call.clone()).unwrap_or_default();
+        let Call { shown, arguments, request, signature, .. } = known.map(|(_, call)| call.clone()).unwrap_or_default();
         let kind = Some(Kind::Step);
         (
             key.clone(),
@@ -88,6 +88,7 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
                 name,
                 shown,
                 arguments,
+                request,
                 signature,
                 execution,
                 kind,

@@ -148,7 +148,7 @@ fn roll_back(
     if env.has_ledger && origin == Origin::Failure {
         rollback.failed = bounds.iter().map(|bound| bound.role).collect();
     }
-    let links = trace.links(&rollback.cuts);
+    let links = trace.links(&rollback.cuts, env.has_matching);
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
     let ended = losses::ended_roles(slots, &rollback.cuts, &stores.calls);
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());

@@ -86,9 +86,9 @@ impl Saved {
             let journal = journals[cut.role.index()];
             (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.iter().cloned().collect())
         };
-        let links = trace.links(&rollback.cuts);
+        let links = trace.links(&rollback.cuts, true);
         let withdrawn = rollbacks.displace(&mut rollback, "", (journals.len(), &links), cut_journal);
-        rollback.name_withdrawn(&withdrawn, &signals);
+        rollbacks.complete_plan(&mut rollback, &withdrawn, &signals);
         Ok(rollback)
     }
 

@@ -161,3 +161,13 @@ def test_another_member_of_a_pool_claims_a_child(start, client, tmp_path, has_fi
         child.send("go")
     assert handle.result(TIMEOUT, or_paused=True) == child.id
     assert (listed(handle), effects(tmp_path)) == ([], {"errand": 1})
+
+
+def test_a_kept_effect_keeps_its_foundation_in_a_sender_that_rolls_back_later(start, tmp_path):
+    handle = start("staggering")
+    until(lambda: handle.status().rollbacks)
+    handle.send("go", role="source")
+    until(lambda: len(handle.status().rollbacks) > 1)
+    handle.send("claim", role="sink")
+    handle.result(TIMEOUT, or_paused=True)
+    assert list(effects(tmp_path).values()) == [1, 1]

@@ -266,6 +266,7 @@ impl Call {
             || self.hidden.is_some()
             || self.doubt.is_some()
             || self.is_unkeyed
+            || self.after.as_ref().is_some_and(|after| !after.uncut.is_empty())
     }
 
     pub(crate) fn signature_bytes(&self) -> usize {

@@ -58,7 +58,8 @@ fn cut(
     let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
     if session.placement.level.has(Feature::Ledger) {
         let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
-        let links = Trace::of(spec, session.network(spec), &journals).links(&rollback.cuts);
+        let links = Trace::of(spec, session.network(spec), &journals)
+            .links(&rollback.cuts, session.placement.level.has(Feature::Matching));
         let timers = withdrawals::recorded_timers(&rollbacks);
         let withdrawn = rollbacks.displace(&mut rollback, execution, (session.roles.len(), &links), |cut| {
             withdraw_answers(&mut session.signals.buffered, cut);
@@ -67,7 +68,7 @@ fn cut(
             (removed, open)
         });
         if session.placement.level.has(Feature::Matching) {
-            rollback.name_withdrawn(&withdrawn, &session.signals.buffered);
+            rollbacks.complete_plan(&mut rollback, &withdrawn, &session.signals.buffered);
         }
         withdrawals::withdraw(session, withdrawn);
     } else {

@@ -92,14 +92,24 @@ impl Trace<'_> {
         }
     }
 
-    /// The received messages whose sends these cuts undo, in causal order.
-    pub fn links(&self, cuts: &[Cut]) -> Vec<Link> {
+    /// The received messages whose sends these cuts undo, in causal order. `foresees_cuts` adds all others in the journals, whose sends
+    /// a later cut may undo, if a clock has space for every role.
+    pub fn links(&self, cuts: &[Cut], foresees_cuts: bool) -> Vec<Link> {
+        if foresees_cuts && self.timelines.len() <= Link::MAX_ROLES {
+            let mut sends: Vec<u64> = self.timelines.iter().map(|it| it.base.sent.sum()).collect();
+            let link = |it: &Exchange<'_>| {
+                let (sent, number) = (it.sent?, sends.get_mut(it.from.index())?);
+                *number += 1;
+                Some(Link { from: it.from, sent, number: *number, to: it.to, received: it.received })
+            };
+            return self.exchanges.iter().filter_map(link).collect();
+        }
         let mut line: BTreeMap<_, _> = cuts.iter().map(|cut| (cut.role, (cut.to, cut.sent.sum()))).collect();
         let undone = |it: &Exchange<'_>| {
             let (end, sends) = line.get_mut(&it.from)?;
             let sent = it.sent.filter(|sent| *sent >= *end)?;
             *sends += 1;
-            Some(Link { from: it.from, sent, number: *sends, to: it.to, received: it.received? })
+            Some(Link { from: it.from, sent, number: *sends, to: it.to, received: Some(it.received?) })
         };
         self.exchanges.iter().filter_map(undone).collect()
     }

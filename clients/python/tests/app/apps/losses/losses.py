@@ -118,7 +118,7 @@ async def insisting(ctx: rekindle.Context, directory: Path) -> None:
     await charge(directory, "end")
 
 
-@app.workflow(abort_timeout="10m")
+@app.workflow(deterministic=False, abort_timeout="10m")
 async def overrunning(ctx: rekindle.Context, directory: Path) -> None:
     timeout = await ctx.step("timeout", (directory / "hurry").exists, idempotent=True)
     with contextlib.suppress(rekindle.StepTimeout):
@@ -186,3 +186,23 @@ async def drawing_source(ctx: rekindle.Context, directory: Path) -> None:
 @drawing.role("sink")
 async def charging_sink(ctx: rekindle.Context, directory: Path) -> None:
     await charge(directory, (await ctx.receive("source")).payload)
+
+
+staggering = app.add_protocol("staggering", PAIR)
+
+
+@staggering.role("source", deterministic=False)
+async def booking_source(ctx: rekindle.Context, directory: Path) -> None:
+    await book(directory, "seat")
+    await ctx.send("sink", "word", str(ctx.uuid()))
+    await ctx.signal("go")
+    crash_once(directory)
+
+
+@staggering.role("sink", deterministic=False)
+async def hesitating_sink(ctx: rekindle.Context, directory: Path) -> None:
+    if not is_first(directory, "started"):
+        await ctx.signal("claim")
+    await charge(directory, (await ctx.receive("source")).payload)
+    if is_first(directory, "sunk"):
+        raise ConnectionError("crash")

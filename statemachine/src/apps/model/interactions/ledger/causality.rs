@@ -1,17 +1,19 @@
 //! Orders leftovers: one precedes another if its outcome had reached the other's role, directly or through messages, before the request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::Rollbacks;
+use super::LeftoverId;
+use crate::apps::model::{Cut, Rollbacks};
+use crate::encoding::is_default;
 
 /// A clock with more roles than this is reduced to its greatest rank, which orders more leftovers than necessary. It keeps the sends
 /// of the first roles only.
 const MAX_ROLES: usize = 16;
 
-/// A received message, with the positions of its send and its receive.
+/// A message, with the positions of its send and its receive.
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
     pub from: RoleId,
@@ -19,7 +21,11 @@ pub struct Link {
     /// Counts all of the sender's messages, from 1.
     pub number: u64,
     pub to: RoleId,
-    pub received: u64,
+    pub received: Option<u64>,
+}
+
+impl Link {
+    pub(crate) const MAX_ROLES: usize = MAX_ROLES;
 }
 
 /// A vector clock over the ranks of outcomes.
@@ -31,8 +37,11 @@ pub struct Predecessors {
     ranks: BTreeMap<RoleId, u64>,
     /// Applies to every role.
     floor: u64,
-    /// For each role, the [`Link::number`] of its last preceding message that is rolled back.
+    /// For each role, the [`Link::number`] of its last preceding message that is rolled back, or that a later cut may roll back.
     pub sends: BTreeMap<RoleId, u64>,
+    /// The senders that have not rolled back since. Their outcomes get their ranks only when they do. Empty below level 8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) uncut: BTreeSet<RoleId>,
 }
 
 impl Predecessors {
@@ -75,9 +84,13 @@ impl Rollbacks {
     /// Gives the new leftovers their ranks and predecessors. One that was claimed keeps them, because its effect has not moved.
     /// `links` are in causal order.
     pub(super) fn order(&mut self, mut points: Points, links: &[Link]) {
+        let mut followers = self.followers_of_uncut();
+        for link in links {
+            points.entry(link.from).or_default();
+        }
         for (at, link) in links.iter().enumerate() {
-            if let Some(own) = points.get_mut(&link.to) {
-                own.push((link.received, Point::Receive(at)));
+            if let Some((own, received)) = points.get_mut(&link.to).zip(link.received) {
+                own.push((received, Point::Receive(at)));
             }
         }
         for own in points.values_mut() {
@@ -92,9 +105,38 @@ impl Rollbacks {
             while let Some((_, point)) = own.pop_if(|(position, _)| *position < end) {
                 self.pass(role, &point, clock, &mut in_transit);
             }
+            for id in links.get(at).and_then(|link| followers.remove(&(role, link.number))).unwrap_or_default() {
+                if let Some(after) = self.leftover_mut(&id).and_then(|it| it.call.after.as_mut()) {
+                    after.merge(clock);
+                }
+            }
             let mut carried = clock.clone();
             carried.sends.extend(links.get(at).map(|link| (role, link.number)));
             in_transit.insert(at, carried);
+        }
+    }
+
+    /// The leftovers of earlier cuts, by the sender and the number of a preceding message that those cuts have left in place.
+    fn followers_of_uncut(&self) -> BTreeMap<(RoleId, u64), Vec<LeftoverId>> {
+        let mut followers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (role, id, leftover) in self.leftovers().filter(|(.., it)| it.cut < self.count) {
+            let Some(after) = &leftover.call.after else { continue };
+            for sender in &after.uncut {
+                followers.entry((*sender, after.last_send(*sender))).or_default().push((role, id.clone()));
+            }
+        }
+        followers
+    }
+
+    /// Updates [`Predecessors::uncut`] after the last cut.
+    pub(super) fn note_cut_senders(&mut self, cuts: &[Cut]) {
+        let cut_roles: BTreeSet<RoleId> = cuts.iter().map(|cut| cut.role).collect();
+        for leftover in self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut()) {
+            let Some(after) = &mut leftover.call.after else { continue };
+            if leftover.cut == self.count {
+                after.uncut = after.sends.keys().copied().collect();
+            }
+            after.uncut.retain(|sender| !cut_roles.contains(sender));
         }
     }
 
@@ -105,15 +147,15 @@ impl Rollbacks {
         clock: &mut Predecessors,
         in_transit: &mut BTreeMap<usize, Predecessors>,
     ) {
-        let leftovers = &mut self.effects.entry(role).or_default().displaced;
+        let leftovers = self.effects.get_mut(&role).map(|effects| &mut effects.displaced);
         match point {
             Point::Request(id) => {
-                if let Some(leftover) = leftovers.get_mut(id) {
+                if let Some(leftover) = leftovers.and_then(|it| it.get_mut(id)) {
                     leftover.call.after.get_or_insert_with(|| Box::new(clock.clone())).sends.clone_from(&clock.sends);
                 }
             }
             Point::Outcome(id) => {
-                if let Some(leftover) = leftovers.get_mut(id) {
+                if let Some(leftover) = leftovers.and_then(|it| it.get_mut(id)) {
                     self.ranks += 1;
                     clock.raise(role, *leftover.call.rank.get_or_insert(self.ranks));
                 }

@@ -1,6 +1,6 @@
 //! Turns the interactions past a recovery line into leftovers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 
@@ -93,6 +93,7 @@ impl Rollbacks {
         }
         self.order(points, links);
         self.trace_draws();
+        self.note_cut_senders(&rollback.cuts);
         rollback.steps = self.fates();
         if origin == Origin::Fork {
             self.note_forked_calls(&forked);
@@ -107,6 +108,29 @@ impl Rollbacks {
             (self.reports, self.discrepancies) = (Vec::new(), 0);
         }
         withdrawn
+    }
+
+    /// From feature level 8 on, a rewind also names the steps that it may yet compensate, and what it has withdrawn: the effects of earlier
+    /// rollbacks, which it may repeat, and the callbacks that one of these signals has delivered.
+    pub(crate) fn complete_plan(&self, rollback: &mut Rollback, withdrawn: &[Withdrawn], signals: &[Signal]) {
+        if rollback.origin != Origin::Rewind {
+            return;
+        }
+        let running = self.leftovers().filter(|(.., it)| it.cut == self.count && it.may_yet_succeed());
+        let running: BTreeSet<_> = running.map(|(role, _, it)| (role, it.key.clone())).collect();
+        for step in &mut rollback.steps {
+            if step.fate == Fate::Uncompensated && running.contains(&(step.role, step.key.clone())) {
+                step.fate = Fate::Unsettled;
+            }
+        }
+        for Withdrawn { role, leftover, .. } in withdrawn {
+            let step = leftover.call.as_uncompensated(*role, &leftover.key);
+            if leftover.call.is_delivered(signals) {
+                rollback.steps.push(AffectedStep { name: CALLBACK_LABEL.to_owned(), fate: Fate::Withdrawn, ..step });
+            } else if leftover.standing == Standing::Orphaned {
+                rollback.steps.push(step);
+            }
+        }
     }
 
     /// What the rules will do with the steps that the last cut has displaced, if the interrupted ones can be settled.
@@ -126,10 +150,6 @@ impl Rollbacks {
                 _ if it.call.is_child || it.is_kept_for_draws(&held) => Fate::Kept,
                 Class::Reversible if it.is_discarded || !it.precedes(role, &foundation) => Fate::Compensated,
                 _ if !it.is_discarded && it.call.arguments.is_some() && it.success().is_some() => Fate::Kept,
-                // Only the calls of level 8 have signatures.
-                Class::Irreversible if it.is_discarded && it.may_yet_succeed() && it.call.signature.is_some() => {
-                    Fate::Unsettled
-                }
                 Class::Irreversible if it.has_effect() => Fate::Uncompensated,
                 Class::Inert if it.is_in_doubt() && (!it.call.is_idempotent || it.call.has_compensation) => {
                     Fate::Uncompensated
@@ -252,24 +272,6 @@ impl Effects {
             if is_foreign && leftover.call.has_compensation {
                 (leftover.call.has_compensation, leftover.call.is_idempotent, leftover.is_discarded) =
                     (false, false, true);
-            }
-        }
-    }
-}
-
-impl Rollback {
-    /// Adds what a rewind has withdrawn: the effects of earlier rollbacks, which it may repeat, and the callbacks that one of these
-    /// signals has delivered.
-    pub(crate) fn name_withdrawn(&mut self, withdrawn: &[Withdrawn], signals: &[Signal]) {
-        if self.origin != Origin::Rewind {
-            return;
-        }
-        for Withdrawn { role, leftover, .. } in withdrawn {
-            let step = leftover.call.as_uncompensated(*role, &leftover.key);
-            if leftover.call.is_delivered(signals) {
-                self.steps.push(AffectedStep { name: CALLBACK_LABEL.to_owned(), fate: Fate::Withdrawn, ..step });
-            } else if leftover.standing == Standing::Orphaned {
-                self.steps.push(step);
             }
         }
     }

@@ -60,21 +60,23 @@ impl Rollbacks {
         *self.draws_mut(role) = Draws { renewals, batches, spent, is_forked: true, ..Draws::default() };
     }
 
-    /// Notes which of the displaced draws had reached each effect that the last cut has displaced.
+    /// Notes which of the displaced draws had reached each effect that the last cut has displaced, or that follows a message of its roles.
     pub(super) fn trace_draws(&mut self) {
         if !self.awaits_renewal() {
             return;
         }
-        for id in self.select(|_, it| it.cut == self.count && it.call.is_effect()) {
-            let Some(Displaced { call, .. }) = self.leftover(&id) else { continue };
+        for id in self.select(|_, it| it.call.is_effect()) {
+            let Some(Displaced { call, cut, .. }) = self.leftover(&id) else { continue };
+            let is_untraced =
+                |role| *cut == self.count || call.after.as_ref().is_some_and(|it| it.uncut.contains(&role));
             let last = |(role, draws): (RoleId, &Draws)| {
                 let sends = call.after.as_ref().map_or(0, |after| after.last_send(role));
                 let is_earlier = |it: &Batch| if role == id.0 { it.position <= call.position } else { it.sent < sends };
                 Some((role, draws.last_displaced(is_earlier)?))
             };
-            let holdings = self.all_draws().filter_map(last).collect();
+            let holdings: Holdings = self.all_draws().filter(|(role, _)| is_untraced(*role)).filter_map(last).collect();
             if let Some(leftover) = self.leftover_mut(&id) {
-                leftover.holdings = holdings;
+                leftover.holdings.extend(holdings);
             }
         }
     }

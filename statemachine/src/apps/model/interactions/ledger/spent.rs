@@ -40,7 +40,9 @@ impl SpentCall {
 /// Combines the digests of a call's values.
 fn digest(call: &Call) -> u64 {
     let signed = call.signature.iter().flat_map(|it| &it.arguments).map(|argument| argument.1);
-    signed.fold(call.arguments.unwrap_or(0), |digest, value| digest.rotate_left(7).wrapping_add(value))
+    signed
+        .chain(call.request)
+        .fold(call.arguments.unwrap_or(0), |digest, value| digest.rotate_left(7).wrapping_add(value))
 }
 
 impl Rollbacks {
