@@ -23,7 +23,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{NodeId, RequestId};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use self::entries::EntryEncoder;
@@ -88,8 +88,12 @@ impl Consensus {
 
     /// The members according to the local log; empty while there is no log.
     pub(crate) async fn members(&self) -> Result<BTreeMap<NodeId, String>, RequestError> {
-        let effective = self.raft.with_raft_state(|state| endpoints(state.membership_state.effective())).await;
-        effective.map_err(|_| stopping())
+        // `with_raft_state` would log an error whenever the caller has timed out.
+        let (reply, members) = oneshot::channel();
+        let request =
+            self.raft.external_request(|state| drop(reply.send(endpoints(state.membership_state.effective()))));
+        request.await.map_err(|_| stopping())?;
+        members.await.map_err(|_| stopping())
     }
 
     /// The endpoints of all members, learners included.
