@@ -22,6 +22,7 @@ from ..history import Event, Violation
 from . import judge
 from .coverage import Coverage
 from .evidence import Evidence, Receipt
+from .judge.waits import is_callback
 from .operators import Operator
 from .outages import Outages
 from .plans import Plan
@@ -165,8 +166,8 @@ class Trial:
         session.evidence.may_be_taken_over = bool(killer.faults) and any(map(killer.is_gone, processes))
         if info.status != "completed":
             await session.record_children()
-        if session.evidence.of("last error"):
-            await session.record_failures()
+        if session.evidence.of("last error") or any(map(is_callback, session.evidence.orphans)):
+            await session.record_log()
         if self._kinds & {"publish", "approval"}:
             session.evidence.published = await session.handle.query(self._plan.main, wait=0)
         if "output" in self._kinds:

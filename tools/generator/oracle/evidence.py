@@ -81,6 +81,7 @@ class Evidence:
         orphans: Its `orphaned_steps` in the end.
         rewound: The steps that a rewind has listed as not compensated, and the callbacks that it has withdrawn.
         failed: The attempts that its log names as failed, with their numbers.
+        has_warned_of_callback: Its log shows that the agent knew of a delivery when it withdrew the callback.
         of_children: Its children that have `orphaned_steps` of their own.
         rollbacks: The origin of each that its status shows.
         operations: Those that the cluster has accepted.
@@ -96,6 +97,7 @@ class Evidence:
     orphans: list[Report] = field(default_factory=list)
     rewound: list[Report] = field(default_factory=list)
     failed: list[tuple[Report, int]] = field(default_factory=list)
+    has_warned_of_callback: bool = False
     of_children: list[Report] = field(default_factory=list)
     rollbacks: list[str] = field(default_factory=list)
     pauses: list[str] = field(default_factory=list)

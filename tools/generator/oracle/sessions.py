@@ -107,9 +107,11 @@ class Session:
                 return
             await asyncio.sleep(_POLL_INTERVAL)
 
-    async def record_failures(self) -> None:
-        """Records the failed attempts that the session's log names."""
-        lines = ((line.role, _FAILED_ATTEMPT.match(line.text)) for line in await self.handle.logs())
+    async def record_log(self) -> None:
+        """Records the failed attempts and the lost callbacks that the session's log names."""
+        log = await self.handle.logs()
+        self.evidence.has_warned_of_callback = any("callback that had been delivered" in line.text for line in log)
+        lines = ((line.role, _FAILED_ATTEMPT.match(line.text)) for line in log)
         self.evidence.failed = [(Report(role, found[1]), int(found[2])) for role, found in lines if found]
 
     async def record_children(self) -> None:

@@ -15,6 +15,8 @@ def check_pauses(case: Case) -> None:
     if mode == "pause" and evidence.status == "completed" and not case.is_rewound and not evidence.pauses:
         for report in evidence.orphans:
             needs_no_pause = _may_be_in_doubt(case, report) or _may_be_taken_over(case, report)
+            # A delivery that crosses the withdrawal is listed, but the agent has already continued.
+            needs_no_pause |= is_callback(report) and not evidence.has_warned_of_callback
             case.require(needs_no_pause, "no pause", f"{report} is only reported")
 
 
