@@ -157,6 +157,10 @@ def test_a_trial_a_rename_and_a_shutdown(programs: Programs, servers: Cluster, c
     assert result(payment) == "hello 990"
 
 
+def test_a_step_that_blocks_the_only_thread_times_out(programs: Programs) -> None:
+    assert finish(programs.start('--input={"kind": "overdue"}', SERVED="outages"))[0] == "1\n"
+
+
 def test_an_axum_bank_serves_a_python_shop(programs: Programs, servers: Cluster, client: rekindle.Client) -> None:
     def get(path: str) -> bytes:
         with contextlib.suppress(OSError), contextlib.closing(http.client.HTTPConnection(address)) as connection:

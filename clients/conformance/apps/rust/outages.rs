@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rekindle_sdk::{App, Context, Error, Result, idempotency_key};
+use rekindle_sdk::{App, Context, Error, ErrorKind, Result, idempotency_key};
 use serde::{Deserialize, Serialize};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -84,6 +84,14 @@ async fn order(ctx: Context, order: Order) -> Result<usize> {
         "lookup" => charge().lookup(find),
         "reversible" => charge().lookup(find).compensate(refund),
         "idempotent" => charge().idempotent(),
+        "overdue" => {
+            let block = || async {
+                std::thread::sleep(2 * POLL_INTERVAL);
+                Ok(())
+            };
+            let outcome = ctx.step("block", block).readonly().timeout(POLL_INTERVAL).await;
+            return Ok(outcome.is_err_and(|error| error.kind() == ErrorKind::StepTimeout).into());
+        }
         _ => charge(),
     };
     Ok(step.await?.1.len())

@@ -9,7 +9,7 @@ use futures::channel::oneshot;
 use futures::future::Shared;
 use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
 use super::cancellation::{GivesUp, Threads};
@@ -266,12 +266,19 @@ impl Attempt {
         let returned = match self.plan.options.timeout {
             None => call.await,
             Some(limit) => {
-                // In a task of its own, a future that blocks does not hold up its timer.
-                let mut task = Owned(tokio::spawn(CURRENT.scope(Arc::clone(self), call)));
-                match timeout(limit, &mut task.0).await {
-                    Ok(returned) => returned.unwrap_or_else(|error| Err(error.into())),
-                    Err(_) if ignores_late_success => return Err(Miss::Timeout { may_retry: true }),
-                    Err(_) => Ok(self.overrun(task, limit).await?),
+                // A future that blocks the only free thread holds up its timer, so it also times itself.
+                let (report, is_in_time) = oneshot::channel();
+                let timed = async move {
+                    let began = Instant::now();
+                    let returned = call.await;
+                    let _ = report.send(began.elapsed() <= limit);
+                    returned
+                };
+                let mut task = Owned(tokio::spawn(CURRENT.scope(Arc::clone(self), timed)));
+                match timeout(limit, is_in_time).await {
+                    Ok(Ok(true) | Err(_)) => (&mut task.0).await.unwrap_or_else(|error| Err(error.into())),
+                    _ if ignores_late_success => return Err(Miss::Timeout { may_retry: true }),
+                    _ => Ok(self.overrun(task, limit).await?),
                 }
             }
         };
