@@ -65,7 +65,7 @@ impl Prologue {
     /// A place that got a new value, although it may be one from before the loop that the restored role has not passed.
     pub(super) fn take_doubt(&mut self) -> Option<String> {
         let unknown = std::mem::take(&mut self.unknown);
-        let is_ambiguous = self.landmarks.is_ambiguous && (self.has_times() || !self.is_empty());
+        let is_ambiguous = self.landmarks.is_ambiguous() && (self.has_times() || !self.is_empty());
         let has_value = |site: &String| self.sites.contains_key(site) || self.times.contains_key(site);
         unknown
             .into_iter()
@@ -75,7 +75,7 @@ impl Prologue {
 
     fn revisit(&mut self, kind: &'static str, location: &Location) -> String {
         let (site, is_new) = self.landmarks.identify(kind, location);
-        self.unknown.extend((is_new || self.landmarks.is_ambiguous).then(|| (kind, location.to_string())));
+        self.unknown.extend((is_new || self.landmarks.is_ambiguous()).then(|| (kind, location.to_string())));
         site
     }
 

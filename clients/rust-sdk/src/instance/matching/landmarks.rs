@@ -30,18 +30,21 @@ struct Landmark {
     offset: Option<i64>,
     /// The position is that in another build.
     is_stale: bool,
+    /// The change of the offset since that build, once a call has been matched with it.
+    #[serde(skip)]
+    shift: Option<i64>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Landmarks {
     /// In the order of their first use.
     known: Vec<Landmark>,
-    /// The line in which the role has read `restored`.
+    /// The line in which the role has read `restored`. That of a typed role is in the SDK, and does not move with the role.
     #[serde(skip)]
     pub(crate) anchor: Option<u32>,
-    /// A place has fitted several of another build equally well.
+    /// The indices of the places that were matched with a call although another one may be right.
     #[serde(skip)]
-    pub(crate) is_ambiguous: bool,
+    guesses: Vec<usize>,
 }
 
 impl Landmarks {
@@ -56,6 +59,13 @@ impl Landmarks {
         self.known.iter().filter(move |it| it.is_stale && it.kind == kind).map(|it| &it.id)
     }
 
+    /// Whether a guess may be wrong. It is right if all places in its column have moved by the same number of lines.
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        self.guesses.iter().map(|at| &self.known[*at]).any(|guess| {
+            self.known.iter().any(|it| it.kind == guess.kind && it.column == guess.column && it.shift != guess.shift)
+        })
+    }
+
     /// The id of a place, and whether it is new.
     pub(crate) fn identify(&mut self, kind: &str, location: &Location) -> (String, bool) {
         let (file, line, column) = (location.file(), location.line(), location.column());
@@ -64,11 +74,20 @@ impl Landmarks {
             return (same.id.clone(), false);
         }
         let offset = self.anchor.map(|anchor| i64::from(line) - i64::from(anchor));
-        let here =
-            |id| Landmark { id, kind: kind.to_owned(), file: file.to_owned(), line, column, offset, is_stale: false };
+        let here = |id| Landmark {
+            id,
+            kind: kind.to_owned(),
+            file: file.to_owned(),
+            line,
+            column,
+            offset,
+            is_stale: false,
+            shift: None,
+        };
         if let Some(at) = self.recognise(kind, column, offset) {
             let moved = &mut self.known[at];
-            *moved = here(moved.id.clone());
+            let shift = Some(offset.unwrap_or(0) - moved.offset.unwrap_or(0));
+            *moved = Landmark { shift, ..here(moved.id.clone()) };
             return (moved.id.clone(), false);
         }
         // The checkpoints of release 0.4 and earlier know a place only by its position.
@@ -93,7 +112,12 @@ impl Landmarks {
         let blocks = aligned.chunk_by(|(_, one), (_, next)| one.line.abs_diff(next.line) <= BLOCK_LINES);
         let heads: Vec<_> = blocks.map(|block| block[0]).collect();
         let exact = heads.iter().find(|(_, it)| it.offset == offset);
-        self.is_ambiguous |= exact.is_none() && heads.len() > 1;
+        if let (None, Some(&(first, _))) = (exact, heads.first()) {
+            // An earlier call may have moved to the very line of a later one, and taken its place.
+            let is_overtaken =
+                self.known[first..].iter().any(|it| it.shift.is_some() && it.kind == kind && it.column == column);
+            self.guesses.extend((heads.len() > 1 || is_overtaken).then_some(first));
+        }
         exact.or(heads.first()).map(|(at, _)| *at).or(same_offset)
     }
 }
@@ -127,6 +151,25 @@ mod tests {
         let two = draw(landmarks);
         assert_eq!([renamed, one, two], first);
         assert_eq!(landmarks.missing("draw").collect::<Vec<_>>(), [&guarded]);
-        assert!(!landmarks.is_ambiguous);
+        assert!(!landmarks.is_ambiguous());
+    }
+
+    #[test]
+    fn places_that_move_together_are_found_or_reported_but_never_swapped() {
+        let role = |landmarks: &mut Landmarks, added_lines: u32| {
+            landmarks.note_rebuild();
+            landmarks.anchor = Some(100 - added_lines);
+            let one = draw(landmarks);
+            // Three added lines give the first draw
+            // the offset of the second.
+            let two = draw(landmarks);
+            [one, two]
+        };
+        for added_lines in 0..6 {
+            let landmarks = &mut Landmarks::default();
+            let is_same = role(landmarks, 0) == role(landmarks, added_lines);
+            assert_eq!(landmarks.is_ambiguous(), added_lines == 3);
+            assert!(is_same || landmarks.is_ambiguous());
+        }
     }
 }
