@@ -43,6 +43,8 @@ const SWEEP_AFTER_LIFETIMES: u128 = 24;
 /// Minimum and maximum time for which a name is in use.
 const NAME_LIFETIME_RANGE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(8));
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The setup competes with starting workers, and may meet the first fault.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two operations of a client.
 const OPERATION_INTERVAL: Duration = Duration::from_millis(40);
 
@@ -68,7 +70,8 @@ pub struct Clients {
 impl Clients {
     /// Runs `count` clients until they are stopped.
     pub async fn run(self, count: u32) -> Result<()> {
-        let protocol = self.client()?.register_protocol(registration("pair.scr", PROTOCOL)).await;
+        let client = self.client()?.with_timeout(SETUP_TIMEOUT);
+        let protocol = client.register_protocol(registration("pair.scr", PROTOCOL)).await;
         let protocol = protocol.context("cannot register the clients' protocol")?;
         let mut clients = JoinSet::new();
         for number in 0..count {
