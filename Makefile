@@ -171,12 +171,13 @@ bench-apps: setup
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# Regenerates the results and charts in docs/reference/benchmarks/. Takes up to an hour.
+# Regenerates the results and charts in docs/reference/benchmarks/. Allow several hours.
 # Includes Erlang if `erl` is installed.
 evaluation: setup
 	$(CARGO) build --locked --release --bin rekindle
 	$(TARGET)/release/rekindle bench strategies $(addprefix --crashes ,0 1 2 4 8) --lines 1000 --log error --out docs/reference/benchmarks
 	$(TARGET)/release/rekindle bench strategies ring --crashes 0 --runs 3 --length 20 --lines 0 --out docs/reference/benchmarks/long
+	$(TARGET)/release/rekindle bench strategies crawler --only-rollbacks --crashes 2 --unit 50 --out docs/reference/benchmarks/rollbacks
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.
 bench-protocol:
