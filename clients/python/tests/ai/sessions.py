@@ -34,14 +34,24 @@ class _Session(Session):
         super().__init__(*arguments)
         self._frames, self._recorded, self._outcome = frames, recorded, outcome
         self._steps: dict[tuple[int, int], tuple[str, str]] = {}
+        self._unanswered: dict[tuple[str, str], tuple[int, int]] = {}
 
     async def _follow(self, frame: Frame) -> None:
         id, header, _ = frame
         self._outcome.has_crashed |= header["type"] == "crash"
-        if header["type"] == "run" and (recorded := self._recorded.get(self._steps[id, header["request"]])):
-            self._on_write(id, json.dumps(recorded[0] | {"request": header["request"]}), [recorded[1]])
+        if header["type"] == "run" and (step := self._steps[id, header["request"]]) in self._recorded:
+            self._unanswered[step] = (id, header["request"])
         else:
             await super()._follow(frame)
+
+    async def _poll(self, instances: list[int], wait_seconds: float) -> dict[str, Any]:
+        # The keys of later steps depend on the order of the answers, so each waits until no role can move without it.
+        step = next((step for step in self._recorded if step in self._unanswered), None)
+        if step is not None and not instances:
+            id, request = self._unanswered.pop(step)
+            header, body = self._recorded[step]
+            self._on_write(id, json.dumps(header | {"request": request}), [body])
+        return await super()._poll(instances, wait_seconds)
 
     def _on_write(self, id: int, header: str, parts: Any) -> None:
         known = len(self._outbox)
