@@ -85,7 +85,8 @@ impl<T: Encode + Decode + 'static> Step<T> {
         instance.note_call(&format!("step `{name}`"), None, Some(Location::caller()));
         let (key, rank) = key.unwrap_or_default();
         let compared = Compared { rank, ..Compared::default() };
-        let plan = Plan { key, name, action, options: Options::default() };
+        let options = Options { check_result: Some(|result| result.decode::<T>().map(drop)), ..Options::default() };
+        let plan = Plan { key, name, action, options };
         let signature = Signature { code: code::<F, Fut>(), hides_values: !is_named::<F>(), ..Signature::default() };
         Step { instance: Arc::clone(instance), plan, signature, compared, refusal: None, result: PhantomData }
     }

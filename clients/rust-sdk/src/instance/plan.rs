@@ -25,6 +25,9 @@ pub(crate) struct Plan {
     pub(crate) options: Options,
 }
 
+/// Fails if a value does not decode as some type.
+pub(crate) type TypeCheck = fn(&Payload) -> Result<(), Error>;
+
 #[derive(Clone, Default)]
 pub(crate) struct Options {
     pub(crate) retry: Option<Retry>,
@@ -37,6 +40,8 @@ pub(crate) struct Options {
     pub(crate) arguments: Option<String>,
     /// What a mock of the step gets.
     pub(crate) input: Payload,
+    /// Whether the role can decode what a mock returns.
+    pub(crate) check_result: Option<TypeCheck>,
     pub(crate) limit: Option<StepLimit>,
     pub(crate) unknown: Option<Action>,
     pub(crate) undo: Option<Undo>,

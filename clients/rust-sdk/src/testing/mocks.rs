@@ -9,7 +9,7 @@ use futures::FutureExt;
 
 use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::instance::functions::{Action, Function, Returned};
-use crate::instance::plan::Plan;
+use crate::instance::plan::{Plan, TypeCheck};
 use crate::payload::{Decode, Encode, Payload};
 
 const COMPENSATE: &str = "compensate ";
@@ -17,7 +17,7 @@ const LOOK_UP: &str = "look up ";
 
 pub(super) enum Mock {
     Real,
-    Function { function: Function, check_input: fn(&Payload) -> Result<(), Error> },
+    Function { function: Function, check_input: TypeCheck },
 }
 
 impl Mock {
@@ -56,15 +56,17 @@ impl Mocks {
     pub(super) fn apply(self: &Arc<Self>, Plan { name, action, options, .. }: &mut Plan) {
         let lookup = format!("{LOOK_UP}{name}");
         let is_lookup = options.settles.is_some() && !options.idempotent;
-        *action = self.wrap(if is_lookup { &lookup } else { name }, Arc::clone(action), &options.input);
-        options.unknown = options.unknown.take().map(|real| self.wrap(&lookup, real, &options.input));
+        *action =
+            self.wrap(if is_lookup { &lookup } else { name }, Arc::clone(action), &options.input, options.check_result);
+        options.unknown =
+            options.unknown.take().map(|real| self.wrap(&lookup, real, &options.input, options.check_result));
         // An attempt calls this only after a late success. Any other compensation is a step of its own.
         if let Some(undo) = &mut options.undo {
             let name = format!("{COMPENSATE}{name}");
             self.usage().known.insert(name.clone());
             let (mocks, real) = (Arc::clone(self), undo.clone());
             undo.function = Arc::new(move |result| {
-                let action = mocks.wrap(&name, real.clone().bind(result.clone()), &result);
+                let action = mocks.wrap(&name, real.clone().bind(result.clone()), &result, None);
                 action().map(|returned| returned.map(drop)).boxed()
             });
         }
@@ -95,22 +97,34 @@ impl Mocks {
         companions.chain(unused).map(|mistake| format!("{mistake}; `Test::strict_mocks` prevents that")).collect()
     }
 
-    fn wrap(self: &Arc<Self>, name: &str, real: Action, input: &Payload) -> Action {
+    fn wrap(self: &Arc<Self>, name: &str, real: Action, input: &Payload, check_result: Option<TypeCheck>) -> Action {
         self.usage().known.insert(name.to_owned());
         let (mocks, name, input) = (Arc::clone(self), name.to_owned(), input.clone());
-        Arc::new(move || Arc::clone(&mocks).call(name.clone(), Arc::clone(&real), input.clone()).boxed())
+        Arc::new(move || Arc::clone(&mocks).call(name.clone(), Arc::clone(&real), input.clone(), check_result).boxed())
     }
 
-    async fn call(self: Arc<Self>, name: String, real: Action, input: Payload) -> Returned {
+    async fn call(
+        self: Arc<Self>,
+        name: String,
+        real: Action,
+        input: Payload,
+        check_result: Option<TypeCheck>,
+    ) -> Returned {
         match self.by_name.get(&name) {
             Some(Mock::Function { function, check_input }) => {
                 check_input(&input)
                     .map_err(|error| self.refuse(error.context(format!("the input of the mock `{name}`"))))?;
                 let mock = (function.bind)(input);
-                AssertUnwindSafe(async move { mock().await }).catch_unwind().await.unwrap_or_else(|panic| {
-                    self.usage().panic.get_or_insert(panic);
-                    Err(self.refuse(Error::new(ErrorKind::Step, format!("the mock `{name}` panicked"))))
-                })
+                let result =
+                    AssertUnwindSafe(async move { mock().await }).catch_unwind().await.unwrap_or_else(|panic| {
+                        self.usage().panic.get_or_insert(panic);
+                        Err(self.refuse(Error::new(ErrorKind::Step, format!("the mock `{name}` panicked"))))
+                    })?;
+                if let (Ok(value), Some(check)) = (&result, check_result) {
+                    check(value)
+                        .map_err(|error| self.refuse(error.context(format!("the result of the mock `{name}`"))))?;
+                }
+                Ok(result)
             }
             Some(Mock::Real) => real().await,
             None if self.is_strict => {

@@ -86,9 +86,11 @@ async fn a_lookup_has_its_own_mock_and_gets_the_declared_arguments() -> Result {
 }
 
 #[tokio::test]
-async fn a_mock_with_another_input_fails_the_test() {
+async fn a_mock_with_other_types_fails_the_test() {
     let test = checkout().mock("charge", async |name: String| Ok(name));
     assert_fails(test.run().await, ErrorKind::Payload, "the input of the mock `charge`");
+    let test = checkout().mock("charge", async |cents: u32| Ok(cents));
+    assert_fails(test.run().await, ErrorKind::Payload, "the result of the mock `charge`");
 }
 
 #[tokio::test]
