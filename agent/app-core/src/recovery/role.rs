@@ -293,6 +293,8 @@ impl Role {
             || instance.has_stopped()
             || env.stop.is_some()
             || track.recorded().is_some()
+            // An instance that stopped before its interrupted call would seem to omit that call.
+            || (instance.relocation.is_some() && instance.matcher.has_unrepeated() && !track.was_ended())
         {
             return false;
         }

@@ -171,3 +171,12 @@ def test_a_kept_effect_keeps_its_foundation_in_a_sender_that_rolls_back_later(st
     handle.send("claim", role="sink")
     handle.result(TIMEOUT, or_paused=True)
     assert list(effects(tmp_path).values()) == [1, 1]
+
+
+def test_a_replay_that_has_to_move_does_not_stop_before_its_interrupted_step(start, cluster, tmp_path):
+    handle = start("moving")
+    until((tmp_path / "replaying").exists)
+    cluster.json("session", "restart", handle.id, "--role=moving")
+    (tmp_path / "finish").touch()
+    handle.result(TIMEOUT, or_paused=True)
+    assert not [line.text for line in handle.logs() if "replay differs" in line.text]

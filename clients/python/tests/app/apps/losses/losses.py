@@ -206,3 +206,19 @@ async def hesitating_sink(ctx: rekindle.Context, directory: Path) -> None:
     await charge(directory, (await ctx.receive("source")).payload)
     if is_first(directory, "sunk"):
         raise ConnectionError("crash")
+
+
+@app.workflow
+async def moving(ctx: rekindle.Context, directory: Path) -> None:
+    if not is_first(directory, "started"):
+        is_first(directory, "replaying")
+        await asyncio.to_thread(await_file, directory / "finish")
+        # Gives the request time to reach the worker. The result must not depend on that.
+        await asyncio.sleep(0.5)
+    await ctx.checkpoint()
+    await ctx.step("die", die_once, directory, idempotent=True, compensate=bool)
+
+
+def die_once(directory: Path) -> None:
+    if is_first(directory, "crashed"):
+        os._exit(1)
