@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use super::spent::SpentCall;
-
 /// Beyond this, the middle one is dropped. A restored role repeats only its first draws and its recent ones.
 const MAX_RENEWALS: usize = 1024;
 
@@ -30,6 +28,18 @@ pub struct Draws {
     pub(super) held: u64,
     /// The compensated steps whose UUIDs could not be renewed.
     pub(super) spent: Vec<SpentCall>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SpentCall {
+    pub(super) name: String,
+    pub(super) digest: u64,
+    /// Its key, if it has got no new UUID. A call in that place may pass the old one with other arguments.
+    pub(super) place: Option<String>,
+    /// The last round that its role had reached. Absent if its UUID may be from any earlier round, and so may outlast that one.
+    pub(super) round: Option<u64>,
+    /// It was not compensated, but belongs to the original of a fork.
+    pub(super) is_forked: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,8 @@
 //! Lists the calls that may reuse the UUID of a compensated step, because their provider may answer with an effect that no longer exists.
 
 use rekindle_protocol::image::RoleId;
-use serde::{Deserialize, Serialize};
 
-use super::draws::Holdings;
+use super::draws::{Holdings, SpentCall};
 use super::{Standing, round_of};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::{AffectedStep, Call, Fate, Rollbacks};
@@ -11,20 +10,13 @@ use crate::apps::model::{AffectedStep, Call, Fate, Rollbacks};
 /// Beyond this, a role's oldest one is dropped.
 const MAX_SPENT_CALLS: usize = 4096;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SpentCall {
-    name: String,
-    digest: u64,
-    /// Its key, if it has got no new UUID. A call in that place may pass the old one with other arguments.
-    place: Option<String>,
-    /// The last round that its role had reached. Absent if its UUID may be from any earlier round, and so may outlast that one.
-    round: Option<u64>,
-    fate: Fate,
-}
-
 impl SpentCall {
-    fn of(call: &Call, fate: Fate) -> Self {
-        SpentCall { name: call.name.clone(), digest: digest(call), place: None, round: None, fate }
+    fn of(call: &Call) -> Self {
+        SpentCall { name: call.name.clone(), digest: digest(call), place: None, round: None, is_forked: false }
+    }
+
+    fn fate(&self) -> Fate {
+        if self.is_forked { Fate::Repeated } else { Fate::Compensated }
     }
 
     pub(super) fn counts_in(&self, round: u64) -> bool {
@@ -59,7 +51,7 @@ impl Rollbacks {
         for id in self.select(|_, it| it.standing == Standing::Undoing && it.repeats_draws(held)) {
             let Some(Displaced { call, round, holdings, .. }) = self.leftover_mut(&id) else { continue };
             holdings.clear();
-            let spent = SpentCall { round: Some(*round), ..SpentCall::of(call, Fate::Compensated) };
+            let spent = SpentCall { round: Some(*round), ..SpentCall::of(call) };
             self.spend(id.0, spent);
         }
     }
@@ -85,12 +77,12 @@ impl Rollbacks {
         }
         let is_late = cut == 0;
         let place = (!is_renewed && !is_late).then(|| key.clone());
-        let spent = SpentCall { place, ..SpentCall::of(&call, Fate::Compensated) };
+        let spent = SpentCall { place, ..SpentCall::of(&call) };
         // The role may have repeated the call before the late success.
         let mut calls = self.of(role).calls.iter().take_while(|_| is_late);
         let repeat = calls.find(|(its, other)| **its != key && other.is_unkeyed && spent.is_reused_by(its, other));
         match repeat.map(|(its, other)| other.as_uncompensated(role, its)) {
-            Some(step) => self.list(AffectedStep { fate: spent.fate, ..step }),
+            Some(step) => self.list(AffectedStep { fate: spent.fate(), ..step }),
             None => self.spend(role, spent),
         }
     }
@@ -99,7 +91,7 @@ impl Rollbacks {
     pub(super) fn note_forked_calls(&mut self, calls: &[(RoleId, Call)]) {
         let borrows_draws = self.has_standing_draws();
         for (role, call) in calls.iter().filter(|(_, call)| borrows_draws && !call.is_opaque) {
-            self.spend(*role, SpentCall::of(call, Fate::Repeated));
+            self.spend(*role, SpentCall { is_forked: true, ..SpentCall::of(call) });
         }
     }
 
@@ -108,7 +100,7 @@ impl Rollbacks {
         let mut fate = None;
         for draws in self.effects.values_mut().filter_map(|effects| effects.draws.as_mut()) {
             for spent in draws.spent.extract_if(.., |it| it.is_reused_by(key, call)) {
-                fate = Some(spent.fate);
+                fate = Some(spent.fate());
             }
         }
         if let Some(fate) = fate {
