@@ -117,6 +117,7 @@ fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, store
         .filter_map(|id| Some((id.0, calls.state.leftover(id).filter(|it| it.consent != Consent::Given)?)));
     // Resuming gives up all of them, so the warning about a token cannot depend on which call is shown.
     let holder = unasked.clone().map(|(_, it)| it).find(|it| holds_token(it, calls));
+    let mut given_up = unasked.clone().map(|(_, it)| it);
     let objections = unasked.filter_map(|(role, it)| Some((role, it, objection(role, it, request, env, calls)?)));
     let Some((role, leftover, hint)) = objections.min_by_key(|(_, it, _)| it.call.rank) else {
         return accept(leftovers, &cause, env, stores);
@@ -134,10 +135,19 @@ fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, store
          resume the session, which compensates what it can and lists the rest in `orphaned_steps`; {hint}"
     );
     let choices = if env.has_matching { undone_hint(&affected, env, calls) } else { String::new() };
-    let warning = holder
-        .filter(|_| !holds_token(leftover, calls))
-        .map(|it| format!("; it also gives up {}: {TOKEN_HINT}", it.call.describe()));
-    pause(reason + &warning.unwrap_or_default() + &choices, affected, stores);
+    let warning = match (holder, given_up.find(|it| has_used_token(it, calls))) {
+        (Some(it), _) if !holds_token(leftover, calls) => {
+            format!("; it also gives up {}: {TOKEN_HINT}", it.call.describe())
+        }
+        (None, Some(it)) => format!("; {} {USED_TOKEN_HINT}", it.call.describe()),
+        _ => String::new(),
+    };
+    pause(reason + &warning + &choices, affected, stores);
+}
+
+/// Whether one of the leftover's callbacks is no longer a leftover itself. A checkpoint deletes the record of a claimed one.
+fn has_used_token(leftover: &Displaced, calls: &CallLog) -> bool {
+    leftover.call.callbacks.iter().any(|name| calls.state.leftovers().all(|(.., it)| it.call.name != *name))
 }
 
 /// Lists the calls that no compensation undoes, as `resume` takes them.
@@ -153,6 +163,7 @@ fn undone_hint(affected: &[LeftoverId], env: &Env, calls: &CallLog) -> String {
     format!("; resume with `--undone NAME` for each call that you undo\naffected: {}", listed.join(", "))
 }
 
+const USED_TOKEN_HINT: &str = "has handed out the URL of a callback whose value the session may have used";
 pub(super) const TOKEN_HINT: &str = "the call has handed out the URL of a callback for which the session still waits, so make sure that its holder does not use it";
 
 /// Why giving up a leftover needs an operator's consent, as the end of a hint.
