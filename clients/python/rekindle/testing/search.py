@@ -98,6 +98,7 @@ def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
         cancel_after_ms=plan.cancel_after_ms,
         strict=bool(plan.strict),
         background=background_polls(),
+        counts_notices=True,
         terms=terms | {"cancel_after": "`cancel_after`"},
         **crashes,
     )

@@ -66,6 +66,9 @@ pub(super) struct Options {
     pub(super) max_crashes: usize,
     /// Also compare the runs in which the crash leaves the outcome of a step unknown.
     pub(super) strict: bool,
+    /// The start of a child that is not awaited is an event, and so are dead letters. Tests name events by number, so each SDK keeps its own.
+    #[serde(default)]
+    pub(super) counts_notices: bool,
     /// Set if a role may stay busy while the session continues.
     pub(super) background: Option<Background>,
     pub(super) terms: Terms,

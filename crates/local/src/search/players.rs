@@ -100,12 +100,14 @@ impl Player {
         self.events.push(event);
     }
 
-    pub(super) fn note_sent(&mut self, header: &FromWorker) {
+    pub(super) fn note_sent(&mut self, header: &FromWorker, counts_notices: bool) {
         self.has_reported_idle = false;
         match header {
             FromWorker::Send { to, label, .. } => self.events.push(format!("sent `{label}` to `{to}`")),
             FromWorker::Output { .. } => self.events.push("emitted an output".to_owned()),
             FromWorker::Checkpoint { .. } => self.events.push("saved a checkpoint".to_owned()),
+            FromWorker::Call { request: None, .. } if counts_notices => self.events.push("started a child".to_owned()),
+            FromWorker::DeadLetters { .. } if counts_notices => self.events.push("reported dead letters".to_owned()),
             FromWorker::Cancelled | FromWorker::Done { .. } => self.waits.clear(),
             _ => self.waits.extend(wait_of(header)),
         }

@@ -241,7 +241,7 @@ impl<'a> Run<'a> {
         {
             let player = &mut self.outcome.players.all[at];
             self.plan.check_names(&player.name, &player.spec, &frame.header)?;
-            player.note_sent(&frame.header);
+            player.note_sent(&frame.header, self.plan.options.counts_notices);
             if matches!(frame.header, FromWorker::Checkpoint { .. }) {
                 self.link.direct(&Directive::Save { instance: frame.instance.0 });
             }

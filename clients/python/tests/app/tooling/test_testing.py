@@ -165,3 +165,17 @@ def test_time_is_skipped_also_in_an_async_test(solo):
 
     report = asyncio.run(test())
     assert (report.result, report.crashes) == (30, 3)
+
+
+def test_starting_a_child_counts_as_an_event():
+    app = rekindle.App("family")
+
+    @app.workflow()
+    async def child(ctx):
+        return 1
+
+    @app.workflow()
+    async def parent(ctx):
+        return await (await ctx.start(child)).result()
+
+    assert simulate(parent).events["parent"][0] == "started a child"
