@@ -153,8 +153,8 @@ fn roll_back(
     let ended = losses::ended_roles(slots, &rollback.cuts, &stores.calls);
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
-        let track = &slots[cut.role.index()].track;
-        for change in stores.calls.state.release_callbacks(cut, track.base().position, track.events()) {
+        let journal = &slots[cut.role.index()].track;
+        for change in stores.calls.state.release_callbacks(cut, journal.base().position, journal.events()) {
             stores.calls.change(change, &mut stores.reporter);
         }
         if let Slot { track, role: Some(role), .. } = &slots[cut.role.index()] {

@@ -34,6 +34,7 @@ impl Tls {
         if roots.is_empty() {
             return Err("there is no CA certificate; check REKINDLE_TLS_CA".into());
         }
+        #[allow(deprecated, reason = "only later versions of rustls deprecate this path")]
         let builder = ClientConfig::builder_with_provider(crypto::ring::default_provider().into())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);

@@ -104,23 +104,23 @@ impl Table {
     /// Bounds the entries that no agent asks for, such as those of a terminated session.
     pub(crate) fn sweep(&self) {
         let mut state = self.state();
-        let mut stale = Vec::new();
+        let mut unneeded = Vec::new();
         for (id, entry) in &mut state.entries {
             if entry.grant.is_running() || entry.grant.awaits_agent() {
                 entry.needed = Instant::now();
             } else if entry.needed.elapsed() > STALE_AFTER {
-                stale.push((id, &*entry));
+                unneeded.push((id, &*entry));
             }
         }
-        stale.sort_by_key(|(_, entry)| Reverse(entry.needed));
+        unneeded.sort_by_key(|(_, entry)| Reverse(entry.needed));
         let mut kept_bytes = 0;
-        for (_, entry) in &stale {
+        for (_, entry) in &unneeded {
             kept_bytes += entry.grant.kept_bytes();
             if kept_bytes > STALE_BYTES {
                 entry.grant.drop_outcome();
             }
         }
-        let excess: Vec<String> = stale.into_iter().skip(STALE_ENTRIES).map(|(id, _)| id.clone()).collect();
+        let excess: Vec<String> = unneeded.into_iter().skip(STALE_ENTRIES).map(|(id, _)| id.clone()).collect();
         for id in excess {
             state.entries.remove(&id);
             state.has_gaps = true;

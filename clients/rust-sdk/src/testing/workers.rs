@@ -60,7 +60,7 @@ impl Workers {
                 Incoming::Agent(kind) => self.route(Frame { instance, kind, now_ms, payload }),
                 Incoming::Directive(Directive::Launched { instance, app }) => _ = self.instances.insert(instance, app),
                 Incoming::Directive(Directive::Save { instance }) => {
-                    self.tell(instance, FromAgent::Due { stop: false })
+                    self.tell(instance, FromAgent::Due { stop: false });
                 }
                 Incoming::Directive(Directive::Crash { instance }) => self.crash(instance).await,
                 Incoming::Directive(Directive::Poll { instances, wait_ms }) => {
