@@ -2,10 +2,12 @@
 
 import re
 import runpy
+import sys
 from pathlib import Path
 
 import pytest
 
+from rekindle.lint.library import _AI_PACKAGES
 from rekindle.lint.machine import compile_networks
 from rekindle.lint.roles import check
 
@@ -41,6 +43,13 @@ HEADER = """import asyncio, contextlib, dataclasses, enum, functools, logging, r
 app = rekindle.App("app", rekindle.Protocol({protocol!r}))
 """
 SECTIONS = re.split(r"^=== ", Path(__file__).with_name("programs.txt").read_text("utf-8"), flags=re.MULTILINE)[1:]
+
+
+@pytest.fixture(autouse=True)
+def without_ai_integrations(monkeypatch):
+    """Other tests import them, which makes the lint more cautious."""
+    for name in _AI_PACKAGES:
+        monkeypatch.delitem(sys.modules, name, raising=False)
 
 
 @pytest.fixture(scope="module")
