@@ -18,6 +18,8 @@ from .machine import compile_networks
 from .roles import check, own_roles
 
 _BRIEF_S = 3.0
+"""In CPU time, so that a busy machine shows the same warnings."""
+_COMPILE_TIMEOUT_S = 20.0
 
 
 def report(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
@@ -28,9 +30,9 @@ def report(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
         directory: Texts name files relative to it.
         is_brief: Limits the time, for commands that have another purpose.
     """
-    deadline = time.monotonic() + _BRIEF_S if is_brief else math.inf
+    deadline = time.thread_time() + _BRIEF_S if is_brief else math.inf
     try:
-        networks = compile_networks(app, _BRIEF_S if is_brief else None) if own_roles(app) else {}
+        networks = compile_networks(app, _COMPILE_TIMEOUT_S if is_brief else None) if own_roles(app) else {}
         verdicts = check(app, networks, deadline)
     except Exception as error:
         return {"warnings": [], "failure": summary(error)}

@@ -48,7 +48,7 @@ class Walk:
     def spend(self, steps: int) -> None:
         """Counts work, and stops a walk that takes too much."""
         self.steps += steps
-        if self.steps > _MAX_STEPS or time.monotonic() > self.deadline:
+        if self.steps > _MAX_STEPS or time.thread_time() > self.deadline:
             raise CannotFollow(Finding(self.entry, "it has too many paths"))
 
     def lose(self, place: Place, reason: str) -> None:

@@ -41,7 +41,7 @@ def own_roles(app: App) -> dict[str, list[Role]]:
 
 
 def check(app: App, networks: dict[str, Network], deadline: float = math.inf) -> list[Verdict]:
-    """Checks every role that has code. Those that are unfinished at the monotonic `deadline` are not followed."""
+    """Checks every role that has code. Those that are unfinished at `deadline`, a CPU time, are not followed."""
     comparisons = Comparisons()
     vocabulary = {CRASH}
     checks: list[_RoleCheck] = []
