@@ -62,7 +62,7 @@ rekindle deploy /tmp/hello/app.py
 rekindle session start --app hello --wait 2> /dev/null | grep "paid 42"
 
 say "the crawler is deployed"
-quietly rekindle deploy /usr/local/bin/rekindle-crawler --env DELAY_MS=400 --env "MAX_PAGES=$pages" --env INDEX=/tmp/index.json
+quietly rekindle deploy /usr/local/bin/rekindle-crawler --env DELAY_MS=600 --env "MAX_PAGES=$pages" --env INDEX=/tmp/index.json
 
 say "the leader's incoming traffic is dropped"
 lead=$(leader)
