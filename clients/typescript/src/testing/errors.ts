@@ -39,6 +39,7 @@ const FAULTS = new Map<string, new (message: string) => RekindleError>([
   ["USAGE", UsageError],
 ]);
 
+/** @internal */
 export function fromFault({ code, message, reason }: Fault, cause: unknown): RekindleError {
   const Ending = ENDINGS.get(code);
   const error = Ending ? new Ending(message, reason) : new (FAULTS.get(code) ?? RekindleError)(message);
