@@ -167,7 +167,7 @@ def test_time_is_skipped_also_in_an_async_test(solo):
     assert (report.result, report.crashes) == (30, 3)
 
 
-def test_starting_a_child_counts_as_an_event():
+def test_starting_a_detached_child_counts_as_an_event():
     app = rekindle.App("family")
 
     @app.workflow()
@@ -176,6 +176,6 @@ def test_starting_a_child_counts_as_an_event():
 
     @app.workflow()
     async def parent(ctx):
-        return await (await ctx.start(child)).result()
+        await ctx.start(child, detach=True)
 
     assert simulate(parent).events["parent"][0] == "started a child"
