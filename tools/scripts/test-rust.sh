@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Usage: test-rust.sh fast|slow pure|io
 # Runs one part of one tier of the Rust tests. .config/rust-tiers.txt assigns tests to tiers.
+# With FULL_SEEDS=0, the slow tier does not repeat the pure simulations of the fast tier with more seeds.
 # Only cargo-nextest can select crates without compiling them again, so without it `io` runs both parts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -37,7 +38,7 @@ run() {
 if [ "$REKINDLE_TIER" = fast ]; then
     run $(filters slow --skip)
 elif [ "$part" = pure ]; then
-    run $(filters 'slow|both')
+    if [ "${FULL_SEEDS:-1}" = 1 ]; then run $(filters 'slow|both'); else run $(filters slow); fi
     cargo test --locked --workspace --doc
 else
     run $(filters 'slow|both')
