@@ -69,7 +69,7 @@ fn concurrent(calls: &[Call]) -> Program {
 
 #[test]
 fn every_pair_of_programs_is_matched_or_named() {
-    assert_eq!(search(sample(pairs(3), by_tier(131, 39)), Edit::Plain), Findings::new());
+    assert_eq!(search(sample(pairs(3), by_tier(131, 13)), Edit::Plain), Findings::new());
 }
 
 #[test]

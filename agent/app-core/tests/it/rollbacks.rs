@@ -348,7 +348,7 @@ impl World {
 #[test]
 fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
     let (specs, mut rollbacks, mut searches) = (specs(), Vec::new(), 0);
-    for seed in seeds(200, 500) {
+    for seed in seeds(200, 1_500) {
         let mut world = World::mixed(seed, &specs);
         rollbacks.extend(world.run(Faults::All).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
         searches += world.searches;
