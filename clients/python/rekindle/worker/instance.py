@@ -26,7 +26,7 @@ from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
-from .steps import caches, intents, mutations, stragglers, timers
+from .steps import intents, mutations, stragglers, timers
 from .steps.compensations import Compensation
 from .steps.step import Step, StepTable
 from .transport import Header
@@ -323,7 +323,6 @@ class Instance:
         self.run.tasks.record_timer = partial(timers.record_cancellation, self.run, self.steps)
         try:
             self.run.loaded = await self._host.loader.load(role.name)
-            caches.survey(role.function)
             self._start_span()
             recovery = hooks.Recovery.of(self.run.start, checkpoint is not None) if "recovery" in self.run.start else None
             if recovery is not None and (hook := self._app.recovery_hooks.get(role.name)):

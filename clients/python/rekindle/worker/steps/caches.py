@@ -4,39 +4,13 @@ from __future__ import annotations
 
 import functools
 import gc
-import inspect
 import sys
-from collections import deque
-from collections.abc import Callable
-from types import ModuleType
 from typing import Any
 
 from ...source_files import is_own
 
 _CACHED_FUNCTION = type(functools.cache(print))
 _MAX_RESULTS = 256
-
-_namespaces: dict[int, dict[str, Any]] = {}
-_initially_empty: dict[int, object] = {}
-
-
-def survey(role: Callable[..., Any]) -> None:
-    """Notes the empty global containers of a role's module, and of the app's modules that it imports, once."""
-    pending = [getattr(inspect.unwrap(role), "__globals__", None)]
-    for variables in pending:
-        if variables is None or id(variables) in _namespaces:
-            continue
-        _namespaces[id(variables)] = variables
-        for value in list(variables.values()):
-            if type(value) is ModuleType and is_own(value):
-                pending.append(vars(value))
-            elif issubclass(type(value), dict | list | set | deque) and not value:
-                _initially_empty[id(value)] = value
-
-
-def is_filled(value: object) -> bool:
-    """Whether it is a global container that has got all its contents since the process began to run roles."""
-    return id(value) in _initially_empty and bool(value)
 
 
 def clients(function: Any) -> list[Any]:

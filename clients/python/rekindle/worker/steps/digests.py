@@ -23,7 +23,6 @@ from ...codecs.plain import lineage
 from ...source_files import is_own
 from ..replay.memos import Memos
 from ..replay.run import RoleRun
-from . import caches
 from .residents import Residents, closure
 
 VERSION = "py1"
@@ -70,7 +69,7 @@ class Digests:
         """Adds an argument, or a field of one."""
         if name in self._varies or value is self._run.context:
             return
-        if type(value) not in _LITERALS and (self.skips_objects or (self._function is not None and caches.is_filled(value))):
+        if self.skips_objects and type(value) not in _LITERALS:
             self.skipped.append(name)
             self.is_opaque = True
             return

@@ -45,15 +45,28 @@ class Gateway:
 @functools.cache
 def gateway():
     return Gateway("main")
+@rekindle.step(name="rate", varies=["rates"])
 def look_up(rates, gateway, key):
     gateway.calls += 1
     return rates.setdefault(key, gateway.calls)
 
 @app.workflow
 async def job(ctx):
-    rates = [await ctx.step("rate", look_up, RATES, gateway(), key) for key in "ab"]
+    rates = [await look_up(RATES, gateway(), key) for key in "ab"]
     await ctx.signal("go")
     return rates
+"""
+PRICES = """
+PRICES = {}
+def bill(prices):
+    return prices["tea"]
+
+@app.workflow
+async def job(ctx):
+    PRICES.setdefault("tea", 1000)
+    paid = await ctx.step("charge", bill, PRICES)
+    await ctx.signal("go")
+    return paid
 """
 CART = """
 @dataclass
@@ -94,14 +107,17 @@ def test_generated_defaults_of_inputs_and_signals_keep_their_values(outcome: Out
 
 
 @pytest.mark.parametrize("decorator", ["cache", "lru_cache"])
-def test_a_global_cache_and_a_cached_client_are_state_of_the_process(outcome: Outcome, decorator: str) -> None:
+def test_a_declared_cache_and_a_cached_client_are_state_of_the_process(outcome: Outcome, decorator: str) -> None:
     source = edit(CACHED, {"functools.cache": f"functools.{decorator}"})
-    assert outcome(source, {"def look_up": "gateway().calls = 7\ndef look_up"}) == ([1, 2], [])
+    assert outcome(source, {'Gateway("main")\n': 'Gateway("main")\ngateway().calls = 7\n'}) == ([1, 2], [])
 
 
-@pytest.mark.parametrize("changes", [{"RATES = {}": "RATES = {'a': 9}"}, {'"main"': '"other"'}])
-def test_what_the_code_puts_into_them_is_still_compared(outcome: Outcome, changes: dict[str, str]) -> None:
-    assert outcome(CACHED, changes) == ([1, 2], ["rate"])
+def test_the_settings_of_a_cached_client_are_compared(outcome: Outcome) -> None:
+    assert outcome(CACHED, {'"main"': '"other"'}) == ([1, 2], ["rate"])
+
+
+def test_a_global_table_that_is_filled_on_first_use_is_compared(outcome: Outcome) -> None:
+    assert outcome(PRICES, {"1000": "1500"}) == (1000, ["charge"])
 
 
 @pytest.mark.parametrize(("alias", "listed"), [("Cart = Basket\n", []), ("", ["fill"])])
