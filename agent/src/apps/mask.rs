@@ -115,6 +115,8 @@ impl Mask {
         frames: &mut Vec<Frame<FromWorker>>,
     ) -> Result<(), String> {
         if !self.patterns.is_empty() {
+            // The role has to see the masked result, as its replays do.
+            frame.header.forbid_running_ahead();
             // A step must not be finished with asterisks in place of its argument. Without an intent, it stays in doubt.
             if let FromWorker::Step { call: Some(call), .. } = &mut frame.header
                 && self.occurs_in(&call.intent)

@@ -246,6 +246,7 @@ impl Adapter {
             | ToWorker::Adopt { .. }
             | ToWorker::Signal { .. }
             | ToWorker::Undo { .. }
+            | ToWorker::Forecast { .. }
             | ToWorker::Reserve { .. }
             | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }

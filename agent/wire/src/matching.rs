@@ -1,7 +1,8 @@
-//! The part of a `start` frame that describes the records with which the instance's requests are matched.
+//! The parts of `start` and `forecast` that describe the records with which an instance's requests are matched.
 
 use std::collections::BTreeMap;
 
+use rekindle_statemachine::apps::rollback::signature::Argument;
 use serde::{Deserialize, Serialize};
 
 /// The key of the memo in which an attached worker sends a digest of its code.
@@ -32,4 +33,19 @@ pub struct Recorded {
     pub outputs: usize,
     /// The keys of requests without an answer; of each name only the last.
     pub keys: Vec<String>,
+}
+
+/// A recorded step whose first attempt has succeeded, with the compared parts of its signature and the keys of its `result`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Foreseen {
+    /// Without the attempt's number.
+    pub key: String,
+    pub version: String,
+    pub arguments: Vec<Argument>,
+    pub code: Option<u64>,
+    pub order: u64,
+    pub content_type: String,
+    pub now: u64,
+    /// The size of its result.
+    pub length: usize,
 }

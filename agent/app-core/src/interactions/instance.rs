@@ -13,12 +13,13 @@ use rekindle_wire::draws::Drawn;
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 
 use super::claims::Contests;
+use super::forecasts::Forecast;
 use super::matching::Matcher;
 use super::permits::Limited;
 use super::places::Places;
 use super::swaps::Swaps;
 use crate::channels::Receive;
-use crate::journal::{Marks, Outbox};
+use crate::journal::{Env, Marks, Outbox};
 
 /// A worker that does not support `stop` is moved after this many checkpoints since the request.
 const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;
@@ -34,6 +35,7 @@ pub(crate) struct Instance {
     pub(crate) places: Places,
     pub(crate) contests: Contests,
     pub(crate) matcher: Matcher,
+    pub(super) forecast: Forecast,
     pub(super) swaps: Swaps,
     /// The cluster may have timers and waits of earlier instances that this one does not request.
     pub(crate) needs_sweep: bool,
@@ -244,6 +246,11 @@ pub(crate) struct Step {
 impl Step {
     pub(super) fn signature(&self) -> Option<&Signature> {
         self.call.as_ref()?.signature.as_deref()
+    }
+
+    /// Whether its role may continue without `result`. Votes and the transcripts of a spread session need every answer.
+    pub(super) fn may_run_ahead(&self, env: &Env) -> bool {
+        self.call.as_ref().is_some_and(|it| it.ahead) && env.has_matching && env.has_direct_workers()
     }
 
     pub(super) fn is_compensable(&self) -> bool {

@@ -7,7 +7,7 @@ use rekindle_statemachine::apps::journal::{StepOutcome, Verdict};
 use rekindle_statemachine::apps::limits;
 
 use super::instance::Step;
-use crate::journal::{Env, Track};
+use crate::journal::{Env, Reporter, Track};
 
 /// Rollbacks, votes and the handover of a spread session rely on durable outcomes.
 fn applies(track: &Track, env: &Env) -> bool {
@@ -15,9 +15,8 @@ fn applies(track: &Track, env: &Env) -> bool {
     spec.is_pipelined
         && env.stop.is_none()
         && !track.is_exposed
-        && spec.spread.is_none()
         && !spec.has_nondeterministic_role()
-        && spec.roles.iter().all(|role| role.replicas.is_none_or(|copies| copies < 2))
+        && env.has_direct_workers()
 }
 
 /// Whether the step starts without waiting for earlier choices. Being idempotent is not enough: the replay might not return to it.
@@ -31,4 +30,10 @@ pub(super) fn is_seen_early(track: &Track, step: &Step, outcome: &StepOutcome, e
     let is_plain =
         outcome.verdict == Verdict::Ok && !step.is_compensable() && outcome.value.size() <= limits::INLINE_BYTES;
     (is_plain || Mutant::EveryOutcomeEarly.is_injected()) && applies(track, env)
+}
+
+/// Whether the role may even continue with a success before the agent has it. If that is lost on its way, the step only runs again.
+pub(super) fn needs_no_result(track: &Track, step: &Step, env: &Env, reporter: &Reporter) -> bool {
+    let is_repeatable = !step.begin && !step.is_compensable() && step.compensates.is_none();
+    is_repeatable && step.may_run_ahead(env) && applies(track, env) && reporter.admits_early()
 }

@@ -13,7 +13,7 @@ use rekindle_wire::frames::ToWorker;
 use super::calls::Admission;
 use super::instance::{Grant, Step, StepTag};
 use super::verdicts::{self, Reported};
-use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, permits, pipelining};
+use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, forecasts, permits, pipelining};
 use crate::journal::{Env, Reporter, Ticket, Track};
 
 /// The state of a role's steps that outlives its instances.
@@ -26,6 +26,16 @@ pub(crate) struct StepLog {
     /// The ticket that covers the record of the last outcome that has to be durable before the role sees it.
     recorded: Ticket,
     pub(crate) reruns: Reruns,
+}
+
+/// What a `complete` frame says about an attempt.
+pub(crate) struct Completion {
+    pub(crate) facts: Reported,
+    pub(crate) value: Payload,
+    pub(crate) error: String,
+    pub(crate) preview: Option<String>,
+    /// Set if the role has continued without waiting for an answer.
+    pub(crate) seen_at: Option<EntryTime>,
 }
 
 #[derive(Debug)]
@@ -148,6 +158,7 @@ impl StepLog {
         // The role may be asking for the interrupted step under another key, which would repeat its effect.
         let awaits_claim = env.stop.is_none() && self.unclaimed(instance).is_some();
         let mut requests = permits::Requests::default();
+        let is_alone = instance.pending() == 1;
         // A claim needs no permit.
         let may_claim = track.is_exposed || calls.state.leftovers().next().is_some();
         while let Some(at) = instance.steps.next_tagged(StepTag::Waiting, &mut cursor) {
@@ -217,6 +228,8 @@ impl StepLog {
                 key,
                 assigned: step.assigned.clone(),
                 tenure: None,
+                early: (is_alone && pipelining::needs_no_result(track, &step, env, reporter))
+                    .then(|| env.real_time().0),
             };
             instance.outbox.write_after(ticket, run, bytes::Bytes::new());
         }
@@ -280,7 +293,7 @@ impl StepLog {
         reporter: &mut Reporter,
         calls: &mut CallLog,
         request: u64,
-        (facts, value, error, preview): (Reported, Payload, String, Option<String>),
+        Completion { facts, value, error, preview, seen_at }: Completion,
     ) -> Result<(), String> {
         let running = instance.steps.find(StepTag::Request(request)).filter(|at| instance.steps[*at].granted.is_some());
         let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
@@ -298,7 +311,7 @@ impl StepLog {
         }
         self.begun.remove_key(&step.attempt.key, |_| true);
         self.timed_out.retain(|key| *key != step.attempt.key);
-        let (error, order, time) = (truncated(error), calls.next_order(), env.real_time());
+        let (error, order, time) = (truncated(error), calls.next_order(), seen_at.unwrap_or(env.real_time()));
         // The step's own log lines come before the line about its outcome.
         while let Some(Action::Log { level, text }) =
             instance.actions.pop_front_if(|it| matches!(it, Action::Log { .. }))
@@ -335,8 +348,30 @@ impl StepLog {
         if !(pipelining::is_seen_early(track, &step, &outcome, env) && reporter.mark_early(env.now)) {
             self.recorded = reporter.flush();
         }
-        self.answer(track, instance, &step, outcome);
+        if seen_at.is_some() {
+            reporter.mark_choice();
+            track.advance_clock(time);
+        } else {
+            self.answer(track, instance, &step, outcome);
+        }
         Ok(())
+    }
+
+    /// Answers the step that has this recorded outcome. Returns false if the instance has not requested it.
+    pub(crate) fn repeat(
+        &self,
+        (track, instance): (&mut Track, &mut Instance),
+        env: &Env,
+        outcome: StepOutcome,
+    ) -> bool {
+        let at = instance.steps.with_key(&outcome.attempt.key).next().map(|(at, _)| at);
+        let Some(step) = at.map(|at| instance.steps.remove(at)) else { return false };
+        track.advance_clock(outcome.time);
+        if step.may_run_ahead(env) {
+            forecasts::send(track, instance, step.request, self.recorded);
+        }
+        self.answer(track, instance, &step, outcome);
+        true
     }
 
     /// Sends an outcome to the instance once it is durable.

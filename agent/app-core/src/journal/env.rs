@@ -54,6 +54,11 @@ impl Env {
         self.spec.claim_timeout_ms.unwrap_or(CLAIM_TIMEOUT_MS)
     }
 
+    /// Whether neither a vote nor another agent stands between the session and its instances.
+    pub(crate) fn has_direct_workers(&self) -> bool {
+        self.spec.spread.is_none() && self.spec.roles.iter().all(|role| role.replicas.is_none_or(|copies| copies < 2))
+    }
+
     /// Fails the session, unless it is already stopping.
     pub(crate) fn fail(&mut self, reason: String, reporter: &mut Reporter) {
         if self.stop.is_none() {

@@ -117,9 +117,14 @@ impl Reporter {
         self.streams.drain(..ready).map(|(_, item)| item).collect()
     }
 
+    /// Whether a role may see one more outcome that is not durable.
+    pub(crate) fn admits_early(&self) -> bool {
+        self.early.len() + 1 < MAX_EARLY_OUTCOMES || Mutant::UnboundedTail.is_injected()
+    }
+
     /// Marks the last record as an outcome that its role sees at once. Returns false if too many are not durable.
     pub(crate) fn mark_early(&mut self, now: EntryTime) -> bool {
-        if self.early.len() + 1 >= MAX_EARLY_OUTCOMES && !Mutant::UnboundedTail.is_injected() {
+        if !self.admits_early() {
             return false;
         }
         self.early.push_back(self.pushed);

@@ -190,6 +190,7 @@ pub(crate) fn accept(
                 key: None,
                 assigned: None,
                 tenure: None,
+                early: None,
             };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }

@@ -35,6 +35,12 @@ impl Session {
         if self.residence.is_closed() {
             return;
         }
+        // Such a request passes its event at once, and earlier actions belong before that event.
+        if header.is_foreseen()
+            && let Err(violation) = runner::drain(&mut self.slots[id.index()], &mut self.env, &mut self.stores)
+        {
+            return self.reject(id, violation);
+        }
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         let Stores { reporter, calls, .. } = &mut self.stores;
         if role.compensation.is_some() {

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 
 use super::runner::Violation;
 use crate::interactions::matching::memos;
-use crate::interactions::{Action, CallLog, Cancel, Instance, StepTag, requests, signals};
+use crate::interactions::{Action, CallLog, Cancel, Completion, Instance, StepTag, forecasts, requests, signals};
 use crate::journal::{Env, Reporter, Track};
 use crate::recovery::{Lifecycle, Role};
 
@@ -85,11 +86,17 @@ fn dispatch(
     let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
     let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
     let action = match header {
-        FromWorker::Complete { request, outcome, error, content_type, preview, failure, unkeyed } => {
+        FromWorker::Complete { request, outcome, error, content_type, preview, failure, unkeyed, early } => {
             if unkeyed {
                 calls.note_unkeyed_step(track.role, instance, request, env, reporter);
             }
-            let outcome = ((outcome, failure), payload(content_type), error.unwrap_or_default(), preview);
+            let outcome = Completion {
+                facts: (outcome, failure),
+                value: payload(content_type),
+                error: error.unwrap_or_default(),
+                preview,
+                seen_at: early.map(EntryTime),
+            };
             return role.steps.complete((track, instance), env, reporter, calls, request, outcome);
         }
         FromWorker::Stream { step: Some(request), content_type } => {
@@ -157,6 +164,10 @@ fn dispatch(
             requests::accept((track, instance), env, (reporter, calls), header, Payload::default())?;
             role.steps.mark((track, instance), env, reporter, calls);
             return Ok(());
+        }
+        FromWorker::Step { request, .. } if header.is_foreseen() => {
+            requests::accept((track, instance), env, (reporter, calls), header, Payload::default())?;
+            return forecasts::verify(track, instance, request);
         }
         request => return requests::accept((track, instance), env, (reporter, calls), request, Payload::default()),
     };

@@ -65,7 +65,7 @@ pub(super) fn advance(slot: &mut Slot, env: &mut Env, stores: &mut Stores, turn:
     Ok(())
 }
 
-/// Performs the actions that a lost instance had already sent, without answering its requests.
+/// Performs the actions that an instance has already sent, without answering its requests.
 pub(super) fn drain(slot: &mut Slot, env: &mut Env, stores: &mut Stores) -> Result<(), Violation> {
     let Slot { track, candidate, role: Some(role), .. } = slot else { return Ok(()) };
     let Role { instance, steps, repeats_logs, .. } = role;
@@ -181,7 +181,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Performs the actions of an instance that is gone, and answers none of its requests.
+    /// Performs the instance's actions, and answers none of its requests.
     fn drain(&mut self) -> Result<RunOutcome, Violation> {
         let network = &self.env.network.clone();
         loop {
@@ -442,11 +442,7 @@ impl Runner<'_> {
                 branches::perform(self.track, self.env, &mut self.stores.reporter, &mut self.stores.channels, &taken);
                 true
             }
-            (Event::Step(outcome), _) => {
-                let at = self.instance.steps.with_key(&outcome.attempt.key).next().map(|(at, _)| at);
-                let step = at.map(|at| self.instance.steps.remove(at));
-                step.map(|step| self.steps.answer(self.track, self.instance, &step, *outcome)).is_some()
-            }
+            (Event::Step(outcome), _) => self.steps.repeat((self.track, self.instance), self.env, *outcome),
             // The recorded run may not have checkpointed where this one abandoned the timer.
             (Event::Fired(timer), _) => {
                 timers::fire(self.track, self.instance, &timer) || self.instance.abandoned.contains(&timer.key)

@@ -173,3 +173,24 @@ fn a_deleted_call_is_named_although_the_next_one_has_its_name() {
     let evidence = runs.find(|it| it.outside.has_slept).expect("a crash after both calls");
     assert!(evidence.pauses[0].contains("it skips the recorded step `charge(1)`"), "{evidence:?}");
 }
+
+#[test]
+fn an_edit_in_the_middle_of_a_forecast_is_matched_or_named() {
+    let old = [Charge(1), Mail, Charge(2), Charge(3), Mail];
+    let changed = [Charge(1), Mail, Charge(4), Charge(3), Mail];
+    let swapped = [Charge(1), Mail, Charge(3), Charge(2), Mail];
+    let deleted = [Charge(1), Mail, Charge(3), Mail];
+    let pairs = [&old[..], &changed, &swapped, &deleted].map(|new| (sequential(&old), sequential(new)));
+    assert_eq!(search(pairs, Edit::Plain), Findings::new());
+    let release = Release { old: sequential(&old), new: sequential(&old), edit: Edit::Plain, pauses: true };
+    assert_eq!(run::run(&spec(), &release, None).expect("it ends").outside.foreseen, 3);
+}
+
+#[test]
+fn a_worker_that_follows_a_forecast_with_another_request_gets_no_further() {
+    let (old, new) = (sequential(&[Mail, Charge(1), Mail]), sequential(&[Mail, Charge(2), Mail]));
+    let release = Release { old, new, edit: Edit::Careless, pauses: false };
+    let points = run::run(&spec(), &release, None).expect("it ends").crash_points;
+    let last = points.into_iter().rfind(|(_, crash)| *crash == run::Crash::Worker);
+    assert_eq!(run::run(&spec(), &release, last).err(), Some("the session never ends"));
+}

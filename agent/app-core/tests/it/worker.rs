@@ -95,6 +95,7 @@ impl Instance {
             ToWorker::Due { stop } => self.due = Some(stop),
             ToWorker::Credit { .. }
             | ToWorker::Undo { .. }
+            | ToWorker::Forecast { .. }
             | ToWorker::Reserve { .. }
             | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }
@@ -308,6 +309,7 @@ impl Instance {
                 preview: None,
                 failure: None,
                 unkeyed: false,
+                early: None,
             },
             value,
         );

@@ -164,6 +164,7 @@ impl Steps {
             preview: None,
             failure: None,
             unkeyed: false,
+            early: None,
         };
         out.frame(header, to_raw_value(&std::mem::take(&mut open.inner)).ok().as_deref());
         Ok(true)

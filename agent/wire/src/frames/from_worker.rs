@@ -72,6 +72,9 @@ pub enum FromWorker {
         /// A reversible step that is idempotent or has a lookup has succeeded without reading its idempotency key.
         #[serde(default, skip_serializing_if = "is_default")]
         unkeyed: bool,
+        /// The role has continued with this result, as `run` has allowed, and with this time. No `result` answers the frame.
+        #[serde(default, skip_serializing_if = "is_default")]
+        early: Option<u64>,
     },
     /// The body is the result. Like `undid`, it counts even after the instance has ended.
     Late(Box<LateSuccess>),
@@ -291,6 +294,17 @@ impl FromWorker {
         matches!(self, FromWorker::Late(_) | FromWorker::Undid { .. })
     }
 
+    pub fn is_foreseen(&self) -> bool {
+        matches!(self, FromWorker::Step { call: Some(call), .. } if call.foreseen)
+    }
+
+    /// Makes a step wait for its `result`, for a relay that changes or counts outcomes.
+    pub fn forbid_running_ahead(&mut self) {
+        if let FromWorker::Step { call: Some(call), .. } = self {
+            call.ahead = false;
+        }
+    }
+
     pub fn is_undo_notice(&self) -> bool {
         matches!(self, FromWorker::Undone { .. })
     }
@@ -339,6 +353,12 @@ pub struct CallInfo {
     pub hidden: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub signature: Option<Box<Signature>>,
+    /// The worker understands `forecast` and `early`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ahead: bool,
+    /// The role has continued with the outcome from a `forecast`. No `result` answers the request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub foreseen: bool,
 }
 
 /// How many messages answer a `receive`.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{FamilyInfo, LedgerInfo, Restart, Trace, Undo, is_default};
 use crate::grants::{Reclaimed, Tenure};
 use crate::machine::Machine;
+use crate::matching::Foreseen;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
@@ -118,6 +119,14 @@ pub enum ToWorker {
         /// Set if the attempt outlives the connection of its attached worker.
         #[serde(flatten)]
         tenure: Option<Box<Tenure>>,
+        /// The current time, if the role may continue with a success without waiting for `result`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        early: Option<u64>,
+    },
+    /// The answers to the requests that follow the request `after`, if those equal their records. The body has their results in a row.
+    Forecast {
+        after: u64,
+        steps: Vec<Foreseen>,
     },
     /// Sent to instance 0. These attempts of an earlier connection continue under this instance.
     Reclaim {

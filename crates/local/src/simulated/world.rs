@@ -123,7 +123,9 @@ impl World {
         Ok(world)
     }
 
-    pub(crate) fn accept(&mut self, frame: Frame<FromWorker>) {
+    pub(crate) fn accept(&mut self, mut frame: Frame<FromWorker>) {
+        // Tests count answers, and skip time.
+        frame.header.forbid_running_ahead();
         if let Some(process) = self.instances.get(&frame.instance) {
             self.engine.accept(*process, frame, self.now);
         }

@@ -78,6 +78,7 @@ impl Steps {
                         key,
                         assigned,
                         tenure: None,
+                        early: None,
                     },
                     Bytes::new(),
                 );

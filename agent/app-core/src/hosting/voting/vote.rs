@@ -178,6 +178,7 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Due { .. }
         | ToWorker::Credit { .. }
         | ToWorker::Undo { .. }
+        | ToWorker::Forecast { .. }
         | ToWorker::Reserve { .. }
         | ToWorker::Unreserve { .. }
         | ToWorker::Stopping { .. }

@@ -104,6 +104,18 @@ impl Matcher {
         self.changes.iter().any(|it| it.stops && it.state != State::Failed)
     }
 
+    /// Returns a function that is given keys in turn. It yields a key's signature if an equal request with that key is certain to take the
+    /// record, after the earlier ones have taken theirs.
+    pub(crate) fn predictor<'a>(&'a self) -> impl FnMut(&'a str) -> Option<&'a Signature> {
+        let mut free = BTreeMap::new();
+        move |key| {
+            let (name, count) = split_key(key);
+            let group = self.groups.get(name).filter(|_| count > 0)?;
+            let first = free.entry(name).or_insert_with(|| group.free.iter()).next()?;
+            group.records[first].signature().filter(|_| *first == count)
+        }
+    }
+
     /// The journal's key for one of the worker's waits.
     pub(crate) fn key_of_wait(&mut self, key: String) -> String {
         self.waits.remove(&key).unwrap_or(key)

@@ -73,6 +73,8 @@ pub(super) enum Edit {
     Polling,
     /// Neither version declares its arguments.
     Opaque,
+    /// Its SDK follows a forecast without comparing the arguments.
+    Careless,
 }
 
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use rekindle_wire::frames::{FromWorker, ToWorker};
-use rekindle_wire::matching::MatchingInfo;
+use rekindle_wire::matching::{Foreseen, MatchingInfo};
 use serde_json::{Value, json};
 
 use super::program::{Call, Edit, Program, Release};
@@ -27,6 +27,8 @@ pub(super) struct Outside {
     /// How far the old code got.
     pub(super) has_slept: bool,
     pub(super) has_woken: bool,
+    /// The number of outcomes that were taken from forecasts.
+    pub(super) foreseen: usize,
 }
 
 #[derive(Default)]
@@ -39,6 +41,8 @@ pub(super) struct Instance {
     pending: BTreeMap<u64, (Call, String)>,
     made: Vec<Call>,
     results: Vec<(Call, usize)>,
+    /// By request, with their results.
+    forecast: BTreeMap<u64, (Foreseen, Bytes)>,
     seen: u64,
     incarnation: u64,
     is_over: bool,
@@ -65,11 +69,13 @@ impl Instance {
                 self.running.push_back((request, format!("{key}@{execution}")));
             }
             ToWorker::Result { request, .. } => {
-                let (call, _) = self.pending.remove(&request).expect("a pending step");
-                let effect = serde_json::from_slice(body).expect("the number of an effect");
-                outside.has_moved_an_outcome |= *outside.owners.entry(effect).or_insert(request) != request;
-                self.results.push((call, effect));
+                self.conclude(request, body, outside);
                 self.advance(release, outside);
+            }
+            ToWorker::Forecast { after, steps } => {
+                let mut results = body.clone();
+                self.forecast =
+                    (after + 1..).zip(steps.iter().map(|it| (it.clone(), results.split_to(it.length)))).collect();
             }
             ToWorker::Fired { .. } => self.request(Call::Ship, release, outside),
             _ => {}
@@ -78,6 +84,13 @@ impl Instance {
         if !self.is_over && !polls && self.running.is_empty() {
             self.emit(json!({"type": "idle", "seen": self.seen}), "");
         }
+    }
+
+    fn conclude(&mut self, request: u64, result: &Bytes, outside: &mut Outside) {
+        let (call, _) = self.pending.remove(&request).expect("a pending step");
+        let effect = serde_json::from_slice(result).expect("the number of an effect");
+        outside.has_moved_an_outcome |= *outside.owners.entry(effect).or_insert(request) != request;
+        self.results.push((call, effect));
     }
 
     /// It is the program's first call, so anything recorded has yet to be repeated.
@@ -104,7 +117,7 @@ impl Instance {
         }
     }
 
-    fn request(&mut self, call: Call, release: &Release, outside: &Outside) {
+    fn request(&mut self, call: Call, release: &Release, outside: &mut Outside) {
         self.made.push(call);
         let (request, name) = (self.made.len() as u64, call.name());
         let key = format!("0/step/{name}/{}", self.made.iter().filter(|it| it.name() == name).count());
@@ -119,12 +132,23 @@ impl Instance {
             _ => json!({"arguments": [amount]}),
         };
         signature["pauses"] = json!(release.pauses != (outside.has_new_code && release.edit == Edit::OtherSetting));
+        let fits = |it: &Foreseen| {
+            it.key == key && (json!(it.arguments) == signature["arguments"] || release.edit == Edit::Careless)
+        };
+        let foreseen = self.forecast.remove(&request).filter(|(it, _)| fits(it) && !self.program.is_concurrent);
         let header = json!({
             "type": "step", "request": request, "key": format!("{key}/1"), "name": name, "attempt": 1, "begin": call == Call::Mail,
-            "preview": call.argument().to_string(), "call": {"idempotent": call != Call::Mail, "signature": signature},
+            "preview": call.argument().to_string(),
+            "call": {"idempotent": call != Call::Mail, "signature": signature, "ahead": true, "foreseen": foreseen.is_some()},
         });
         self.emit(header, "");
         self.pending.insert(request, (call, key));
+        if let Some((_, result)) = foreseen {
+            outside.foreseen += 1;
+            self.conclude(request, &result, outside);
+        } else {
+            self.forecast.clear();
+        }
     }
 
     /// Ends the step that was granted last, so that concurrent outcomes are not in the order of their requests.

@@ -24,8 +24,8 @@ use crate::world::{self, Cluster};
 
 const PROTOCOL: &str = "global protocol Job(role lead, role clerk) { seen(int) from lead to clerk; }";
 /// Steps that are read-only, idempotent, at most once, compensable or failing, and a stream item. In a plan, `|` hands over to the other role,
-/// and `w` waits for ever.
-const KINDS: [char; 6] = ['r', 'i', 'o', 'c', 'f', 's'];
+/// and `w` waits for ever. With a capital letter, the worker offers to continue without `result`.
+const KINDS: [char; 9] = ['r', 'i', 'o', 'c', 'f', 's', 'R', 'I', 'C'];
 const TICKS_PER_COMMIT: u64 = 5;
 const TICKS_PER_MS: u64 = 20;
 const MAX_TICKS: u64 = 1_000;
@@ -37,6 +37,7 @@ struct Outside {
     /// The outcomes on which something rests, with the rule that they break if they are lost.
     relied_on: Vec<(&'static str, Vec<Value>)>,
     items: usize,
+    results: usize,
     end: Vec<Value>,
     entries: usize,
     ticks: u64,
@@ -51,6 +52,7 @@ struct Worker(BTreeMap<(ProcessId, InstanceId), Instance>);
 
 impl Workers for Worker {
     fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
+        OUTSIDE.with_borrow_mut(|it| it.results += usize::from(matches!(frame.header, ToWorker::Result { .. })));
         self.0.entry((process, frame.instance)).or_default().take(frame.header, &frame.body, program);
     }
 
@@ -85,12 +87,15 @@ fn program(ctx: Ctx) -> Body {
 }
 
 async fn perform(ctx: &Ctx, plan: &str, mut seen: Vec<Value>) -> Vec<Value> {
-    for kind in plan.chars() {
+    for letter in plan.chars() {
+        let kind = letter.to_ascii_lowercase();
         match kind {
             's' => ctx.stream(&json!(seen)),
             'w' => std::future::pending().await,
             _ => {
-                let call = json!({"readonly": kind == 'r', "idempotent": kind != 'o', "compensable": kind == 'c'});
+                let call = json!({
+                    "readonly": kind == 'r', "idempotent": kind != 'o', "compensable": kind == 'c', "ahead": letter != kind,
+                });
                 let outcome = ctx.described_step(call, |in_doubt| attempt(kind, in_doubt, &seen)).await;
                 seen.push(outcome);
             }
@@ -169,6 +174,15 @@ fn three_steps_take_five_four_or_two_entries() {
 }
 
 #[test]
+fn only_a_pipelined_step_that_may_run_again_goes_without_its_result() {
+    let results = |is_pipelined| {
+        ["RRR", "III", "OOO", "CCC", "FFF", "rrr"].map(|plan| run(&spec(is_pipelined), plan, None).results)
+    };
+    assert_eq!((results(true), results(false)), ([0, 0, 3, 3, 3, 3], [3; 6]));
+    assert_eq!(run(&spec(true), &"R".repeat(70), None).results, 1, "the 64th outcome waits for its commit");
+}
+
+#[test]
 fn nothing_that_leaves_rests_on_an_outcome_that_a_killed_agent_loses() {
     let spec = spec(true);
     for (one, other) in KINDS.into_iter().flat_map(|one| KINDS.map(|other| (one, other))) {
@@ -182,6 +196,7 @@ fn nothing_that_leaves_rests_on_an_outcome_that_a_killed_agent_loses() {
 fn the_kills_expose_a_mutant_of_each_rule() {
     for (mutant, plan, expected) in [
         (Mutant::EffectOutrunsOutcome, "ri", "an effect"),
+        (Mutant::EffectOutrunsOutcome, "RI", "an effect"),
         (Mutant::StreamOutrunsOutcome, "rs", "a stream item"),
         (Mutant::EveryOutcomeEarly, "c", "a failed or compensable outcome"),
     ] {

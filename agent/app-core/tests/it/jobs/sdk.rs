@@ -192,6 +192,7 @@ impl Ctx {
                 preview: None,
                 failure: None,
                 unkeyed: false,
+                early: None,
             },
             &result,
         );
@@ -208,12 +209,16 @@ impl Ctx {
             json!({"type": "step", "request": request, "key": key, "name": "step", "attempt": 1, "begin": begin, "call": call}),
             &Value::Null,
         );
-        let (outcome, value) = match self.answer().await {
-            (ToWorker::Run { unknown, .. }, _) => attempt(unknown),
+        let ((outcome, value), early) = match self.answer().await {
+            (ToWorker::Run { unknown, early, .. }, _) => (attempt(unknown), early),
             (_, recorded) => return recorded,
         };
-        emit(json!({"type": "complete", "request": request, "outcome": outcome, "content_type": JSON}), &value);
-        self.answer().await.1
+        let early = early.filter(|_| outcome == Verdict::Ok);
+        emit(
+            json!({"type": "complete", "request": request, "outcome": outcome, "content_type": JSON, "early": early}),
+            &value,
+        );
+        if early.is_some() { value } else { self.answer().await.1 }
     }
 
     pub(super) fn stream(&self, value: &Value) {
@@ -262,6 +267,7 @@ impl Ctx {
                             preview: None,
                             failure: None,
                             unkeyed: false,
+                            early: None,
                         },
                         &Value::Null,
                     );

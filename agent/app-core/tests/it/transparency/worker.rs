@@ -137,6 +137,7 @@ impl Instance {
             | ToWorker::Child { request, .. } => self.answer(request, 0, body, context),
             ToWorker::Due { .. }
             | ToWorker::Credit { .. }
+            | ToWorker::Forecast { .. }
             | ToWorker::Reserve { .. }
             | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }
@@ -229,6 +230,7 @@ impl Instance {
                 preview: None,
                 failure,
                 unkeyed: false,
+                early: None,
             },
             &effect,
         );
