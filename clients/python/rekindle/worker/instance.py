@@ -27,6 +27,7 @@ from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
 from .steps import intents, mutations, stragglers, timers
+from .steps.ahead import Forecast
 from .steps.compensations import Compensation
 from .steps.step import Step, StepTable
 from .transport import Header
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
 _RECANCEL_INTERVAL = 0.05
 _UNWIND_ITERATIONS = 20
-_CONTROL_FRAMES = frozenset(("credit", "due", "abort"))
+_CONTROL_FRAMES = frozenset(("credit", "due", "forecast", "abort"))
 _NO_VALUE: Encoded = ("", ())
 _SPREAD_CANCELLATION: tuple[str, Header, Body] = ("spread", {}, b"")
 """Is queued like an answer, so that it takes effect when all tasks are blocked."""
@@ -54,6 +55,7 @@ class Instance:
         """The app or workflow that the session runs."""
         self.link = run.link
         self.link.on_divergence = self._diverge
+        self.link.on_result = self._take_own_result
         self.run = run
         self.steps = StepTable(self._app.cancel_grace_ms)
         run.step_requests = self.steps.pending.keys()
@@ -84,20 +86,22 @@ class Instance:
         if self.link.is_aborted:
             return
         if kind in _CONTROL_FRAMES:
-            self._control(kind, header)
+            self._control(kind, header, body)
         elif self._answers or kind == "cancel" or (self.run.tasks.is_concurrent and kind != "run"):
             self._answers.append((kind, header, body))
             self._host.deliver_when_blocked(self)
         else:
             self._deliver(kind, header, body)
 
-    def _control(self, kind: str, header: Header) -> None:
+    def _control(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame that is outside the recorded order."""
         if kind == "credit":
             self.run.credit.grant(header["bytes"])
         elif kind == "due":
             self.run.checkpoint.is_due = True
             self.run.checkpoint.is_last |= bool(header.get("stop"))
+        elif kind == "forecast":
+            self.steps.forecast = Forecast(header, body)
         elif kind == "abort":
             if self.link.id in self._host.instances:
                 for step in self.steps.pending.values():
@@ -113,6 +117,9 @@ class Instance:
         if self._answers:
             self._deliver(*self._answers.popleft())
         return bool(self._answers)
+
+    def _take_own_result(self, header: Header, body: Body) -> None:
+        self._host.context.copy().run(self._deliver, "result", header, body)
 
     def _deliver(self, kind: str, header: Header, body: Body) -> None:
         run = self.run
@@ -405,7 +412,7 @@ class Instance:
         if self.link.holdback is not None:
             self.link.holdback.flush()
         self.link.is_closed = self.link.is_gone = True
-        self.link.on_divergence = None
+        self.link.on_divergence = self.link.on_result = None
         self._answers.clear()
         self._host.remove(self, failure)
 

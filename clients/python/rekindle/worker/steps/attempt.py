@@ -20,6 +20,7 @@ from ..transport import django
 from ..transport.grant import Grant
 from ..transport.places import Place
 from . import current_attempt, mutations, previews, shutdown
+from .ahead import Early
 from .breakpoints import stops
 from .call import Call
 from .misses import Cause, Lookup, Miss, cause_of
@@ -82,6 +83,7 @@ class Attempt:
         self._stopped_seconds = 0.0
         self.request = request
         self.grant: Grant | None = None
+        self.early: Early | None = None
         self.place: Place | None = None
         self._attempts = attempts
         self._timers: list[asyncio.TimerHandle] = []
@@ -451,5 +453,14 @@ class Attempt:
             # The parts may be views of objects that a hook can reach.
             encoded = encoded[0], tuple(map(bytes, encoded[1]))
             self._report(error)
-        send = run.link.write if self.grant is None else self.grant.conclude
-        send(f'{{"type":"complete",{fields}}}', encoded[1])
+        self._send(fields, encoded, self.early if miss is None and not self._attempts.is_stopping else None)
+
+    def _send(self, fields: str, encoded: Encoded, early: Early | None) -> None:
+        link = self.call.run.link
+        send = link.write if self.grant is None else self.grant.conclude
+        if early is None or link.on_result is None or (answer := early.answer(self.call, self.request, encoded)) is None:
+            send(f'{{"type":"complete",{fields}}}', encoded[1])
+            return
+        # The frame is flushed before the role wakes, so a crash in the role's code does not lose it.
+        send(f'{{"type":"complete",{fields},"early":{answer[0]["now"]}}}', encoded[1])
+        link.on_result(*answer)

@@ -23,7 +23,7 @@ _MAX_ENTRIES = 255
 _MAX_NAME_BYTES = 128
 _MAX_EXAMINED_TASKS = 32
 _ABSENT = object()
-_dump = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+dump = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 class _Parameters(NamedTuple):
@@ -69,8 +69,8 @@ def of_value(run: RoleRun, name: str, value: Any) -> dict[str, Any]:
     return {"signature": _signature(run, digests)}
 
 
-def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> str:
-    """Returns JSON. `opaque_calls` has the instance's last such call of each name."""
+def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
+    """`opaque_calls` has the instance's last such call of each name."""
     function, arguments, keywords = call.function, call.arguments, call.keywords
     while isinstance(function, partial):
         arguments, keywords = (*function.args, *arguments), function.keywords | keywords
@@ -92,13 +92,13 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> str:
         signature.pop("code", None)
     elif digests.is_opaque and call.run.tasks.is_concurrent:
         signature |= _order(call, opaque_calls)
-    return _dump(signature)
+    return signature
 
 
 def _signature(run: RoleRun, digests: Digests) -> dict[str, Any]:
-    entries = [(_short(name), digest(column), name not in digests.required) for name, column in digests.columns.items()]
+    entries = [[_short(name), digest(column), name not in digests.required] for name, column in digests.columns.items()]
     if len(entries) > _MAX_ENTRIES:
-        entries[_MAX_ENTRIES:] = [("…", digest([entry for entry in entries[_MAX_ENTRIES:] if not entry[2]]), False)]
+        entries[_MAX_ENTRIES:] = [["…", digest([entry for entry in entries[_MAX_ENTRIES:] if not entry[2]]), False]]
     signature: dict[str, Any] = {"version": VERSION, "arguments": entries}
     if digests.code:
         signature["code"] = digest(digests.code)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import time
 from hashlib import blake2b
 from json.encoder import encode_basestring_ascii as quote
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from ...codecs import Body, exact, failures
 from ...errors import PayloadError
@@ -14,6 +15,7 @@ from ..released import swaps
 from ..replay import decoding
 from ..transport import Header
 from . import intents, mutations, previews, signatures
+from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
 from .compensations import Compensation
@@ -37,6 +39,7 @@ class StepTable:
         """See `mutations.repeat`."""
         self.has_new_outcome = False
         self.opaque_calls: dict[str, signatures.OpaqueCall] = {}
+        self.forecast: Forecast | None = None
 
     def outlive_round(self) -> None:
         """Tells the attempts without a recorded outcome that the runtime has ended the role's round."""
@@ -80,13 +83,15 @@ class Step:
         self._in_doubt = bool(call.settles)
         """The previous attempt may have taken effect."""
         self._description = ""
-        is_signed = call.run.signs and call.place is not None
-        self._signature = f',"signature":{signatures.of_step(call, table.opaque_calls)}' if is_signed else ""
+        signature = signatures.of_step(call, table.opaque_calls) if call.run.signs and call.place is not None else None
+        self._signature = f',"signature":{signatures.dump(signature)},"ahead":true' if signature else ""
+        self._created = time.monotonic()
         self._state: State = "requested"
         self._request = 0
         if not table.has_new_outcome:
             call.follows_crash = "recovery" in call.run.start or call.run.resources.has_injected_crash
-        self._request_attempt()
+        if not (signature and self._follow_forecast(signature)):
+            self._request_attempt()
 
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame for the current request.
@@ -109,6 +114,8 @@ class Step:
             in_doubt = (self._in_doubt or call.was_interrupted) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.grant = grant
+            if "early" in header:
+                self.attempt.early = Early(header["early"], self._created, time.monotonic())
             if (loan := call.run.resources.loan) is not None:
                 self.attempt.place = loan.take(call.run.link.id)
             self.attempt.true_number += header.get("reruns", 0)
@@ -155,6 +162,21 @@ class Step:
         self._state, self._request, self.attempt = state, request, None
         if request:
             self._table.pending[request] = self
+
+    def _follow_forecast(self, signature: dict[str, Any]) -> bool:
+        """Ends the step with its recorded result, if that has been sent ahead. The agent still checks the request."""
+        call, link, forecast = self.call, self.call.run.link, self._table.forecast
+        if forecast is None or link.on_result is None or (answer := forecast.take(call, signature)) is None:
+            self._table.forecast = None
+            return False
+        call.run.progress.note_call()
+        self._enter("requested", link.next_request())
+        link.write(
+            f'{{"type":"step","request":{self._request},"key":{quote(call.key + "/1")},"name":{quote(call.name)},'
+            f'"attempt":1,"begin":false,"call":{{"foreseen":true{self._signature}}}}}'
+        )
+        link.on_result(*answer)
+        return True
 
     def _request_attempt(self) -> None:
         call, run = self.call, self.call.run

@@ -61,6 +61,12 @@ def is_woken(loop: Any, owner: ContextVar[T]) -> bool:
     return any(handle._context.get(owner) is owner.get() for handle in handles)
 
 
+def must_yield(loop: Any, owner: ContextVar[T]) -> bool:
+    """Whether the current task could tell if its next `await` did not suspend it."""
+    task: Any = asyncio.current_task(loop)
+    return task is None or task._must_cancel or is_woken(loop, owner)
+
+
 def callback_context(frame: FrameType) -> Context | None:
     """The context of the callback that the loop runs in this frame, if it does."""
     if frame.f_code is not asyncio.Handle._run.__code__:

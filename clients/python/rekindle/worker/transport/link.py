@@ -11,7 +11,7 @@ from json.encoder import encode_basestring_ascii as quote
 from typing import NoReturn
 
 from ... import codecs
-from ...codecs.envelope import Encoded, Part
+from ...codecs.envelope import Body, Encoded, Part
 from ...errors import Aborted
 from . import Header
 from .grant import Send
@@ -42,10 +42,12 @@ class Link:
         """Exists once the role has created a task."""
         self.on_divergence: Callable[[str], None] | None = None
         """Is set while the instance runs."""
+        self.on_result: Callable[[Header, Body], None] | None = None
+        """Takes a `result` that the agent does not send. Is set while the instance may get answers."""
         self._start = start
         self._write = write
         self._watch = watch
-        self._requests = 0
+        self.last_request = 0
         self._warnings: set[str] = set()
 
     def write(self, header: str, parts: Sequence[Part] = (), always: bool = False) -> None:
@@ -59,13 +61,14 @@ class Link:
     def detach(self) -> None:
         """Drops all further frames, because the instance no longer has an agent."""
         self._write = lambda *_frame: None
+        self.on_result = None
 
     def write_effect(self, header: str, parts: Sequence[Part] = ()) -> None:
         """Sends the latest request, which is for a step or a child."""
         if self.holdback is None or self.is_closed:
             self.write(header, parts)
         else:
-            self.holdback.add(self._requests, header, parts)
+            self.holdback.add(self.last_request, header, parts)
 
     def hold_effects(self) -> Holdback:
         """Passes all further requests for effects through the holdback."""
@@ -74,10 +77,10 @@ class Link:
 
     def next_request(self) -> int:
         """Returns the number of a request that the caller is about to send."""
-        self._requests += 1
+        self.last_request += 1
         if not self.is_active:
             self.note_activity()
-        return self._requests
+        return self.last_request
 
     def note_activity(self) -> None:
         """Makes the idle sweeper examine the instance."""

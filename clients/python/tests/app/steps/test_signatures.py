@@ -2,7 +2,6 @@
 
 import asyncio
 import dataclasses
-import json
 import threading
 from datetime import date
 from decimal import Decimal
@@ -36,7 +35,7 @@ def sign(function, *arguments, varies=(), **keywords):
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
     call = SimpleNamespace(run=run, function=function, arguments=arguments, keywords=keywords)
     call.varies, call.is_declared, call.is_untracked = varies, False, False
-    return json.loads(signatures.of_step(call, {}))
+    return signatures.of_step(call, {})
 
 
 def differences(one, other):

@@ -1,0 +1,65 @@
+"""Lets a role continue after a step without waiting for `result`, where the agent has said what that frame would be.
+
+The step must be the role's only request, so that no other answer can come first.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ... import codecs
+from ...codecs import Body, Encoded
+from ..replay.scope import current_run
+from ..transport import Header, introspection
+
+if TYPE_CHECKING:
+    from ..replay.mailbox import Delivery
+    from .call import Call
+
+_MAX_EARLY_BYTES = 32 << 10
+# Bounds how far the role's clock falls behind the agent's. A slower step would gain little.
+_MAX_EARLY_SECONDS = 0.05
+
+
+class Forecast:
+    """The recorded outcomes of the next steps."""
+
+    def __init__(self, header: Header, body: Body) -> None:
+        self._after: int = header["after"]
+        self._steps: deque[Header] = deque(header["steps"])
+        self._results = memoryview(body)
+
+    def take(self, call: Call, signature: dict[str, Any]) -> Delivery | None:
+        """Returns the answer to the request that is about to be sent. After any other request, the forecast is void."""
+        run = call.run
+        if not self._steps or run.link.last_request != self._after or run.tasks.running or run.has_requests():
+            return None
+        step = self._steps.popleft()
+        recorded = step["key"], step["version"], step["arguments"], step["code"]
+        if recorded != (call.key, signature["version"], signature["arguments"], signature.get("code")):
+            return None
+        if introspection.must_yield(run.loop, current_run):
+            return None
+        self._after += 1
+        result, self._results = bytes(self._results[: step["length"]]), self._results[step["length"] :]
+        return step | {"request": self._after, "outcome": "ok"}, result
+
+
+class Early(NamedTuple):
+    """The permission of a `run` frame to continue with a success."""
+
+    now_ms: int
+    requested: float
+    granted: float
+
+    def answer(self, call: Call, request: int, result: Encoded) -> Delivery | None:
+        """Returns None if the role has to wait for the agent all the same."""
+        run, now = call.run, time.monotonic()
+        if now - self.requested > _MAX_EARLY_SECONDS or codecs.size(result) > _MAX_EARLY_BYTES:
+            return None
+        if run.link.last_request != request or run.tasks.running or call.answer.done():
+            return None
+        now_ms = self.now_ms + int((now - self.granted) * 1000)
+        return {"request": request, "outcome": "ok", "content_type": result[0], "now": now_ms}, b"".join(result[1])

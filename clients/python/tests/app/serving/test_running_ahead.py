@@ -1,0 +1,156 @@
+"""A role continues without `result` after an early outcome, and in a replay. Both must show it what the frame would have."""
+
+import asyncio
+import itertools
+import math
+from collections import Counter
+
+import pytest
+
+import rekindle
+from rekindle.serving.claims import Claims
+from rekindle.serving.connection import LeasedConnection
+from rekindle.worker.steps import ahead
+from tools.cluster import TIMEOUT, until
+
+STEPS = 60
+names = (f"ahead-{number}" for number in itertools.count())
+
+
+@pytest.fixture(autouse=True)
+def frames(monkeypatch):
+    """Counts the frames of each type. No step is too slow to continue early."""
+    counts, receive, write = Counter(), Claims.receive, LeasedConnection.write
+
+    def counting_receive(self, id, header, body):
+        counts[header["type"]] += 1
+        receive(self, id, header, body)
+
+    def counting_write(self, id, header, parts=()):
+        counts[header.split('"')[3]] += 1
+        write(self, id, header, parts)
+
+    monkeypatch.setattr(Claims, "receive", counting_receive)
+    monkeypatch.setattr(LeasedConnection, "write", counting_write)
+    monkeypatch.setattr(ahead, "_MAX_EARLY_SECONDS", math.inf)
+    return counts
+
+
+def step_frames(frames):
+    return {kind: frames[kind] for kind in ("step", "run", "complete", "result", "forecast") if frames[kind]}
+
+
+def run_twice(cluster, body, between=lambda: None, **settings):
+    """Returns what `body` has returned in the first run and in a replay, and the session's last status."""
+    app, returned = rekindle.App(next(names), edition=2, evict_after=TIMEOUT, **settings), []
+
+    @app.workflow
+    async def flow(ctx):
+        returned.append(await body(ctx))
+        await ctx.signal("end")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(flow)
+        until(lambda: returned)
+        handle.pause()
+        until(lambda: handle.status().status == "paused")
+        between()
+        handle.send("end")
+        handle.resume()
+        until(lambda: handle.status().status in ("paused", "completed"))
+        return returned, handle.status()
+
+
+@rekindle.step(readonly=True)
+async def read(value):
+    return value
+
+
+@pytest.mark.parametrize(
+    ("commit", "options", "kinds"),
+    [
+        ("pipelined", {"readonly": True}, "step run complete"),
+        ("pipelined", {"idempotent": True}, "step run complete"),
+        ("pipelined", {}, "step run complete result"),
+        ("sync", {"idempotent": True}, "step run complete result"),
+    ],
+)
+def test_frames_per_step(cluster, frames, commit, options, kinds):
+    step, live = rekindle.step(name="double", **options)(lambda number: 2 * number), {}
+
+    async def body(ctx):
+        return [(await step(number), ctx.now(), ctx.uuid()) for number in range(STEPS)]
+
+    def begin_replay():
+        live.update(step_frames(frames))
+        frames.clear()
+
+    (first, replay), status = run_twice(cluster, body, begin_replay, commit=commit)
+    assert live == dict.fromkeys(kinds.split(), STEPS)
+    assert step_frames(frames) == {"step": STEPS, "result": 5, "forecast": 4}
+    assert (replay, status.status) == (first, "completed")
+
+
+def test_a_changed_argument_within_a_forecast_pauses(cluster):
+    amounts = list(range(STEPS))
+
+    async def body(ctx):
+        return [await read(amount) for amount in amounts]
+
+    _, status = run_twice(cluster, body, lambda: amounts.__setitem__(10, 999))
+    assert status.status == "paused"
+    assert "read(10)" in status.reason and "999" in status.reason
+
+
+def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster):
+    @rekindle.step(idempotent=True, retry=rekindle.Retry(attempts=2, initial=0))
+    def flaky():
+        if rekindle.step_attempt() == 1:
+            raise OSError
+        return "second attempt"
+
+    @rekindle.step(idempotent=True)
+    def append(items):
+        items.append(len(items))
+
+    async def body(ctx):
+        seen, items = [], []
+
+        async def with_callback():
+            asyncio.get_running_loop().call_soon(seen.append, "callback")
+            return await read("after the callback")
+
+        others = [
+            flaky,
+            with_callback,
+            lambda: append(items),
+            lambda: read(b"x" * 600_000),
+            lambda: asyncio.gather(read("left"), read("right")),
+            lambda: ctx.sleep(0),
+            lambda: ctx.output(1),
+            lambda: ctx.stream(2),
+        ]
+        for other in others:
+            seen += [await read(number) for number in range(3)]
+            seen.append((await other(), ctx.now()))
+        return seen, items
+
+    (first, replay), status = run_twice(cluster, body)
+    assert (replay, status.status, list(status.orphaned_steps)) == (first, "completed", [])
+
+
+def test_foreseen_steps_are_compensated_newest_first(cluster):
+    app, undone = rekindle.App(next(names), edition=2, evict_after=0.01), []
+
+    @app.workflow
+    async def flow(ctx):
+        for number in range(8):
+            await ctx.step("book", abs, number, compensate=undone.append)
+        await ctx.signal("never")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.cancel()
+        until(lambda: handle.status().status == "cancelled")
+    assert undone == [7, 6, 5, 4, 3, 2, 1, 0]
