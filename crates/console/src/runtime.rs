@@ -15,8 +15,8 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     run_in(&mut Builder::new_multi_thread(), future)
 }
 
-/// Like [`block_on`], for an agent. It uses half of the cores: the workers need the others, and each extra thread adds a needless wake-up
-/// per message.
+/// Like [`block_on`], for an agent or an embedded node. It uses half of the cores: the workers need the others, and each extra thread adds
+/// a needless wake-up per message.
 pub fn block_on_agent<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
     run_in(Builder::new_multi_thread().worker_threads(threads), future)

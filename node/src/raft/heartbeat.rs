@@ -4,7 +4,8 @@
 //! leadership, although every heartbeat arrives. Here that setting is the timeout
 //! ([`Timings::answer_timeout`]), and heartbeats are triggered explicitly.
 //!
-//! Heartbeats are most of an idle cluster's work, so they are up to twice as far apart while the log does not grow.
+//! Heartbeats are most of an idle cluster's work, so they are up to twice as far apart while the log does not grow. A single node
+//! sends none.
 
 use std::time::Duration;
 
@@ -21,13 +22,16 @@ const BEATS_UNTIL_REST: u32 = 25;
 
 /// Triggers a heartbeat at each interval while this node leads. Returns when Raft stops.
 pub(super) async fn beat(raft: Raft, mut leadership: watch::Receiver<Leadership>, timings: Timings) {
-    let metrics = raft.metrics();
+    let (metrics, mut server) = (raft.metrics(), raft.server_metrics());
     loop {
         if leadership.wait_for(leads).await.is_err() {
             return;
         }
         let mut intervals = Intervals::default();
         while leads(&leadership.borrow()) {
+            if server.wait_until(|now| now.membership_config.nodes().any(|(id, _)| *id != now.id)).await.is_err() {
+                return;
+            }
             let last_index = metrics.borrow_watched().last_log_index;
             sleep(intervals.next(last_index, timings)).await;
             if raft.trigger().heartbeat().await.is_err() {

@@ -26,7 +26,7 @@ use super::config;
 use super::members::follow;
 use crate::args::settings::Setting;
 use crate::args::{Global, Node, NodeJoin, NodeStart};
-use crate::commands::{Interrupts, block_on, client_of};
+use crate::commands::{Interrupts, block_on, block_on_agent, client_of};
 
 const MIN_DURATION: Duration = Duration::from_millis(1);
 
@@ -87,7 +87,8 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
     let monitor = monitoring::listen(start.monitoring.metrics)?;
     let page = start.web.map(|address| start.trust.page(address, secret.as_ref())).transpose()?;
     let guarded = secret.is_some();
-    block_on(async {
+    let run = if start.embedded_workers { block_on_agent } else { block_on };
+    run(async {
         let mut config = identify(start, address, secret, transport).await?;
         config.connections = descriptors::connections();
         config.lease_ttl = start.lease_ttl;
