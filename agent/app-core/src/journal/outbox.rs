@@ -12,6 +12,9 @@ use super::{Reporter, Ticket};
 pub(crate) struct Outbox {
     frames: VecDeque<(Ticket, ToWorker, Bytes)>,
     written: u64,
+    written_runs: u64,
+    /// The count in the instance's last frame, if that was `idle`.
+    seen: Option<u64>,
     pub(crate) idle: bool,
 }
 
@@ -43,6 +46,7 @@ impl Outbox {
     pub(crate) fn next_frame(&mut self, reporter: &Reporter) -> Option<(ToWorker, Bytes)> {
         let (_, header, body) = self.frames.pop_front_if(|(ticket, ..)| reporter.is_durable(*ticket))?;
         self.written += 1;
+        self.written_runs += u64::from(matches!(header, ToWorker::Run { .. }));
         Some((header, body))
     }
 
@@ -86,5 +90,11 @@ impl Outbox {
     /// Updates the idle flag. `seen` is the frame count of an `idle` frame, or `None` for any other frame.
     pub(crate) fn set_idle(&mut self, seen: Option<u64>) {
         self.idle = self.frames.is_empty() && seen == Some(self.written);
+        self.seen = seen;
+    }
+
+    /// Whether an instance that is never sent its `run` frames has handled all others.
+    pub(crate) fn is_idle_without_runs(&self) -> bool {
+        self.seen == Some(self.written - self.written_runs)
     }
 }

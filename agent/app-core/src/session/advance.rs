@@ -63,7 +63,8 @@ impl Session {
         let next_start = is_open.then(|| self.settle_permits()).flatten();
         out.extend(self.stores.reporter.take_streams().into_iter().map(Output::Stream));
         out.extend(self.stores.reporter.next(self.env.generation, now).map(Output::Report));
-        self.deadline().into_iter().chain(next_start).chain(expiry).min()
+        let trial = self.trial.as_mut().and_then(|trial| trial.observe(&self.slots, &self.env));
+        self.deadline().into_iter().chain(next_start).chain(expiry).chain(trial).min()
     }
 
     /// Returns when to call it again.

@@ -8,17 +8,28 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::ids::EntryTime;
 
 use super::review;
 use crate::interactions::Findings;
-use crate::journal::Env;
-use crate::recovery::{Failure, Lifecycle, NEVER, Slot};
+use crate::journal::{Env, Track};
+use crate::recovery::{Failure, Lifecycle, NEVER, Role, Slot};
+
+/// How long a role that never blocks gets to handle its last answers.
+const HANDLING_TIMEOUT_MS: u64 = 5_000;
+
+/// The moment at which a role was first seen at the end of its journal.
+#[derive(Debug)]
+struct End {
+    position: u64,
+    /// Set if it had already requested a step, which then does not show that it has handled its last answers.
+    deadline: Option<EntryTime>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Trial {
     difference: Option<Finding>,
-    /// The position of each role when it was first seen at the end of its journal.
-    ends: BTreeMap<RoleId, u64>,
+    ends: BTreeMap<RoleId, End>,
     /// The roles that fail at the same point as with their original code.
     failing: BTreeSet<RoleId>,
 }
@@ -46,6 +57,16 @@ impl Trial {
         });
     }
 
+    /// Notes the roles that have reached the ends of their journals. Returns when to look again.
+    pub(super) fn observe(&mut self, slots: &[Slot], env: &Env) -> Option<EntryTime> {
+        for Slot { track, role, .. } in slots {
+            let Some(role) = role.as_ref().filter(|role| is_replayed(track, role, env)) else { continue };
+            let deadline = (!role.instance.steps.is_empty()).then_some(EntryTime(env.now.0 + HANDLING_TIMEOUT_MS));
+            self.ends.entry(track.role).or_insert(End { position: track.progress.position, deadline });
+        }
+        self.ends.values().filter_map(|end| end.deadline).filter(|at| *at > env.now).min()
+    }
+
     /// The trial's result. `None` until every role has replayed its journal and has shown its next action.
     pub(super) fn finding(&mut self, slots: &[Slot], env: &Env) -> Option<Finding> {
         if self.difference.is_some() {
@@ -54,16 +75,20 @@ impl Trial {
         let mut is_settled = true;
         for Slot { track, role, .. } in slots {
             let Some(role) = role.as_ref().filter(|_| !self.failing.contains(&track.role)) else { continue };
-            let position = track.progress.position;
-            let continues = track.recorded().is_none()
-                && review::is_complete(track, &role.instance, env)
-                && (*self.ends.entry(track.role).or_insert(position) < position
-                    || role.is_blocked()
-                    || role.instance.runs_a_step());
+            let continues = self.ends.get(&track.role).filter(|_| is_replayed(track, role, env)).is_some_and(|end| {
+                let has_handled =
+                    end.deadline.is_none_or(|at| at <= env.now) || role.instance.outbox.is_idle_without_runs();
+                role.is_blocked()
+                    || (has_handled && (end.position < track.progress.position || role.instance.runs_a_step()))
+            });
             is_settled &= continues || role.is_dormant() || role.lifecycle == Lifecycle::Finished;
         }
         is_settled.then_some(Finding::Compatible)
     }
+}
+
+fn is_replayed(track: &Track, role: &Role, env: &Env) -> bool {
+    track.recorded().is_none() && review::is_complete(track, &role.instance, env)
 }
 
 /// Adds what the replays have reported, or could not compare, to the result of a trial that has passed.

@@ -22,7 +22,7 @@ use crate::journal::{Env, Reporter, Track};
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
     groups: BTreeMap<String, Group>,
-    /// The keys of the effects that had begun and of the open questions, which the instance has not requested.
+    /// The keys of the calls that had begun and of the open questions, which the instance has not requested.
     unrepeated: BTreeSet<String>,
     /// Requests without an equal record. They are new if other requests take the records that remain.
     held: Vec<Request>,
@@ -59,8 +59,8 @@ impl Matcher {
         }
         matcher.was_waiting = !waits.is_empty();
         for record in records::collect(track, calls.state.effects_of(track.role), reruns, waits) {
-            // A later question would take the record of a deleted one, where no trial can see it.
-            let is_visible = record.call.is_effect() || record.subject.is_some();
+            // A later question or read would take the record of a deleted one, where no trial can see it.
+            let is_visible = record.call.is_effect() || record.call.kind() == Kind::Step || record.subject.is_some();
             let is_owed = record.signature().is_some() && record.state == State::Open && is_visible;
             if is_owed && !Mutant::OmissionIgnored.is_injected() {
                 matcher.unrepeated.insert(record.key.clone());
@@ -322,7 +322,7 @@ impl Matcher {
         self.was_waiting || self.records().any(|it| it.call.position > record.call.position)
     }
 
-    /// The instance will not request the remaining effects that had begun, or the remaining open questions.
+    /// The instance will not request the remaining calls that had begun, or the remaining open questions.
     pub(crate) fn note_omissions(&mut self) {
         for key in std::mem::take(&mut self.unrepeated) {
             let (name, count) = split_key(&key);

@@ -4,6 +4,7 @@ import json
 import logging
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -175,3 +176,53 @@ async def bill(ctx, plan: Plan): ...
         until(lambda: "`discount`" in client.session("trial").status().reason)
         client.session("trial").resume(accept_changes=True)
         assert client.session("trial").status().revision == 2
+
+
+INTERRUPTED = """
+import asyncio, dataclasses, threading, rekindle
+
+app = rekindle.App("shop", on_change="pause")
+has_quote, is_exported = threading.Event(), threading.Event()
+
+@dataclasses.dataclass
+class Quote:
+    cents: int = 900
+
+@rekindle.step(idempotent=True)
+def quote():
+    return Quote(400)
+
+@rekindle.step(readonly=True)
+def search():
+    is_exported.wait()
+
+async def get_quote():
+    await quote()
+    has_quote.set()
+
+@app.workflow
+async def order(ctx):
+    await asyncio.gather(search(), get_quote())
+    await quote()
+"""
+
+
+@pytest.mark.parametrize(
+    ("edit", "verdict"),
+    [(("900", "800"), "same"), (("cents", "total"), "differs"), (("search(), ", ""), "differs")],
+    ids=["harmless", "the last result no longer decodes", "the running read is deleted"],
+)
+def test_a_trial_judges_a_session_with_a_running_step(tmp_path, monkeypatch, edit, verdict):
+    monkeypatch.chdir(tmp_path)
+    app = app_of(tmp_path, "interrupted", INTERRUPTED)
+    module = sys.modules["interrupted"]
+    with app.serve() as client:
+        client.start("shop.order", id="running")
+        assert module.has_quote.wait(TIMEOUT)
+        cli(tmp_path, "session", "export", "--app", "shop.order", "--to", "sessions")
+        module.is_exported.set()
+    del sys.modules["interrupted"]
+    edited = app_of(tmp_path, "interrupted", INTERRUPTED.replace(*edit) + "# Edited.\n")
+    [session] = testing.replay(edited, "sessions", check=False).sessions
+    del sys.modules["interrupted"]
+    assert session.verdict == verdict, session
