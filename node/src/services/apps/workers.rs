@@ -6,5 +6,6 @@ mod borrowing;
 pub(super) mod claims;
 pub(super) mod promotion;
 pub(super) mod registration;
+mod rounds;
 pub(super) mod runs;
 pub(super) mod status;

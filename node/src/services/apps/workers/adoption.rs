@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::Service;
@@ -18,6 +18,7 @@ use rekindle_statemachine::ids::Generation;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::promotion::propose;
+use super::rounds::{REST, Round};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::{compatibility, sizes};
 use crate::services::cluster::ClusterService;
@@ -52,7 +53,7 @@ pub(crate) async fn run(cluster: &ClusterService) {
         let overdue = absent_since.iter().filter(|(_, since)| started - **since >= ABSENCE_TIMEOUT);
         let orphans: BTreeSet<_> = overdue.map(|(session, _)| *session).collect();
         rollouts.stranded().retain(|session, _| orphans.contains(session));
-        stream::iter(orphans).for_each_concurrent(CONCURRENT_TRIALS, |session| adopt(cluster, session)).await;
+        paced(cluster, orphans).for_each_concurrent(CONCURRENT_TRIALS, |session| adopt(cluster, session)).await;
         if unserved.is_none() {
             // The sender lives as long as the replica.
             let _ = applied.changed().await;
@@ -60,6 +61,18 @@ pub(crate) async fn run(cluster: &ClusterService) {
             sleep(pause.min(MAX_SCAN_PAUSE)).await;
         }
     }
+}
+
+fn paced(cluster: &ClusterService, orphans: BTreeSet<Generation>) -> impl Stream<Item = Generation> + Send {
+    stream::unfold(Round::new(orphans, Instant::now()), move |mut round| async move {
+        let is_busy = cluster.replica.state().app_index().hosts().next().is_some();
+        if round.rests(is_busy, Instant::now()) {
+            sleep(REST).await;
+        }
+        let state = cluster.replica.state();
+        let next = round.next(state.app_index().ready().flat_map(|(_, it)| it).copied(), Instant::now())?;
+        Some((next, round))
+    })
 }
 
 /// The sessions that lack a worker, among those that are bound or have an earlier revision. `None` if there are no such sessions.
