@@ -167,7 +167,7 @@ bench: setup bench-protocol
 # Compares applications with DBOS, Ray and Temporal; see tools/bench/apps/README.md. Needs root. ARGS go to compare.py.
 BENCH_VENV := $(abspath $(TARGET))/bench-venv
 bench-apps: setup
-	$(CARGO) build --locked --release --bin rekindle
+	$(CARGO) build --locked --release --workspace --bin rekindle --example benchmark
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 

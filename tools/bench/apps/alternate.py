@@ -27,12 +27,17 @@ WORKLOADS = {
     "W2.plain": "rounds/s",
     "W2.stored": "rounds/s",
     "W3": "MB/s",
+    "W1.served.concurrent": "orders/s",
+    "W1.embedded.single": "p50 ms",
+    "W6.embedded.idempotent": "µs per step",
+    "W6.embedded.readonly": "µs per step",
+    "W6.replay": "µs per step",
 }
 ATTACHED_WORKLOADS = ["W1.single", "W1.concurrent", "W2.plain"]
 
 
 def measure(options: argparse.Namespace) -> None:
-    timeout = 120 + 2 * len(options.workloads) * options.slices * (options.seconds + 0.5)
+    timeout = 120 + 2 * len(options.workloads) * options.slices * (options.seconds + 3)
     sys.exit(0 if sandbox.run("systems.slices", options, timeout) else 1)
 
 

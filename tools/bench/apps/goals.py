@@ -6,6 +6,8 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import Any
 
+from systems.base import SERVED_VARIANTS
+
 Results = dict[str, dict[str, list[dict[str, Any]]]]
 """By measure and system, in the order of the runs."""
 
@@ -16,13 +18,24 @@ class Goal:
     title: str
     peers: tuple[str, ...]
     """The best of these is the reference. Without peers, `bound` applies to the figure itself."""
-    bound: float
+    bound: float | None
+    """None if the figure is only reported."""
     higher_is_better: bool
     reference: str = ""
     """The peers' measure, if this one differs from it only in Rekindle's settings."""
 
     def measure_of(self, system: str) -> str:
         return (self.reference or self.measure) if system in self.peers else self.measure
+
+
+def _served_goals(variant: str) -> tuple[Goal, ...]:
+    return (
+        Goal(f"W1.{variant}.single", f"W1, one at a time, {variant}: p50 ms", ("ray", "dbos"), 1, False, "W1.single"),
+        Goal(f"W1.{variant}.concurrent", f"W1, 32 at a time, {variant}: orders/s", ("ray", "dbos"), 2, True, "W1.concurrent"),
+        Goal(f"W1.{variant}.wide", f"W1, 256 at a time, {variant}: orders/s", (), None, True),
+        Goal(f"W6.{variant}.idempotent", f"W6, {variant}: µs per idempotent step", (), None, False),
+        Goal(f"W6.{variant}.readonly", f"W6, {variant}: µs per read-only step", (), None, False),
+    )
 
 
 GOALS = (
@@ -48,6 +61,8 @@ GOALS = (
     Goal("W4.exception", "W4, exception to progress: ms", (), 10, False),
     Goal("W5.memory", "W5: KiB per waiting session", ("dbos",), 0.2, False),
     Goal("W5.idle", "W5: % of a core while the sessions wait", ("dbos",), 1, False),
+    *(goal for variant in SERVED_VARIANTS for goal in _served_goals(variant)),
+    Goal("W6.replay", "W6, embedded: µs per replayed step", (), None, False),
 )
 
 
@@ -69,7 +84,9 @@ def _goal_row(goal: Goal, figures: dict[str, float]) -> list[str]:
     peers = [peer for peer in goal.peers if figures.get(peer, 0) > 0]
     best = (max if goal.higher_is_better else min)(peers, key=lambda peer: figures[peer], default=None)
     compared = own if not goal.peers else None if own is None or best is None else own / figures[best]
-    if compared is None:
+    if goal.bound is None:
+        verdict = ""
+    elif compared is None:
         verdict = "not measured"
     else:
         verdict = "met" if (compared >= goal.bound if goal.higher_is_better else compared <= goal.bound) else "missed"
@@ -78,7 +95,7 @@ def _goal_row(goal: Goal, figures: dict[str, float]) -> list[str]:
         "-" if own is None else f"{own:,.1f}",
         "-" if best is None else f"{figures[best]:,.1f} ({best})",
         f"{compared:.3g} ×" if goal.peers and compared is not None else "-",
-        f"{'≥' if goal.higher_is_better else '≤'} {goal.bound:g}{' ×' if goal.peers else ''}",
+        "-" if goal.bound is None else f"{'≥' if goal.higher_is_better else '≤'} {goal.bound:g}{' ×' if goal.peers else ''}",
         verdict,
     ]
 

@@ -114,6 +114,9 @@ def main() -> int:
     upgrade = add_check("upgrade", "`deploy --check` and a bulk upgrade, with code that breaks three sessions")
     upgrade.add_argument("--sessions", type=size, default=10_000, help="waiting sessions")
 
+    rollout = add_check("rollout", "waiting sessions move to a new attached worker, at two sizes")
+    rollout.add_argument("--sessions", type=size, default=100_000, help="the larger size; the other is a tenth")
+
     for check in (faults, pool, races, flow):
         check.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
     for check in (faults, pool, races, restart_all, flow, migration):

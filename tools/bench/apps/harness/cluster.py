@@ -128,10 +128,11 @@ class Cluster:
         request = apps_pb2.DeployRequest(manifest=json.dumps(manifest), sources=sources, directory=str(PROGRAMS))
         return apps_pb2.DeployReply.FromString(await self._call("Deploy", request.SerializeToString())).revision
 
-    async def unfinished(self, app: str) -> int:
-        """Counts the unfinished sessions of an app."""
+    async def unfinished(self, app: str, only_earlier: bool = False) -> int:
+        """Counts the unfinished sessions of an app, or only those that are not on its latest revision."""
         apps = apps_pb2.ListAppsReply.FromString(await self._call("ListApps", b"")).apps
-        return sum(revision.sessions for each in apps if each.name == app for revision in each.revisions)
+        revisions = sorted((it.number, it.sessions) for each in apps if each.name == app for it in each.revisions)
+        return sum(sessions for _, sessions in (revisions[:-1] if only_earlier else revisions))
 
     async def _call(self, method: str, request: bytes) -> bytes:
         deadline = time.monotonic() + 60

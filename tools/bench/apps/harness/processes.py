@@ -8,6 +8,7 @@ import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any, TypeVar
 
 import psutil
@@ -18,6 +19,7 @@ _PR_SET_CHILD_SUBREAPER = 36
 _groups: dict[psutil.Process, str] = {}
 # The last reading of each process, so that those that have exited still count.
 _cpu_seconds: dict[psutil.Process, float] = {}
+_wake_ups: dict[tuple[psutil.Process, str], int] = {}
 
 
 def adopt_orphans() -> None:
@@ -33,8 +35,13 @@ def spawn(group: str, log: str, *command: str, **options: Any) -> subprocess.Pop
 
 def account(group: str, child: subprocess.Popen[bytes]) -> subprocess.Popen[bytes]:
     """Accounts a process and its descendants to `group`."""
-    _groups[psutil.Process(child.pid)] = group
+    assign(group, psutil.Process(child.pid))
     return child
+
+
+def assign(group: str, process: psutil.Process) -> None:
+    """Like `account`, for a process that a library has started."""
+    _groups[process] = group
 
 
 def family() -> Iterator[tuple[str, psutil.Process]]:
@@ -59,6 +66,18 @@ def cpu_seconds() -> dict[str, float]:
     totals: dict[str, float] = defaultdict(float)
     for process, seconds in _cpu_seconds.items():
         totals[_groups[process]] += seconds
+    return totals
+
+
+def wake_ups() -> dict[str, float]:
+    """Returns how often the threads of each group have been given a core so far."""
+    for _, process in family():
+        with contextlib.suppress(OSError):
+            for thread in Path(f"/proc/{process.pid}/task").iterdir():
+                _wake_ups[process, thread.name] = int((thread / "schedstat").read_text().split()[2])
+    totals: dict[str, float] = defaultdict(float)
+    for (process, _), count in _wake_ups.items():
+        totals[_groups[process]] += count
     return totals
 
 

@@ -2,7 +2,7 @@
 
 import argparse
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,6 +10,9 @@ from programs.work import Order
 
 Stop = Callable[[], Awaitable[object]]
 Approve = Callable[[str], Awaitable[object]]
+
+SERVED_VARIANTS = ("embedded", "served", "embedded-rust", "served-rust")
+"""Rekindle's apps in the user's process. `served` uses the three nodes."""
 
 _numbers = itertools.count(1)
 
@@ -51,6 +54,14 @@ class System:
 
     async def order(self, order: Order, variant: str) -> object:
         """Passes an order through the three services, and returns the result. See `Conversation.variant`."""
+        raise NotImplementedError
+
+    async def count(self, steps: int, readonly: bool, variant: str) -> object:
+        """Runs steps in sequence, each of which adds one, and returns the sum."""
+        raise NotImplementedError
+
+    def replays(self, steps: int, variant: str) -> AsyncIterator[float]:
+        """Wakes a session with so many recorded steps again and again. Yields the seconds until its code is past them."""
         raise NotImplementedError
 
     async def converse(self, conversation: Conversation) -> Stop:

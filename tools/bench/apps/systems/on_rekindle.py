@@ -1,15 +1,20 @@
 """Rekindle: three nodes, one agent, and the public `AsyncClient`."""
 
 import asyncio
+import functools
 import subprocess
 import sys
+import time
+from collections.abc import AsyncIterator
 
 import rekindle
 
 from harness import processes
 from harness.cluster import Cluster
+from programs import work
 from programs.work import Order
-from systems.base import Approve, Conversation, Stop, System, unique
+from systems import served
+from systems.base import SERVED_VARIANTS, Approve, Conversation, Stop, System, progress_file, unique
 from tools.cluster import until
 
 ATTACHED = "attached-conversation"
@@ -22,6 +27,7 @@ class Rekindle(System):
         self.deployed: set[str] = set()
         self.workers: list[tuple[str, subprocess.Popen[bytes]]] = []
         self.client = rekindle.AsyncClient(await self.cluster.endpoints())
+        self.services = served.Services(self.cluster)
 
     async def deploy(self, app: str) -> str:
         """Deploys an app at its first use, which is never timed, and returns its name."""
@@ -58,8 +64,30 @@ class Rekindle(System):
         return await self.cluster.progress()
 
     async def order(self, order: Order, variant: str) -> object:
-        handle = await self.client.start(await self.deploy(variant), order, id=unique("order"))
+        if variant in SERVED_VARIANTS:
+            handle = await self.services.start(variant, "fulfil", order)
+        else:
+            handle = await self.client.start(await self.deploy(variant), order, id=unique("order"))
         return await handle.result(or_paused=True)
+
+    async def count(self, steps: int, readonly: bool, variant: str) -> object:
+        handle = await self.services.start(variant, "count", {"steps": steps, "readonly": readonly})
+        return await handle.result(or_paused=True)
+
+    async def replays(self, steps: int, variant: str) -> AsyncIterator[float]:
+        progress = progress_file()
+        handle = await self.services.start(variant, "count", {"steps": steps, "readonly": True, "progress": progress})
+        await processes.until(lambda: work.marks(progress), "the first run")
+        while True:
+            await handle.pause()
+            while (await handle.status()).status != "paused":
+                await asyncio.sleep(0.01)
+            new_marks, begun = functools.partial(work.marks, progress, work.mark_count(progress)), time.monotonic()
+            await handle.resume()
+            (mark,) = await processes.until(new_marks, "the replay")
+            if mark.round != steps:
+                raise ValueError(f"the replay has counted {mark.round} of {steps} steps")
+            yield mark.time - begun
 
     async def converse(self, conversation: Conversation) -> Stop:
         app = await self.deploy(conversation.variant)

@@ -12,7 +12,7 @@ from harness import processes
 from programs import work
 from systems.base import Conversation, System, progress_file
 from systems.on_rekindle import AttachedRekindle, Rekindle
-from systems.workloads import closed_loop, running
+from systems.workloads import REPLAYED_STEPS, closed_loop, running, step_time
 
 WARM_UP_SLICES = 4
 WAITING_SESSIONS = 200
@@ -40,6 +40,16 @@ async def rounds(system: System, variant: str, large: bool = False) -> AsyncIter
             await asyncio.sleep(system.options.seconds)
             rate = (work.mark_count(progress) - first) / (time.monotonic() - begun)
         yield rate * (work.ARRAY_BYTES / 1e6 if large else 1)
+
+
+async def steps(system: System, readonly: bool) -> AsyncIterator[float]:
+    while True:
+        yield await step_time(system, "embedded", readonly, max(1, round(system.options.seconds * 1000)))
+
+
+async def replays(system: System) -> AsyncIterator[float]:
+    async for seconds in system.replays(REPLAYED_STEPS, "embedded"):
+        yield seconds * 1e6 / REPLAYED_STEPS
 
 
 async def idle(system: System) -> AsyncIterator[float]:
@@ -71,6 +81,11 @@ def measures(system: System) -> dict[str, AsyncIterator[float]]:
         "W2.plain": rounds(system, "conversation"),
         "W2.stored": rounds(system, "stored-conversation"),
         "W3": rounds(system, "conversation", large=True),
+        "W1.served.concurrent": throughput(system, "served"),
+        "W1.embedded.single": latency(system, "embedded"),
+        "W6.embedded.idempotent": steps(system, readonly=False),
+        "W6.embedded.readonly": steps(system, readonly=True),
+        "W6.replay": replays(system),
     }
 
 

@@ -11,10 +11,14 @@ import time
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import asdict, dataclass, field
+from functools import partial
 
 from harness import processes
 from programs import work
-from systems.base import Approve, Conversation, System, progress_file
+from systems.base import SERVED_VARIANTS, Approve, Conversation, System, progress_file
+
+SEQUENCE_STEPS = 3000
+REPLAYED_STEPS = 10_000
 
 
 @dataclass
@@ -26,23 +30,26 @@ class Figure:
 
 
 class Costs:
-    """Measures CPU time and log entries from `begin` on."""
+    """Measures CPU time, wake-ups and log entries from `begin` on."""
 
     def __init__(self, system: System) -> None:
         self._system = system
 
     async def begin(self) -> None:
         self._entries = await self._system.log_entries()
+        self._wake_ups = processes.wake_ups()
         self._cpu = processes.cpu_seconds()
 
     async def end(self, count: int) -> None:
         """Divides the costs by the number of orders or rounds."""
         self.cpu_ms = processes.growth(self._cpu, processes.cpu_seconds(), 1000 / max(count, 1))
+        self.wake_ups = processes.growth(self._wake_ups, processes.wake_ups(), 1 / max(count, 1))
         self.entries = ((await self._system.log_entries() or 0) - (self._entries or 0)) / max(count, 1)
 
     def figure(self, value: float, details: str) -> Figure:
-        entries = "" if self._entries is None else f"{self.entries:.3g} log entries and "
-        return Figure(value, f"{details}, each {entries}{processes.describe(self.cpu_ms, 'ms of CPU')}", self.cpu_ms)
+        entries = f"{self.entries:.3g} log entries, " if self.entries else ""
+        costs = f"{processes.describe(self.cpu_ms, 'ms of CPU')} and {processes.describe(self.wake_ups, 'wake-ups')}"
+        return Figure(value, f"{details}, each {entries}{costs}", self.cpu_ms)
 
 
 async def closed_loop(system: System, variant: str, clients: int, seconds: float) -> list[float]:
@@ -75,6 +82,33 @@ async def orders(system: System, clients: int, variant: str = "order") -> Figure
     p50, p99 = (latencies[int(len(latencies) * share)] * 1000 for share in (0.5, 0.99))
     await costs.end(len(latencies))
     return costs.figure(p50 if clients == 1 else rate, f"{len(latencies)} orders, p50 {p50:.2f} ms, p99 {p99:.2f} ms")
+
+
+async def step_time(system: System, variant: str, readonly: bool, steps: int) -> float:
+    """Returns the µs per step of one sequence."""
+    begun = time.monotonic()
+    if (counted := await system.count(steps, readonly, variant)) != steps:
+        raise ValueError(f"{steps} steps have counted to {counted!r}")
+    return (time.monotonic() - begun) * 1e6 / steps
+
+
+async def sequence(system: System, variant: str, readonly: bool) -> Figure:
+    """W6: µs per step."""
+    await step_time(system, variant, readonly, 10)
+    await (costs := Costs(system)).begin()
+    value = await step_time(system, variant, readonly, SEQUENCE_STEPS)
+    await costs.end(SEQUENCE_STEPS)
+    return costs.figure(value, f"{SEQUENCE_STEPS} steps")
+
+
+async def replay(system: System) -> Figure:
+    """W6: µs per replayed step."""
+    replays = system.replays(REPLAYED_STEPS, "embedded")
+    await anext(replays)
+    await (costs := Costs(system)).begin()
+    seconds = [await anext(replays) for _ in range(3)]
+    await costs.end(len(seconds) * REPLAYED_STEPS)
+    return costs.figure(statistics.median(seconds) * 1e6 / REPLAYED_STEPS, f"{REPLAYED_STEPS} steps")
 
 
 @contextlib.asynccontextmanager
@@ -222,6 +256,13 @@ MEASURES: dict[str, Callable[[System], Awaitable[Figure]]] = {
     "W4.exception": exceptions,
     "W3": lambda system: rounds(system, large=True),
 }
+# These come last, because their clusters and workers keep running.
+for _variant in SERVED_VARIANTS:
+    for _name, _clients in (("single", 1), ("concurrent", 32), ("wide", 256)):
+        MEASURES[f"W1.{_variant}.{_name}"] = partial(orders, clients=_clients, variant=_variant)
+    for _name in ("idempotent", "readonly"):
+        MEASURES[f"W6.{_variant}.{_name}"] = partial(sequence, variant=_variant, readonly=_name == "readonly")
+MEASURES["W6.replay"] = replay
 
 
 async def main(options: argparse.Namespace) -> bool:
