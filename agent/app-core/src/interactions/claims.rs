@@ -281,7 +281,8 @@ impl CallLog {
         let index = self.index();
         let similar = index.similar(&request.call);
         let of = |role: RoleId| similar.and_then(|it| it.get(&role)).into_iter().flatten().map(|(_, id)| id);
-        let offered = |id| Some((id, self.state.leftover(id).filter(|it| self.is_offered(request, id.0, it))?));
+        let offered =
+            |id| Some((id, self.state.leftover(id).filter(|it| self.is_offered(request, id.0, it, network))?));
         let preference = |(id, it): &(&LeftoverId, &Displaced)| {
             // Of equal effects, the one that is next in causal order stays next. The key decides only among concurrent ones.
             let is_outdated = it.class() == Class::ReadOnly && it.precedes(id.0, &index.claimed);
@@ -307,7 +308,7 @@ impl CallLog {
         })
     }
 
-    fn is_offered(&self, request: &Request, role: RoleId, leftover: &Displaced) -> bool {
+    fn is_offered(&self, request: &Request, role: RoleId, leftover: &Displaced, network: &Network) -> bool {
         let (likeness, index) = (request.compare(leftover), self.index());
         let is_alike = match likeness {
             Likeness::Equal => true,
@@ -322,7 +323,10 @@ impl CallLog {
             let has_its_key = request.call.request.is_some()
                 || request.call.signature.is_some()
                 || *leftover.call.origin.as_ref().unwrap_or(&leftover.key) == request.key;
-            !leftover.has_expired(round_of(&request.key)) && (has_its_key || self.has_answer(request, role, leftover))
+            // A member of a pool may get the same item in any round.
+            let is_timely = !leftover.has_expired(round_of(&request.key))
+                || (request.can_take_over(leftover) && !pool_of(role, network).is_empty());
+            is_timely && (has_its_key || self.has_answer(request, role, leftover))
         } else if request.can_take_over(leftover) {
             true
         } else {

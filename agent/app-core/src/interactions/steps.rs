@@ -176,6 +176,12 @@ impl StepLog {
             if (step.compensates.is_some() && step.compensates != turn) || has_to_wait {
                 continue;
             }
+            let is_first_run = begun.is_none() && !self.reruns.has_step(step.attempt.step());
+            if let Some(outcome) = is_first_run.then(|| calls.spent_retry(track, &step.attempt)).flatten() {
+                let step = instance.steps.remove(at);
+                self.reuse((track, instance), reporter, calls, &step, (outcome, None));
+                continue;
+            }
             let role = track.role;
             // The permit comes first, so that no place is held by a step that waits.
             let acquire = |step: &mut Step, reporter: &mut Reporter| {

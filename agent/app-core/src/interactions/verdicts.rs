@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::{Attempt, Event, Reruns, Verdict};
+use rekindle_statemachine::apps::journal::{Attempt, Event, Reruns, StepOutcome, Verdict};
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, DoubtNote};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, DoubtNote, LeftoverId};
 use rekindle_wire::outcomes::{Cause, Lookup, Miss};
 
 use super::instance::Step;
@@ -94,6 +94,21 @@ impl CallLog {
             self.ensure_call(track, step, reporter);
         }
         self.set_doubt(role, key, doubt, env, reporter);
+    }
+
+    /// The failure that answers a retry which the step had used up before a rollback. A claim answers only its first attempt.
+    pub(super) fn spent_retry(&self, track: &Track, attempt: &Attempt) -> Option<StepOutcome> {
+        let call = self.call(track.role, attempt.step()).filter(|it| attempt.number > 1 && !it.is_idempotent)?;
+        let is_claimed = call.rank.is_some() || call.origin.is_some();
+        call.doubted_attempt().filter(|last| is_claimed && attempt.number <= *last)?;
+        let failure =
+            track.events().iter().filter_map(Event::outcome).rfind(|it| it.attempt.step() == attempt.step())?;
+        Some(StepOutcome { attempt: attempt.clone(), ..failure.clone() })
+    }
+
+    /// Changes the doubt about a leftover.
+    pub(crate) fn reassess(&mut self, (role, id): LeftoverId, doubt: Doubt, env: &Env, reporter: &mut Reporter) {
+        self.decide(Decision::Assess { role, note: DoubtNote::Leftover { id, doubt: Some(doubt) } }, env, reporter);
     }
 
     /// Notes the start of an attempt. `was_called` is set if the step records no start, has a call, and has had no outcome deleted.

@@ -9,9 +9,10 @@ use rekindle_statemachine::apps::journal::{Attempt, Release, StepOutcome, Verdic
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
-use rekindle_statemachine::apps::rollback::ledger::{Decision, LeftoverId, Standing};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, LeftoverId, Standing};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FromWorker, Restart, RestartKind, Settle, ToWorker};
+use rekindle_wire::outcomes::Cause;
 
 use super::role::{Compensation, backoff};
 use super::{Duty, Failure, Lifecycle, NEVER, Role, Slot, Stores, discrepancies, losses};
@@ -72,6 +73,7 @@ pub(crate) fn gate(slots: &[Slot], calls: &CallLog) -> Gate {
                 execution: call.execution.clone(),
                 running: None,
                 deadline: None,
+                raised: None,
             }),
         )
     };
@@ -172,7 +174,7 @@ pub(crate) fn accept(
     (header, data): (FromWorker, Bytes),
 ) -> Option<Failure> {
     note_in_timeline(role.compensation.as_deref_mut()?, track, &mut reporter.timeline, &header, env.real_time());
-    let Compensation { key, duty, execution, .. } = role.compensation.as_deref().cloned()?;
+    let Compensation { key, duty, execution, raised, .. } = role.compensation.as_deref().cloned()?;
     match header {
         FromWorker::Done { compensations: true, .. } => {
             role.instance.outbox.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
@@ -180,6 +182,7 @@ pub(crate) fn accept(
         FromWorker::Step { request, timeout_ms, .. } => {
             if let Some(own) = role.compensation.as_mut().filter(|_| is_doubt(track.role, &key, calls)) {
                 own.deadline = Some(EntryTime(timeout_ms.unwrap_or(0).saturating_add(env.now.0 + DOUBT_TIMEOUT_MS)));
+                own.raised = doubt_rerun((track.role, key), env, reporter, calls);
             }
             let run = ToWorker::Run {
                 request,
@@ -202,6 +205,9 @@ pub(crate) fn accept(
             let has_succeeded =
                 calls.state.leftover(&(track.role, key.clone())).is_some_and(|it| it.success().is_some());
             let error = truncated(error.unwrap_or_default());
+            if let Some(number) = raised.filter(|_| failure.is_some_and(|miss| miss.cause == Cause::Raised)) {
+                calls.reassess((track.role, key.clone()), Doubt::Raised(number), env, reporter);
+            }
             match (duty, verdict) {
                 (Duty::Undo(outcome), Verdict::Ok) => {
                     if let Some(step) = calls.state.leftover(&(track.role, key.clone())) {
@@ -249,6 +255,14 @@ pub(crate) fn accept(
         _ => {}
     }
     None
+}
+
+/// Settling runs an idempotent step again, which may act and never report. Returns its last attempt if it had only raised errors so far.
+fn doubt_rerun(id: LeftoverId, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) -> Option<u32> {
+    let call = &calls.state.leftover(&id)?.call;
+    let Doubt::Raised(number) = call.doubt.filter(|_| call.is_idempotent)? else { return None };
+    calls.reassess(id, Doubt::Unknown(number), env, reporter);
+    Some(number)
 }
 
 /// Whether the leftover is in doubt because of attempts that have ended.

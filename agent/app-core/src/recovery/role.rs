@@ -103,6 +103,8 @@ pub(crate) struct Compensation {
     pub(super) running: Option<(Attempt, EntryTime)>,
     /// When the attempt to settle a step in doubt is given up.
     pub(super) deadline: Option<EntryTime>,
+    /// Set if the step had only raised errors before this attempt to settle it.
+    pub(super) raised: Option<u32>,
 }
 
 /// What an instance does for a leftover.

@@ -1,0 +1,72 @@
+"""A rollback passes a step that has failed and waits for its retry."""
+
+import asyncio
+
+import pytest
+
+import rekindle
+from tools.cluster import TIMEOUT, until
+
+calls = []
+runs = []
+
+
+@pytest.fixture(autouse=True)
+def empty_world():
+    calls.clear()
+    runs.clear()
+
+
+async def crash_after(ctx, count):
+    while len(calls) < count:
+        await ctx.sleep(0.01)
+    raise RuntimeError("crash")
+
+
+def play(cluster, name, function):
+    app = rekindle.App(name, on_orphan="pause")
+    app.workflow(deterministic=False)(function)
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(name)
+        until(lambda: handle.status().status in ("paused", "completed"))
+        return handle.status()
+
+
+@rekindle.step(timeout=0.3, retry=rekindle.Retry(attempts=3, initial=0.2))
+async def charge():
+    calls.append("charge")
+    await asyncio.sleep(TIMEOUT)
+
+
+def test_a_rollback_does_not_renew_the_attempts_of_a_step_that_is_not_idempotent(cluster):
+    async def order(ctx):
+        runs.append(None)
+        if len(runs) == 1:
+            await asyncio.gather(charge(), crash_after(ctx, 2))
+        with pytest.raises(rekindle.StepTimeout):
+            await charge()
+
+    assert (play(cluster, "spent-retries", order).status, len(calls)) == ("completed", 3)
+
+
+def unbook(_):
+    calls.append("unbook")
+
+
+@rekindle.step(idempotent=True, compensate=unbook, retry=rekindle.Retry(attempts=2, initial=TIMEOUT))
+def book(settling):
+    calls.append(rekindle.idempotency_key())
+    if len(runs) == 1:
+        raise rekindle.OutcomeUnknown("no reply") if len(calls) > 1 and settling == "acts" else OSError
+
+
+@pytest.mark.parametrize(("settling", "status"), [("acts", "paused"), ("raises", "completed")])
+def test_a_step_that_may_have_acted_while_it_was_settled_keeps_its_order(cluster, settling, status):
+    async def order(ctx):
+        runs.append(None)
+        if len(runs) == 1:
+            await asyncio.gather(book(settling), crash_after(ctx, 1))
+        await ctx.step("mail", abs, 1)
+        await book(settling)
+
+    assert play(cluster, f"settling-{settling}", order).status == status
