@@ -64,7 +64,7 @@ pub(crate) async fn run(cluster: &ClusterService) {
 }
 
 fn paced(cluster: &ClusterService, orphans: BTreeSet<Generation>) -> impl Stream<Item = Generation> + Send {
-    stream::unfold(Round::new(orphans, Instant::now()), move |mut round| async move {
+    stream::unfold(Round::new(orphans), move |mut round| async move {
         let is_busy = cluster.replica.state().app_index().hosts().next().is_some();
         if round.rests(is_busy, Instant::now()) {
             sleep(REST).await;
