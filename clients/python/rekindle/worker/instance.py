@@ -104,6 +104,7 @@ class Instance:
             self.steps.forecast = Forecast(header, body)
         elif kind == "abort":
             if self.link.id in self._host.instances:
+                self.steps.confirm()
                 for step in self.steps.pending.values():
                     step.note_abort()
             if header.get("abandoned") and not header.get("stopping"):

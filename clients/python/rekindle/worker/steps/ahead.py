@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from ..replay.mailbox import Delivery
     from .call import Call
 
+# A foreseen step does not yield. After this time, a round trip lets other roles and the timeouts of their steps run.
+_FORECAST_SECONDS = 0.02
 _MAX_EARLY_BYTES = 32 << 10
 # Bounds how far the role's clock falls behind the agent's. A slower step would gain little.
 _MAX_EARLY_SECONDS = 0.05
@@ -30,6 +32,7 @@ class Forecast:
         self._after: int = header["after"]
         self._steps: deque[Header] = deque(header["steps"])
         self._results = memoryview(body)
+        self._expires: float | None = None
 
     def take(self, call: Call, signature: dict[str, Any]) -> Delivery | None:
         """Returns the answer to the request that is about to be sent. After any other request, the forecast is void."""
@@ -40,7 +43,9 @@ class Forecast:
         recorded = step["key"], step["version"], step["arguments"], step["code"]
         if recorded != (call.key, signature["version"], signature["arguments"], signature.get("code")):
             return None
-        if introspection.must_yield(run.loop, current_run):
+        now = time.monotonic()
+        self._expires = self._expires or now + _FORECAST_SECONDS
+        if now > self._expires or introspection.must_yield(run.loop, current_run):
             return None
         self._after += 1
         result, self._results = bytes(self._results[: step["length"]]), self._results[step["length"] :]
@@ -62,4 +67,5 @@ class Early(NamedTuple):
         if run.link.last_request != request or run.tasks.running or call.answer.done():
             return None
         now_ms = self.now_ms + int((now - self.granted) * 1000)
-        return {"request": request, "outcome": "ok", "content_type": result[0], "now": now_ms}, b"".join(result[1])
+        header = {"request": request, "outcome": "ok", "content_type": result[0], "now": now_ms, "early": True}
+        return header, b"".join(result[1])

@@ -14,6 +14,7 @@ from .. import undo
 from ..released import swaps
 from ..replay import decoding
 from ..transport import Header
+from ..transport.grant import Grant
 from . import intents, mutations, previews, signatures
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
@@ -40,6 +41,13 @@ class StepTable:
         self.has_new_outcome = False
         self.opaque_calls: dict[str, signatures.OpaqueCall] = {}
         self.forecast: Forecast | None = None
+        self.unconfirmed: Grant | None = None
+        """Of an outcome with which the role has continued, and which the agent may not have."""
+
+    def confirm(self) -> None:
+        """Notes a frame which shows that the agent has the last outcome, or has no use for it."""
+        if self.unconfirmed is not None:
+            self.unconfirmed.is_answered, self.unconfirmed = True, None
 
     def outlive_round(self) -> None:
         """Tells the attempts without a recorded outcome that the runtime has ended the role's round."""
@@ -101,6 +109,7 @@ class Step:
             Aborted: The outcome no longer decodes, and the replay has stopped.
         """
         call = self.call
+        self._table.confirm()
         if "assigned" in header:
             call.assign(header["assigned"])
         if kind == "run":
@@ -122,7 +131,9 @@ class Step:
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
         elif kind == "result":
             if self.attempt is not None and self.attempt.grant is not None:
-                self.attempt.grant.is_answered = True
+                self._table.unconfirmed = self.attempt.grant
+                if "early" not in header:
+                    self._table.confirm()
             is_replayed = self._state == "requested"
             try:
                 if is_replayed:

@@ -19,7 +19,7 @@ names = (f"ahead-{number}" for number in itertools.count())
 
 @pytest.fixture(autouse=True)
 def frames(monkeypatch):
-    """Counts the frames of each type. No step is too slow to continue early."""
+    """Counts the frames of each type. They do not depend on the machine's speed."""
     counts, receive, write = Counter(), Claims.receive, LeasedConnection.write
 
     def counting_receive(self, id, header, body):
@@ -33,6 +33,7 @@ def frames(monkeypatch):
     monkeypatch.setattr(Claims, "receive", counting_receive)
     monkeypatch.setattr(LeasedConnection, "write", counting_write)
     monkeypatch.setattr(ahead, "_MAX_EARLY_SECONDS", math.inf)
+    monkeypatch.setattr(ahead, "_FORECAST_SECONDS", math.inf)
     return counts
 
 
@@ -91,6 +92,16 @@ def test_frames_per_step(cluster, frames, commit, options, kinds):
     assert (replay, status.status) == (first, "completed")
 
 
+def test_a_role_that_has_used_up_its_time_leaves_its_forecast(cluster, frames, monkeypatch):
+    monkeypatch.setattr(ahead, "_FORECAST_SECONDS", -1)
+
+    async def body(ctx):
+        return [await read(number) for number in range(STEPS)]
+
+    (first, replay), _ = run_twice(cluster, body, frames.clear)
+    assert (replay, frames["result"]) == (first, STEPS)
+
+
 def test_a_changed_argument_within_a_forecast_pauses(cluster):
     amounts = list(range(STEPS))
 
@@ -120,7 +131,12 @@ def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster):
             asyncio.get_running_loop().call_soon(seen.append, "callback")
             return await read("after the callback")
 
+        async def with_timer():
+            asyncio.get_running_loop().call_later(0, seen.append, "timer")
+            return await read("after the timer")
+
         others = [
+            with_timer,
             flaky,
             with_callback,
             lambda: append(items),
