@@ -222,7 +222,8 @@ def test_a_trial_judges_a_session_with_a_running_step(tmp_path, monkeypatch, edi
         cli(tmp_path, "session", "export", "--app", "shop.order", "--to", "sessions")
         module.is_exported.set()
     del sys.modules["interrupted"]
-    edited = app_of(tmp_path, "interrupted", INTERRUPTED.replace(*edit) + "# Edited.\n")
+    (release := tmp_path / "release").mkdir()
+    edited = app_of(release, "interrupted", INTERRUPTED.replace(*edit))
     [session] = testing.replay(edited, "sessions", check=False).sessions
     del sys.modules["interrupted"]
     assert session.verdict == verdict, session
