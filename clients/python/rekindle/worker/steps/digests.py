@@ -10,7 +10,7 @@ import dataclasses
 import json
 import sys
 from collections import deque
-from collections.abc import Iterable, Iterator, Set, ValuesView
+from collections.abc import Callable, Iterable, Iterator, Set, ValuesView
 from enum import Enum
 from functools import cached_property, lru_cache, partial
 from hashlib import blake2b
@@ -37,7 +37,18 @@ _MAX_CLASSES = 128
 _MAX_HASHED_BYTES = 64 << 10
 _NEUTRAL_BASES = ("abc", "collections.abc", "contextlib", "typing")
 _HANDLE_ATTRIBUTES = ("id", "label", "payload", "sender", "url")
-_dump = json.JSONEncoder(sort_keys=True, separators=(",", ":"), check_circular=False).encode
+
+
+def encoder(sort_keys: bool) -> Callable[[object], str]:
+    """Returns a function that writes compact ASCII JSON. Unlike `json`, it does not build a C encoder for each call."""
+    standard = json.JSONEncoder(sort_keys=sort_keys, separators=(",", ":"), check_circular=False)
+    if (make := getattr(json.encoder, "c_make_encoder", None)) is None:
+        return standard.encode
+    pieces = make(None, standard.default, json.encoder.encode_basestring_ascii, None, ":", ",", sort_keys, False, True)
+    return lambda value: "".join(pieces(value, 0))
+
+
+_dump = encoder(sort_keys=True)
 
 
 def digest(form: object) -> int:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import json
 from collections.abc import Callable
 from functools import lru_cache, partial
 from itertools import islice
@@ -14,7 +13,7 @@ from typing import Any, NamedTuple
 from ...errors import UsageError
 from ..replay.run import RoleRun
 from .call import Call
-from .digests import VERSION, Digests, digest, held, is_constant, is_default
+from .digests import VERSION, Digests, digest, encoder, held, is_constant, is_default
 
 ALL = ("*",)
 """As `varies`, exempts all arguments."""
@@ -23,7 +22,7 @@ _MAX_ENTRIES = 255
 _MAX_NAME_BYTES = 128
 _MAX_EXAMINED_TASKS = 32
 _ABSENT = object()
-dump = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+dump = encoder(sort_keys=False)
 
 
 class _Parameters(NamedTuple):
