@@ -226,7 +226,11 @@ impl Record {
             Change::Call { call, .. } => call.uses_matching(),
             Change::Ledger(Decision::Claim { call, .. }) => call.uses_matching(),
             Change::Ledger(
-                Decision::Draw { .. } | Decision::StopRoles(_) | Decision::Skip { .. } | Decision::Unkeyed { .. },
+                Decision::Draw { .. }
+                | Decision::StopRoles(_)
+                | Decision::Skip { .. }
+                | Decision::Unkeyed { .. }
+                | Decision::Spent { .. },
             ) => true,
             change => matches!(change, Change::Ledger(Decision::Replay { .. } | Decision::Assess { .. })),
         }

@@ -67,6 +67,9 @@ impl CallLog {
         }
         let call = describe::step(track, step, self.execution(role));
         let Some((request, ruling)) = self.hear((track, contests), key, call, env) else { return Admission::Later };
+        if matches!(ruling, Ruling::New) && self.pause_for_spent_uuid(&request, env, reporter) {
+            return Admission::Blocked;
+        }
         let earlier = match &ruling {
             Ruling::Take(id) | Ruling::Resume(id) => self.state.leftover(id),
             _ => None,
@@ -242,12 +245,15 @@ impl CallLog {
             || self.is_overtaken(&request, leftover);
         let Request { role, key, call, .. } = request;
         let mut call = if role == id.0 {
-            continuation(call, &key, leftover, has_happened)
+            continuation(call, &key, leftover)
         } else if can_take_over {
             taken_over(call, env.network.role_name(id.0), leftover)
         } else {
             call
         };
+        if has_happened && !leftover.is_loose && (role == id.0 || env.has_matching) {
+            keep_order(&mut call, role, (id.0, leftover));
+        }
         call.is_reported = is_effect && (keeps_report || leftover.call.is_reported);
         if is_effect {
             call.moment = leftover.call.moment;
@@ -263,22 +269,26 @@ impl CallLog {
     }
 }
 
-/// Gives a call the identity of the leftover that it claims and, if that `has_happened`, its place in the causal order.
-fn continuation(mut call: Call, key: &str, leftover: &Displaced, has_happened: bool) -> Call {
+/// Gives a call the identity of the leftover that it claims.
+fn continuation(mut call: Call, key: &str, leftover: &Displaced) -> Call {
     let earlier = leftover.call.clone();
     call.origin = Some(earlier.origin.unwrap_or_else(|| leftover.key.clone())).filter(|origin| origin != key);
     call.execution = earlier.execution;
     if !(leftover.is_loose && earlier.kind == Some(Kind::Timer)) {
         call.name = earlier.name;
     }
-    if has_happened && !leftover.is_loose {
-        call.first_order = earlier.first_order.or(leftover.success().map(|outcome| outcome.order));
-        (call.rank, call.after) = (earlier.rank, earlier.after);
-    }
     call
 }
 
-/// Gives a call the identity of the leftover of another `member`. Its place in the causal order is its own.
+/// Gives a role's call the place of the claimed leftover in the causal order.
+fn keep_order(call: &mut Call, role: RoleId, (owner, leftover): (RoleId, &Displaced)) {
+    let earlier = &leftover.call;
+    call.first_order = earlier.first_order.or(leftover.success().map(|outcome| outcome.order));
+    (call.rank, call.after) = (earlier.rank, earlier.after.clone());
+    call.ranked_as = earlier.rank.map(|_| earlier.ranked_as.unwrap_or(owner)).filter(|first| *first != role);
+}
+
+/// Gives a call the identity of the leftover of another `member`.
 fn taken_over(call: Call, member: &str, leftover: &Displaced) -> Call {
     let earlier = &leftover.call;
     let key = earlier.origin.as_ref().unwrap_or(&leftover.key);

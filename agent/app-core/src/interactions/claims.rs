@@ -184,7 +184,7 @@ impl CallLog {
         if let Some(leftover) = claim.and_then(|id| self.state.leftover(id)) {
             let is_overtaken = self.is_overtaken(request, leftover);
             let itself = index.owed().take_while(|_| is_overtaken).find(|id| Some(*id) == claim);
-            return Box::new(self.before(&index.owed, leftover).chain(itself));
+            return Box::new(self.before(&index.owed_in_order, leftover).chain(itself));
         }
         // A new effect would precede these kept ones in the run, and follow them in the world.
         let followers = index.followers(request.role, request.sent);
@@ -245,7 +245,7 @@ impl CallLog {
     }
 
     fn is_early(&self, leftover: &Displaced) -> bool {
-        self.before(&self.index().owed, leftover).next().is_some() && !Mutant::ClaimsInAnyOrder.is_injected()
+        self.before(&self.index().owed_in_order, leftover).next().is_some() && !Mutant::ClaimsInAnyOrder.is_injected()
     }
 
     /// Whether a kept effect rests on it, so that its role needs the same outcome to arrive at that effect again.

@@ -5,6 +5,7 @@ use rekindle_statemachine::apps::journal::Progress;
 use rekindle_statemachine::apps::rollback::ledger::{Batch, Decision};
 use rekindle_wire::draws::{Drawn, UuidInfo};
 
+use super::claims::Request;
 use super::{CallLog, Instance};
 use crate::journal::{Env, Reporter, Track};
 
@@ -46,6 +47,23 @@ impl CallLog {
         } else if let Some(id) = self.last_displaced(role, key).map(|(id, _)| id.clone()) {
             self.note_unkeyed(role, &id, true, env, reporter);
         }
+    }
+
+    /// Pauses before a call that repeats a compensated one with the same UUIDs. Returns whether it has.
+    pub(super) fn pause_for_spent_uuid(&mut self, request: &Request, env: &Env, reporter: &mut Reporter) -> bool {
+        let Request { role, key, call, .. } = request;
+        if !env.spec.pauses_on_orphan || env.stop.is_some() || !self.state.needs_consent_to_repeat(key, call) {
+            return false;
+        }
+        self.pause = Some(format!(
+            "role `{}` was rolled back across {}, which was compensated, and now repeats it, possibly with the same UUID\n\
+             hint: make sure that its provider takes it for a new request, and resume the session; to avoid this, draw the \
+             step's own `ctx.uuid()` just before it",
+            env.network.role_name(*role),
+            call.describe()
+        ));
+        self.decide(Decision::Spent { role: *role, key: key.clone(), call: Box::new(call.clone()) }, env, reporter);
+        true
     }
 
     pub(crate) fn uuid_info(&self, role: RoleId) -> UuidInfo {

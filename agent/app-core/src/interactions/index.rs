@@ -26,6 +26,9 @@ pub(crate) struct Index {
     pub(crate) consented: Vec<LeftoverId>,
     /// The kept effects. No set is empty.
     pub(super) owed: ByRole,
+    /// The same, by the role among whose outcomes each is ranked.
+    pub(super) owed_in_order: ByRole,
+    /// By the role among whose outcomes each is ranked.
     pub(super) orphans: ByRole,
     /// By sender, the effects of other roles that follow a rolled-back message, with the number of that message.
     followers: ByRole,
@@ -80,11 +83,13 @@ impl Index {
 
     fn offer(&mut self, id: LeftoverId, it: &Displaced) {
         let (role, entry) = (id.0, (rank(it), id.clone()));
+        let ranked_as = it.call.ranked_as.unwrap_or(role);
         if it.is_owed() {
+            self.owed_in_order.entry(ranked_as).or_default().insert(entry.clone());
             self.owed.entry(role).or_default().insert(entry.clone());
             self.consented.extend((it.consent == Consent::Given).then(|| id.clone()));
         } else if it.standing == Standing::Orphaned {
-            self.orphans.entry(role).or_default().insert(entry.clone());
+            self.orphans.entry(ranked_as).or_default().insert(entry.clone());
             self.undisturbed.extend((!it.is_disturbed && !it.is_loose).then_some(role));
         }
         if it.is_loose && it.call.signature.is_some() {
@@ -104,9 +109,11 @@ impl Index {
             loose.remove(&entry);
         }
         let equal = self.by_request.get_mut(&request_of(&leftover.call));
-        for sets in [&mut self.owed, &mut self.orphans].into_iter().chain(equal) {
-            if sets.get_mut(&id.0).is_some_and(|own| own.remove(&entry) && own.is_empty()) {
-                sets.remove(&id.0);
+        let ranked_as = leftover.call.ranked_as.unwrap_or(id.0);
+        let all = [(&mut self.owed, id.0), (&mut self.owed_in_order, ranked_as), (&mut self.orphans, ranked_as)];
+        for (sets, role) in all.into_iter().chain(equal.map(|sets| (sets, id.0))) {
+            if sets.get_mut(&role).is_some_and(|own| own.remove(&entry) && own.is_empty()) {
+                sets.remove(&role);
             }
         }
         if let Some(after) = leftover.call.after.as_deref().filter(|_| leftover.class().is_effect()) {

@@ -23,6 +23,8 @@ use crate::journal::{Env, Recorder, Reporter, Track};
 const DOUBT_ATTEMPTS: u32 = 3;
 /// The time that each of them gets beyond the step's own timeout.
 const DOUBT_TIMEOUT_MS: u64 = 30_000;
+/// The same bound for an interrupted step. With a high `max_restarts`, a step that always fails would hold up its session for hours.
+const INTERRUPTED_ATTEMPTS: u32 = 11;
 
 /// Which instances may start.
 #[derive(Debug)]
@@ -328,7 +330,11 @@ pub(crate) fn fail(role: &mut Role, track: &Track, env: &Env, stores: &mut Store
     stores.reporter.log(track.role, "error", cause.clone(), env);
     role.failed_compensations += 1;
     role.restart_at(backoff(role.failed_compensations, env.now));
-    let is_exhausted = role.failed_compensations >= DOUBT_ATTEMPTS && is_doubt(track.role, &key, &stores.calls);
+    let is_exhausted = if is_doubt(track.role, &key, &stores.calls) {
+        role.failed_compensations >= DOUBT_ATTEMPTS
+    } else {
+        env.has_matching && matches!(duty, Duty::Settle(_)) && role.failed_compensations >= INTERRUPTED_ATTEMPTS
+    };
     match duty {
         _ if role.failed_compensations <= env.spec.max_restarts && !is_exhausted => None,
         Duty::Undo(_) => Some(Release::Paused { reason: truncated(cause), retry: None }),

@@ -20,9 +20,9 @@ use rekindle_testkit::{by_tier, seeds};
 use self::findings::Findings;
 use self::program::Kind::{self, Book, Callback, Charge, Mail, Question};
 use self::program::Trouble;
-use self::program::Variation::{self, Changed, Dropped, Postponed, Reversed, Same};
+use self::program::Variation::{self, Changed, Dropped, Postponed, Reassigned, Reversed, Same};
 use self::run::Fault;
-use self::search::Shape::{self, Moved, Retried, Roles, Saved, Tasks};
+use self::search::Shape::{self, Moved, Pooled, Retried, Roles, Saved, Tasks};
 use self::search::{Bounds, Search};
 
 fn pairs_of(kinds: &[Kind]) -> Vec<(Kind, Kind)> {
@@ -65,6 +65,13 @@ fn the_promise_holds_for_two_crashes() {
 fn the_pivot_holds_for_two_crashes_at_any_points() {
     let bounds = Bounds { executions: &[&[Same, Changed(0), Same]], crashes: 2, is_first_crash_late: false };
     check(&[Tasks, Roles, Saved], &[(Book, Charge)], bounds);
+}
+
+#[test]
+fn a_call_keeps_its_order_when_another_member_claims_it() {
+    let pairs = by_tier(vec![(Book, Mail), (Kind::Read, Charge)], pairs_of(&Kind::STEPS));
+    let executions: &[&[Variation]] = &[&[Same, Reassigned, Same], &[Same, Reassigned, Reassigned]];
+    check(&[Pooled], &pairs, Bounds { executions, crashes: 2, is_first_crash_late: true });
 }
 
 #[test]

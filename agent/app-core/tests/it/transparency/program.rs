@@ -14,6 +14,11 @@ pub(super) const SOLO: &str = "global protocol Solo(role a, role log) { stop() f
 pub(super) const EXCHANGE: &str = "global protocol Exchange(role a, role b) {
   rec Next { choice at a { go(int) from a to b; back(int) from b to a; continue Next; } or { stop() from a to b; } }
 }";
+pub(super) const POOL: &str = "global protocol Pool(role a, role w[N]) {
+  par i in w {
+    rec Next { choice at a { go(int) from a to w[i]; back(int) from w[i] to a; continue Next; } or { stop() from a to w[i]; } }
+  }
+}";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {

@@ -6,17 +6,12 @@ use rand::{Rng, SeedableRng};
 use rekindle_protocol::image::RoleId;
 
 use super::program::Stage::{Act, Checkpoint, Choose, Receive, Send, Share};
-use super::program::{Action, Block, EXCHANGE, Kind, Program, SOLO, Specs, Stage, Trouble, Variation, specs};
+use super::program::{Action, Block, EXCHANGE, Kind, POOL, Program, SOLO, Specs, Stage, Trouble, Variation, specs};
 use super::run::{Fault, Scenario};
 
 const PIPELINE: &str = "global protocol Pipeline(role a, role b, role c) {
   rec Next {
     choice at a { go(int) from a to b; go(int) from b to c; continue Next; } or { stop() from a to b; stop() from b to c; }
-  }
-}";
-const POOL: &str = "global protocol Pool(role a, role w[N]) {
-  par i in w {
-    rec Next { choice at a { go(int) from a to w[i]; back(int) from w[i] to a; continue Next; } or { stop() from a to w[i]; } }
   }
 }";
 /// About the number of moves that an action takes.

@@ -5,12 +5,13 @@
 use std::sync::LazyLock;
 
 use super::findings::Findings;
-use super::program::Stage::{Act, Checkpoint, Choose, Early, Late, Receive, Send};
-use super::program::{Action, EXCHANGE, Kind, Program, SOLO, Specs, Trouble, Variation, specs};
+use super::program::Stage::{Act, Checkpoint, Choose, Early, Late, Receive, Send, Share};
+use super::program::{Action, EXCHANGE, Kind, POOL, Program, SOLO, Specs, Trouble, Variation, specs};
 use super::run::{Course, Fault, Scenario};
 
 static ONE_ROLE: LazyLock<Specs> = LazyLock::new(|| specs(SOLO, &[], &["a"]));
 static TWO_ROLES: LazyLock<Specs> = LazyLock::new(|| specs(EXCHANGE, &[], &["a"]));
+static TWO_MEMBERS: LazyLock<Specs> = LazyLock::new(|| specs(POOL, &[("w", 2)], &["a"]));
 
 /// How a program arranges its three interactions.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +28,8 @@ pub(super) enum Shape {
     Retried,
     /// One task has all three, and the second fails in this way.
     Troubled(Trouble),
+    /// One member of a pool has the first two, and another the third.
+    Pooled,
 }
 
 impl Shape {
@@ -56,6 +59,13 @@ impl Shape {
                     vec![Checkpoint, Choose, Early(0), Send("b", "go"), Receive("b"), Late(2), Send("b", "stop")];
                 program.blocks.push(vec![vec![first]]);
                 return program;
+            }
+            Shape::Pooled => {
+                let mut lead = vec![Checkpoint, Choose, Send("w[1]", "go"), Send("w[2]", "go")];
+                lead.extend([Receive("w[1]"), Receive("w[2]"), Send("w[1]", "stop"), Send("w[2]", "stop")]);
+                let member = |own, other| vec![Receive("a"), Share(own, other), Send("a", "back"), Receive("a")];
+                let blocks = vec![vec![vec![first, second]], vec![vec![third]]];
+                (&*TWO_MEMBERS, vec![lead, member(0, 1), member(1, 0)], blocks)
             }
             Shape::Roles => {
                 let sender = vec![Checkpoint, Choose, Act(0), Send("b", "go"), Receive("b"), Send("b", "stop")];

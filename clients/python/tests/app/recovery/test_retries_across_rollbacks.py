@@ -70,3 +70,33 @@ def test_a_step_that_may_have_acted_while_it_was_settled_keeps_its_order(cluster
         await book(settling)
 
     assert play(cluster, f"settling-{settling}", order).status == status
+
+
+@rekindle.step(idempotent=True, compensate=unbook)
+def reserve(reference):
+    calls.append("reserve")
+
+
+def test_a_session_pauses_before_it_repeats_a_compensated_call_with_the_same_uuid(cluster):
+    app = rekindle.App("spent-uuid", on_orphan="pause")
+
+    @app.workflow(deterministic=False)
+    async def order(ctx):
+        runs.append(None)
+        reference = str(ctx.uuid())
+        await ctx.step("announce", len, reference)
+        if len(runs) > 1:
+            await ctx.step("mail", abs, 1)
+        await reserve(reference)
+        if len(runs) == 1:
+            raise RuntimeError("crash")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(order)
+        until(lambda: handle.status().status in ("paused", "completed"))
+        assert calls == ["reserve", "unbook"]
+        assert "the same UUID" in handle.status().reason
+        handle.resume()
+        until(lambda: handle.status().finished)
+        assert [(it.name, it.fate) for it in handle.status().orphaned_steps] == [("reserve", "compensated")]
+    assert calls == ["reserve", "unbook", "reserve"]

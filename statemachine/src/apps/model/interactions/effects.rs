@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Class, Deadline, Doubt, Draws, Holdings, Kind, Predecessors, Replays, Standing, interaction_id};
@@ -242,6 +243,9 @@ pub struct Call {
     /// It has succeeded after a draw and without its idempotency key, so its provider may know it by a UUID. Unset below level 8.
     #[serde(skip_serializing_if = "is_default")]
     pub is_unkeyed: bool,
+    /// The member of a pool among whose outcomes it has its `rank`, if another member has claimed it. Absent below level 8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ranked_as: Option<RoleId>,
 }
 
 /// The numbers of a session's rollbacks and of a role's messages so far.
@@ -266,6 +270,7 @@ impl Call {
             || self.hidden.is_some()
             || self.doubt.is_some()
             || self.is_unkeyed
+            || self.ranked_as.is_some()
             || self.after.as_ref().is_some_and(|after| !after.uncut.is_empty())
     }
 
@@ -401,7 +406,8 @@ impl Displaced {
     }
 
     /// Whether its outcome had reached a request with these predecessors. `role` is its own.
-    pub fn precedes(&self, role: rekindle_protocol::image::RoleId, after: &Predecessors) -> bool {
+    pub fn precedes(&self, role: RoleId, after: &Predecessors) -> bool {
+        let role = self.call.ranked_as.unwrap_or(role);
         self.cut >= after.cut && self.call.rank.is_some_and(|rank| rank <= after.rank_of(role))
     }
 

@@ -109,6 +109,8 @@ pub enum Decision {
     Skip { role: RoleId, key: String },
     /// Sets [`Call::is_unkeyed`] for the call with this key, or for the leftover with this id.
     Unkeyed { role: RoleId, key: String, is_leftover: bool },
+    /// A pause shows that this request may reuse the UUID of a compensated step. It is listed, and may then run.
+    Spent { role: RoleId, key: String, call: Box<Call> },
 }
 
 impl Decision {
@@ -126,6 +128,7 @@ impl Decision {
             | Decision::Draw { role, .. }
             | Decision::Skip { role, .. }
             | Decision::Unkeyed { role, .. }
+            | Decision::Spent { role, .. }
             | Decision::Replay { role, .. }
             | Decision::Assess { role, .. }
             | Decision::Return { role, .. } => vec![*role],
@@ -135,7 +138,7 @@ impl Decision {
     /// An estimate of its size in an entry.
     pub(crate) fn bytes(&self) -> usize {
         256 + match self {
-            Decision::Claim { call, .. } => call.bytes(),
+            Decision::Claim { call, .. } | Decision::Spent { call, .. } => call.bytes(),
             Decision::Accept(leftovers) => leftovers.iter().map(|(_, id)| id.len()).sum(),
             Decision::Draw { batch, .. } => size_of_val(batch),
             Decision::StopRoles(roles) => size_of_val(&roles[..]),

@@ -157,7 +157,7 @@ impl Rollbacks {
             Point::Outcome(id) => {
                 if let Some(leftover) = leftovers.and_then(|it| it.get_mut(id)) {
                     self.ranks += 1;
-                    clock.raise(role, *leftover.call.rank.get_or_insert(self.ranks));
+                    clock.raise(leftover.call.ranked_as.unwrap_or(role), *leftover.call.rank.get_or_insert(self.ranks));
                 }
             }
             Point::Receive(link) => {

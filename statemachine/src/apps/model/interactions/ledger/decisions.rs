@@ -91,6 +91,10 @@ impl Rollbacks {
                 self.note_unkeyed(*role, key, *is_leftover);
                 Vec::new()
             }
+            Decision::Spent { role, key, call } => {
+                self.report_spent_call(*role, key, call);
+                Vec::new()
+            }
             Decision::Sweep { .. } => Vec::new(),
             Decision::Replay { role, note } => {
                 self.note_replay(*role, note.clone());
@@ -176,7 +180,7 @@ impl Rollbacks {
         for (role, it) in
             leftovers.filter_map(|id| Some((id.0, self.leftover(id).filter(|it| it.call.rank.is_some())?)))
         {
-            let known = oldest.entry((role, it.cut)).or_insert(it);
+            let known = oldest.entry((it.call.ranked_as.unwrap_or(role), it.cut)).or_insert(it);
             if it.call.rank < known.call.rank {
                 *known = it;
             }

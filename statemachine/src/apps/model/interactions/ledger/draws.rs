@@ -40,6 +40,9 @@ pub(super) struct SpentCall {
     pub(super) round: Option<u64>,
     /// It was not compensated, but belongs to the original of a fork.
     pub(super) is_forked: bool,
+    /// It was given up for a discrepancy that no operator has seen.
+    #[serde(default)]
+    pub(super) needs_consent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

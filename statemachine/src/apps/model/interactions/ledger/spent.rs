@@ -5,14 +5,21 @@ use rekindle_protocol::image::RoleId;
 use super::draws::{Holdings, SpentCall};
 use super::{Standing, round_of};
 use crate::apps::model::interactions::effects::Displaced;
-use crate::apps::model::{AffectedStep, Call, Fate, Rollbacks};
+use crate::apps::model::{AffectedStep, Call, Consent, Fate, Rollbacks};
 
 /// Beyond this, a role's oldest one is dropped.
 const MAX_SPENT_CALLS: usize = 4096;
 
 impl SpentCall {
     fn of(call: &Call) -> Self {
-        SpentCall { name: call.name.clone(), digest: digest(call), place: None, round: None, is_forked: false }
+        SpentCall {
+            name: call.name.clone(),
+            digest: digest(call),
+            place: None,
+            round: None,
+            is_forked: false,
+            needs_consent: false,
+        }
     }
 
     fn fate(&self) -> Fate {
@@ -49,9 +56,12 @@ impl Rollbacks {
     /// Notes the steps that are compensated although their roles draw the same UUIDs again.
     pub(super) fn note_spent_calls(&mut self, held: &Holdings) {
         for id in self.select(|_, it| it.standing == Standing::Undoing && it.repeats_draws(held)) {
-            let Some(Displaced { call, round, holdings, .. }) = self.leftover_mut(&id) else { continue };
+            let Some(Displaced { call, round, holdings, consent, is_discarded, .. }) = self.leftover_mut(&id) else {
+                continue;
+            };
             holdings.clear();
-            let spent = SpentCall { round: Some(*round), ..SpentCall::of(call) };
+            let needs_consent = !*is_discarded && *consent != Consent::Given;
+            let spent = SpentCall { round: Some(*round), needs_consent, ..SpentCall::of(call) };
             self.spend(id.0, spent);
         }
     }
@@ -93,6 +103,12 @@ impl Rollbacks {
         for (role, call) in calls.iter().filter(|(_, call)| borrows_draws && !call.is_opaque) {
             self.spend(*role, SpentCall { is_forked: true, ..SpentCall::of(call) });
         }
+    }
+
+    /// Whether a new call may reuse the UUID of a step that was compensated without an operator's knowledge.
+    pub fn needs_consent_to_repeat(&self, key: &str, call: &Call) -> bool {
+        let mut spent = self.effects.values().filter_map(|it| it.draws.as_ref()).flat_map(|draws| &draws.spent);
+        spent.any(|it| it.needs_consent && it.is_reused_by(key, call))
     }
 
     /// Lists a new call that may reuse a spent UUID. In a pool, another member may have spent it.
