@@ -13,7 +13,7 @@ pub(crate) use self::calls::{
 };
 pub(crate) use self::codec::{BUFFER_BYTES, read, read_as, write};
 pub(crate) use self::from_agent::{
-    Adopt, Attached, ChildStatus, Claim, Close, CloseCode, Delivery, Frame, FromAgent, Run, UndoOrder,
+    Adopt, Attached, ChildStatus, Claim, Close, CloseCode, Delivery, Foreseen, Frame, FromAgent, Run, UndoOrder,
 };
 pub(crate) use self::outbox::{Outbox, Outgoing, Port};
 pub use self::start::Restart;

@@ -8,6 +8,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod choices;
 pub(crate) mod compensations;
 pub(crate) mod credit;
+mod forecast;
 pub(crate) mod functions;
 pub(crate) mod inbox;
 pub(crate) mod late;
@@ -35,6 +36,7 @@ use self::checkpoint::Unsent;
 use self::choices::Choices;
 use self::compensations::{Compensation, Registry};
 use self::credit::Credit;
+use self::forecast::Forecast;
 use self::inbox::Inbox;
 use self::lineage::Lineage;
 use self::mailbox::Mailbox;
@@ -326,6 +328,11 @@ impl Instance {
                     (outcome, order),
                     payload,
                 ));
+            }
+            FromAgent::Forecast { after, steps } => {
+                // A timer or I/O that has overtaken a step needs the time of a round trip to do so again.
+                state.steps.forecast =
+                    state.memos.get(RACED).is_none().then(|| Forecast::new(after, steps, payload.data));
             }
             FromAgent::Signal { request, number } => state.inbox.deliver(&self.port, request, Some((number, payload))),
             FromAgent::Fired { request } if state.inbox.has(request) => state.inbox.deliver(&self.port, request, None),

@@ -196,3 +196,22 @@ test("edition 2 sets three options, and explicit ones win", () => {
   assert.throws(() => settings({ edition: 3 as never }), /must be 1 or 2/);
   assert.throws(() => settings({ onChange: "stop" as never }), /`onChange` must be/);
 });
+
+test("a replay takes its results from a forecast until a request differs", async () => {
+  const recorded = signatures(await start(appOf(() => Promise.all([1, 2, 3, 4, 5].map((amount) => charge(amount))))));
+  const seen: unknown[] = [];
+  const agent = new Agent(
+    appOf(async () => {
+      for (const amount of [1, 2, 3, 99, 5]) seen.push(await charge(amount));
+    }),
+  );
+  const stem = only(await agent.start({ ledger: { matching: {} } }), "step").key.slice(0, -"1/1".length);
+  const { contentType } = encode(1);
+  const steps = recorded.map((it, at) => ({ ...it, key: `${stem}${at + 1}`, order: at + 1, content_type: contentType, now: 0, length: 1 }));
+  const answer = (request: number): Promise<Frame[]> =>
+    agent.send({ type: "result", request, outcome: "ok", order: request, now: 0, payload: encode("sent") });
+  await agent.send({ type: "forecast", after: 1, steps: steps.slice(1), payload: { contentType: "", body: Buffer.from("2345") } });
+  const frames = [...(await answer(1)), ...(await agent.send()), ...(await answer(4))];
+  assert.deepEqual(seen, ["sent", 2, 3, "sent"]);
+  assert.deepEqual(frames.flatMap((it) => (it.type === "step" ? [it.call.foreseen] : [])), [true, true, undefined, undefined]);
+});

@@ -178,3 +178,50 @@ fn a_pool_whose_members_ask_checkpoints_after_its_sends() {
     assert_eq!(resized.types(), first.types());
     assert_eq!(resized.last("send").1.decode::<String>(), Ok("b".to_owned()));
 }
+
+#[test]
+fn a_replay_takes_its_results_from_a_forecast_until_a_request_differs() {
+    async fn charge(cents: u64) -> crate::Result<u64> {
+        Ok(cents)
+    }
+    // Returns the results, and the headers of the requests. The agent's own answers are 0.
+    let play = |amounts: [u64; 4], steps: Vec<Value>| {
+        let mut written = Vec::new();
+        let (outbox, writer) = Outbox::new(&mut written);
+        let start = json!({"session": "s", "role": "a", "incarnation": 1, "seed": "ab", "ledger": {"matching": {}}});
+        let start = serde_json::from_value(start).expect("a valid start frame");
+        let instance = Arc::new(Instance::new(start, 0, outbox.to(1), Arc::default()));
+        let context = Context { instance, restored: None, checkpoint_every: None, saves_every_round: false };
+        let frame = |header, body| {
+            let kind = serde_json::from_value(header).expect("a valid frame");
+            Frame { instance: 1, kind, now_ms: 0, payload: Payload::from_json(body) }
+        };
+        context.instance.handle(frame(json!({"type": "forecast", "after": 0, "steps": steps}), "1234"));
+        let call = |(request, cents)| {
+            let mut step = context.step_with("charge", charge, cents).into_future();
+            assert!(step.as_mut().now_or_never().is_none());
+            let sent = frame(json!({"type": "result", "request": request, "outcome": "ok", "order": request}), "0");
+            let result = context.instance.state().steps.foreseen.take().unwrap_or(sent);
+            context.instance.handle(result);
+            step.now_or_never().expect("an answer").expect("a success")
+        };
+        let results: Vec<u64> = CURRENT.sync_scope(1, || (1_u64..).zip(amounts).map(call).collect());
+        drop((context, outbox));
+        writer.now_or_never().expect("no sender is left").expect("a vector accepts every write");
+        let headers = parse(written.into()).into_iter().map(|(header, _)| header);
+        (results, headers.filter(|it| it["type"] == "step").collect::<Vec<_>>())
+    };
+    let record = |request: &Value| {
+        let (key, signature) =
+            (request["key"].as_str().and_then(|it| it.strip_suffix("/1")), &request["call"]["signature"]);
+        json!({"key": key, "version": signature["version"], "arguments": signature["arguments"], "code": signature["code"],
+            "order": request["request"], "content_type": "application/json", "now": 0, "length": 1})
+    };
+    let (_, recorded) = play([1, 2, 3, 4], Vec::new());
+    let (results, requests) = play([1, 2, 99, 4], recorded.iter().map(record).collect());
+    assert_eq!(results, [1, 2, 0, 0]);
+    assert_eq!(
+        requests.iter().map(|it| it["call"]["foreseen"] == true).collect::<Vec<_>>(),
+        [true, true, false, false]
+    );
+}

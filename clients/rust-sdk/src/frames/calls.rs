@@ -41,12 +41,19 @@ pub(crate) enum Concurrency {
 
 /// What a rollback has to know of a step.
 #[derive(Clone, Debug, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
 pub(crate) struct CallInfo {
     pub(crate) digest: Option<String>,
     pub(crate) idempotent: bool,
     pub(crate) compensable: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) signature: Option<Box<RequestSignature>>,
+    /// The worker understands `forecast`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ahead: bool,
+    /// It has taken the outcome from one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) foreseen: bool,
     #[serde(flatten)]
     pub(crate) ledger: Option<Box<LedgerCall>>,
 }

@@ -1,5 +1,7 @@
 //! The frames that a worker receives.
 
+use std::collections::VecDeque;
+
 use futures::channel::oneshot;
 use serde::Deserialize;
 
@@ -30,6 +32,10 @@ pub(crate) enum FromAgent {
         outcome: Outcome,
         order: u64,
         assigned: Option<String>,
+    },
+    Forecast {
+        after: u64,
+        steps: VecDeque<Foreseen>,
     },
     Fired {
         request: u64,
@@ -109,6 +115,20 @@ pub(crate) struct Run {
     /// Set if the attempt may outlive the connection.
     pub(crate) grant: Option<String>,
     pub(crate) takeover_ms: Option<u64>,
+}
+
+/// A recorded step, with the compared parts of its signature and the keys of its `result`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Foreseen {
+    pub(crate) key: String,
+    pub(crate) version: String,
+    pub(crate) arguments: Vec<(String, u64, bool)>,
+    pub(crate) code: Option<u64>,
+    pub(crate) order: u64,
+    pub(crate) content_type: String,
+    pub(crate) now: u64,
+    /// The size of its result.
+    pub(crate) length: usize,
 }
 
 /// The step of an `adopt` frame. `key` is that of its attempt.

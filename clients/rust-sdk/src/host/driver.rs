@@ -86,6 +86,14 @@ pub(super) async fn drive(
         }
         instance.send_checkpoint(&mut instance.state());
         instance.close_callbacks();
+        let foreseen = instance.state().steps.foreseen.take();
+        if let Some(result) = foreseen {
+            // The role may compute between its steps, and shares its thread.
+            tokio::task::yield_now().await;
+            replay.note_frame(&result.kind);
+            instance.handle(result);
+            continue;
+        }
         let mut may_report_idle = attempts.tasks.is_empty() && instance.state().waits_for_agent();
         let idle_delay = if instance.reports_idle_at_once() { REPLAY_IDLE_DELAY } else { IDLE_DELAY };
         let input = loop {

@@ -13,10 +13,11 @@ use tokio::sync::Notify;
 use super::Instance;
 use super::attempt::{Attempt, Beginning, Identity};
 use super::compensations::{Compensation, Completed, take_undo};
+use super::forecast::Forecast;
 use super::plan::{Failure, Plan};
 use super::requests::Requests;
 use crate::error::Error;
-use crate::frames::{CallInfo, Outcome, Run, ToAgent, UndoMode};
+use crate::frames::{CallInfo, Frame, Outcome, Run, ToAgent, UndoMode};
 use crate::payload::{Payload, milliseconds};
 
 type Answer = Result<Payload, Error>;
@@ -35,9 +36,14 @@ struct Pending {
     answer: oneshot::Sender<Answer>,
 }
 
-/// By the request of their current attempt or wait.
 #[derive(Default)]
-pub(crate) struct Steps(BTreeMap<u64, Pending>);
+pub(crate) struct Steps {
+    /// By the request of their current attempt or wait.
+    pending: BTreeMap<u64, Pending>,
+    pub(super) forecast: Option<Forecast>,
+    /// The `result` that the agent omits. It precedes all unread frames.
+    pub(crate) foreseen: Option<Frame>,
+}
 
 impl Steps {
     pub(crate) fn begin(&mut self, requests: &mut Requests, plan: Plan) -> oneshot::Receiver<Answer> {
@@ -60,21 +66,22 @@ impl Steps {
 
     /// Gives a step its key in the journal, which its retries, its idempotency key and its compensation follow.
     pub(crate) fn assign(&mut self, request: u64, key: &str) {
-        if let Some(step) = self.0.get_mut(&request) {
+        if let Some(step) = self.pending.get_mut(&request) {
             key.clone_into(&mut Arc::make_mut(&mut step.plan).key);
         }
     }
 
     /// The request of the latest pending first attempt of this name.
     pub(crate) fn latest(&self, name: &str) -> Option<u64> {
-        let found = self.0.iter().rfind(|(_, step)| step.attempt == 1 && !step.backing_off && step.plan.name == name);
+        let found =
+            self.pending.iter().rfind(|(_, step)| step.attempt == 1 && !step.backing_off && step.plan.name == name);
         found.map(|(request, _)| *request)
     }
 
     /// Handles `run`.
     pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
         let Run { request, unknown: interrupted, timed_out, reruns, execution, key, .. } = run;
-        let step = self.0.get_mut(&request)?;
+        let step = self.pending.get_mut(&request)?;
         step.has_run = true;
         let identity = Identity { start: Arc::clone(&instance.start), origin: key, execution };
         let idempotency_key = identity.derive(identity.origin.as_ref().unwrap_or(&step.plan.key), &identity.execution);
@@ -128,7 +135,7 @@ impl Steps {
         (outcome, order): (Outcome, u64),
         mut payload: Payload,
     ) -> Option<Compensation> {
-        let step = Pending { is_in_doubt: matches!(outcome, Outcome::Unknown), ..self.0.remove(&request)? };
+        let step = Pending { is_in_doubt: matches!(outcome, Outcome::Unknown), ..self.pending.remove(&request)? };
         take_undo(&mut payload);
         let Plan { key, name, options, .. } = &*step.plan;
         let error = match outcome {
@@ -159,34 +166,37 @@ impl Steps {
 
     /// Handles `fired`.
     pub(crate) fn fire(&mut self, requests: &mut Requests, request: u64) {
-        if let Some(step) = self.0.remove(&request).filter(|step| !step.answer.is_canceled()) {
+        if let Some(step) = self.pending.remove(&request).filter(|step| !step.answer.is_canceled()) {
             self.next_attempt(requests, step);
         }
     }
 
     /// Starts the grace period of the current attempts. One that is not running yet starts it when it runs.
     pub(crate) fn start_grace(&self) {
-        for step in self.0.values() {
+        for step in self.pending.values() {
             step.role_failed.notify_one();
         }
     }
 
     /// The runtime has ended the role's round. An attempt with a compensation runs on, and is undone if it succeeds.
     pub(crate) fn abandon(&mut self) {
-        for abandon in self.0.values_mut().filter_map(|step| step.abandon.take()) {
+        for abandon in self.pending.values_mut().filter_map(|step| step.abandon.take()) {
             let _ = abandon.send(());
         }
     }
 
     /// Whether any step has an attempt ahead or in flight.
     pub(crate) fn is_pending(&self) -> bool {
-        self.0.values().any(|step| !(step.backing_off && step.answer.is_canceled()))
+        self.pending.values().any(|step| !(step.backing_off && step.answer.is_canceled()))
     }
 
     fn next_attempt(&mut self, requests: &mut Requests, step: Pending) {
         let Plan { key, name, options, .. } = &*step.plan;
         let attempt = options.settles.unwrap_or(step.attempt.saturating_add(1));
-        let request = requests.send(|request| ToAgent::Step {
+        let request = requests.next_number();
+        let forecast = self.forecast.as_mut().filter(|_| attempt == 1 && self.pending.is_empty());
+        let foreseen = forecast.and_then(|it| it.take(requests.port.instance, request, &step.plan));
+        requests.port.write(ToAgent::Step {
             request,
             key: format!("{key}/{attempt}"),
             name: name.clone(),
@@ -200,12 +210,18 @@ impl Steps {
                 idempotent: options.idempotent,
                 compensable: options.undo.is_some(),
                 signature: options.signature.clone().filter(|_| attempt == 1),
+                ahead: options.signature.is_some(),
+                foreseen: foreseen.is_some(),
                 ledger: options.ledger.clone(),
             },
             preview: options.preview.clone().filter(|_| attempt == 1),
             limit: options.limit.clone(),
         });
-        self.0.insert(request, Pending { attempt, backing_off: false, ..step });
+        match foreseen {
+            Some(result) => self.foreseen = Some(result),
+            None => self.forecast = None,
+        }
+        self.pending.insert(request, Pending { attempt, backing_off: false, ..step });
     }
 
     fn back_off(&mut self, requests: &mut Requests, step: Pending) {
@@ -215,6 +231,6 @@ impl Steps {
         }
         let key = format!("{}/{}/wait", step.plan.key, step.attempt);
         let request = requests.send(|request| ToAgent::Sleep { request, key, ms, at: None });
-        self.0.insert(request, Pending { backing_off: true, ..step });
+        self.pending.insert(request, Pending { backing_off: true, ..step });
     }
 }

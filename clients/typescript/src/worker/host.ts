@@ -51,9 +51,7 @@ export class Host {
   receive(id: bigint, header: ToWorker, payload: Payload): void {
     const instance = this.#instances.get(id);
     if (instance !== undefined) {
-      this.watch(instance);
-      this.#ready.add(instance);
-      this.#deliverWhenBlocked();
+      this.deliverTo(instance);
       instance.receive(header, payload);
     } else if (header.type === "start") {
       const started = new Instance(this, id, header);
@@ -80,6 +78,13 @@ export class Host {
       this.write(id, { type: "cancelled" });
       this.write(id, this.#failures.get(id) ?? { type: "done", compensations: false });
     }
+  }
+
+  /** Schedules the delivery of an instance's queued frames. */
+  deliverTo(instance: Instance): void {
+    this.watch(instance);
+    this.#ready.add(instance);
+    this.#deliverWhenBlocked();
   }
 
   /** Forgets an instance that ended, with `failure` if it failed, before it handled the frames in `unread`. */

@@ -29,6 +29,7 @@ import { Waits } from "./replay/waits.js";
 import { Activity, type Running } from "./steps/activity.js";
 import { Compensations } from "./steps/compensations.js";
 import type { Environment } from "./steps/environment.js";
+import { Forecast } from "./steps/forecast.js";
 import { settlingStep } from "./steps/ledger.js";
 import { Observation } from "./steps/observation.js";
 import type { StepPlan } from "./steps/plan.js";
@@ -70,6 +71,7 @@ export class Instance implements Caller {
   readonly #steps = new Map<number, Step>();
   /** After `abort`, the instance is `aborting` until its running steps have ended. */
   #phase: "live" | "aborting" | "gone" = "live";
+  #forecast: Forecast | undefined;
   #isParked = false;
   #seen = 0;
   readonly #unread: [ToWorker, Payload][] = [];
@@ -155,7 +157,14 @@ export class Instance implements Caller {
 
   step(plan: StepPlan): Promise<unknown> {
     const step = new Step(this, this.#steps, plan);
-    step.beginAttempt();
+    const result = step.begin(this.#phase === "live" && !this.#isParked ? this.#forecast : undefined);
+    if (result === undefined) {
+      this.#forecast = undefined;
+    } else {
+      this.#unread.push(result);
+      // Like the agent's answer, it follows the ticks of this turn.
+      setImmediate(() => this.#phase === "live" && this.host.deliverTo(this));
+    }
     return step.answer.promise;
   }
 
@@ -194,6 +203,11 @@ export class Instance implements Caller {
     const next = this.#unread.shift();
     if (next === undefined) return false;
     const [header, payload] = next;
+    if (header.type === "forecast") {
+      // A timer or I/O that has overtaken a step needs the time of a round trip to do so again.
+      this.#forecast = this.memos.get(RACED) === undefined ? new Forecast(header, payload.body) : undefined;
+      return this.deliverNext();
+    }
     if (header.type !== "run" && header.type !== "due") this.gate.beginTurn();
     this.spans?.noteFrame(header.type);
     this.lineage.noteFrame(header.type);

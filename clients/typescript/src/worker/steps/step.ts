@@ -10,6 +10,7 @@ import { Answer } from "../transport/answer.js";
 import type { RunFrame, StepFrame } from "../transport/frames.js";
 import { RunningAttempt, type StepOwner, describeChange, unknownError } from "./attempt.js";
 import { CHANGED, splitUndo } from "./compensations.js";
+import type { Forecast } from "./forecast.js";
 import type { StepPlan } from "./plan.js";
 
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
@@ -34,8 +35,15 @@ export class Step {
     private plan: StepPlan,
   ) {}
 
-  /** Asks the agent for the next attempt. */
-  beginAttempt(): void {
+  /** Requests the first attempt. Returns its `result` if the forecast has that, in which case the agent sends none. */
+  begin(forecast: Forecast | undefined): [StepFrame, Payload] | undefined {
+    const request = this.instance.requests.next();
+    const result = this.pending.size === 0 ? forecast?.take(request, this.plan) : undefined;
+    this.#beginAttempt(request, result && true);
+    return result;
+  }
+
+  #beginAttempt(request = this.instance.requests.next(), foreseen?: true): void {
     const { key, name, idempotent, compensate, compensates, timeoutMs, ledger } = this.plan;
     // Without a digest, the agent would describe a function of `step` as one whose arguments are not declared.
     const digest = this.plan.digest ?? (ledger?.opaque ? undefined : ledger?.request);
@@ -46,8 +54,11 @@ export class Step {
     const begin = !idempotent || compensate !== undefined;
     this.#backingOff = false;
     this.#running = undefined;
-    this.#request = this.instance.requests.send({
+    this.#request = request;
+    const ahead = signature && true;
+    this.instance.link.write({
       type: "step",
+      request,
       key: `${key}/${attempt}`,
       name,
       attempt,
@@ -56,7 +67,7 @@ export class Step {
       limit: this.plan.limit,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
-      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, portable, signature },
+      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, portable, signature, ahead, foreseen },
       preview: attempt === 1 ? this.plan.arguments : undefined,
     });
     this.pending.set(this.#request, this);
@@ -94,7 +105,7 @@ export class Step {
     if (header.type === "run") return this.#run(header);
     if (this.#running?.grant !== undefined) this.#running.grant.isAnswered = true;
     this.pending.delete(this.#request);
-    if (header.type === "fired") return this.beginAttempt();
+    if (header.type === "fired") return this.#beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.
     try {
       if (header.outcome === "ok") return this.#succeeded(header.order, payload);
@@ -122,10 +133,10 @@ export class Step {
 
   #failed(payload: Payload): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
-    if (this.plan.compensates !== undefined && !this.#hasRun) return this.beginAttempt();
+    if (this.plan.compensates !== undefined && !this.#hasRun) return this.#beginAttempt();
     if (!failures.isRetried(payload) || this.answer.done || this.plan.retry === undefined) return this.#reject(payload);
     const ms = this.plan.retry.delayMs(this.#attempt);
-    if (ms === 0) return this.beginAttempt();
+    if (ms === 0) return this.#beginAttempt();
     this.#backingOff = true;
     this.#request = this.instance.requests.send({ type: "sleep", key: `${this.plan.key}/${this.#attempt}/wait`, ms });
     this.pending.set(this.#request, this);

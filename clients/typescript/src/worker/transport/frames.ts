@@ -183,8 +183,16 @@ export type StepFrame =
   | { type: "result"; request: number; outcome: Outcome; order: number; now: number; assigned?: string }
   | { type: "fired"; request: number; now: number };
 
+/** The recorded steps that follow the request `after`. The body has their results. */
+export interface ForecastFrame {
+  type: "forecast";
+  after: number;
+  steps: (Pick<Signature, "version" | "arguments" | "code"> & { key: string; order: number; content_type: string; now: number; length: number })[];
+}
+
 export type ToWorker =
   | Start
+  | ForecastFrame
   | AdoptFrame
   | StepFrame
   | MessageFrame
@@ -210,7 +218,7 @@ export type Request =
       compensates: number | undefined;
       grace_ms: number | undefined;
       timeout_ms: number | undefined;
-      call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature } & LedgerCall;
+      call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature; ahead?: true; foreseen?: true } & LedgerCall;
       preview?: string;
       limit?: { name: string; key: string };
     }
