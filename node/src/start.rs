@@ -118,7 +118,12 @@ impl fmt::Debug for RunningNode {
 pub async fn start(config: NodeConfig, listener: std::net::TcpListener) -> Result<RunningNode, StartError> {
     let address = listener.local_addr().map_err(StartError::Listen)?;
     listener.set_nonblocking(true).map_err(StartError::Listen)?;
-    let threads = Threads::own().map_err(StartError::Threads)?;
+    // An embedded node has no heartbeats to protect from its clients, and saves the handoffs between two runtimes.
+    let threads = if config.embedded_workers {
+        Threads::on_current_runtime()
+    } else {
+        Threads::own().map_err(StartError::Threads)?
+    };
     let listener = {
         // Register the listener with Raft's threads, so that it and the nodes' connections are polled however busy the
         // caller's runtime is.

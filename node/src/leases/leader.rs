@@ -31,6 +31,8 @@ use crate::state::replica::Replica;
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The same while nothing is pending, and only a lost quorum or a new directive can give work.
+const MAX_RESTING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The leader's background task.
 pub(crate) struct Leader {
@@ -117,6 +119,7 @@ impl Leader {
 
     async fn keep_leases(&self) {
         let look = (self.leases.ttl() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        let rest = (self.leases.ttl() / 10).clamp(look, MAX_RESTING_INTERVAL);
         let (mut pending_acks, mut lease_timer, mut alone_since) = (PendingAcks::new(), LeaseTimer::default(), None);
         let mut lease_expiry = LeaseExpiry::default();
         loop {
@@ -132,7 +135,7 @@ impl Leader {
             // Drop the view early: while it is held, applying an entry has to copy the shared data.
             drop(agents);
             // Count from the first failed check, not from the previous one, which may be long ago on a busy machine.
-            if self.consensus.is_confirmed().await {
+            if self.consensus.was_just_confirmed() || self.consensus.is_confirmed().await {
                 alone_since = None;
             } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after * load.slowdown() {
                 self.hub.refuse_all();
@@ -150,7 +153,8 @@ impl Leader {
             }
             self.expire(ended).await;
             self.handle_overdue_acks(late, now).await;
-            sleep(look).await;
+            let is_at_rest = silent.is_empty() && alone_since.is_none() && pending_acks.is_empty();
+            sleep(if is_at_rest { lease_timer.time_left(now).clamp(look, rest) } else { look }).await;
         }
     }
 

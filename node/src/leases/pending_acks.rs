@@ -61,6 +61,11 @@ impl PendingAcks {
         PendingAcks { known: BTreeMap::new(), next: Bound::Unbounded }
     }
 
+    /// Whether a whole scan has found none.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.known.is_empty() && self.next == Bound::Unbounded
+    }
+
     /// Reads the next page of sessions from the state.
     pub(crate) fn next_page(&self, state: &StateMachine) -> Page {
         let after = self.next.clone();

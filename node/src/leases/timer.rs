@@ -1,6 +1,8 @@
 //! Schedules scans of the lease table. Until the earliest lease ends, only the leases that have already run out are
 //! rechecked, so the cost does not depend on the number of agents.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use crate::leases::{Holder, Leases};
@@ -30,6 +32,11 @@ impl LeaseTimer {
         self.silent.clone()
     }
 
+    /// The time until another lease can run out.
+    pub(crate) fn time_left(&self, now: Instant) -> Duration {
+        self.next.map_or(Duration::MAX, |next| next.saturating_duration_since(now))
+    }
+
     /// Forces a full scan, after some leases were expired.
     pub(crate) fn start_over(&mut self) {
         self.next = None;
@@ -38,8 +45,6 @@ impl LeaseTimer {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use rekindle_statemachine::ids::{AgentId, AgentInstance};
 
     use super::*;

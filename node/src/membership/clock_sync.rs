@@ -23,7 +23,7 @@ use crate::state::replica::Replica;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the leader looks for a jump of its own wall clock.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the leader waits for a further clock to decide between those that differ slightly.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);

@@ -343,6 +343,11 @@ impl Consensus {
         self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await.is_ok()
     }
 
+    /// Whether a quorum has answered this leader within an election timeout. Unlike [`Consensus::is_confirmed`], it wakes no other thread.
+    pub(crate) fn was_just_confirmed(&self) -> bool {
+        status::had_quorum_within(&self.raft, Duration::from_millis(self.raft.config().election_timeout_min))
+    }
+
     /// Why this node cannot serve requests now, if it cannot: it needs a leader with a quorum, and must not lag behind it.
     pub(crate) fn ready(&self) -> Result<(), String> {
         let leadership = self.leadership.borrow().clone();

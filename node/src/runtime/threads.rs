@@ -31,7 +31,7 @@ pub(crate) struct Threads(Executor);
 
 enum Executor {
     Own(Option<Runtime>),
-    /// The caller's runtime, for a simulation that runs everything on one thread.
+    /// The caller's runtime, for an embedded node, and for a simulation that runs everything on one thread.
     Caller(Handle),
 }
 

@@ -45,7 +45,10 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
 
 /// Whether a majority has answered this leader within the last few election timeouts.
 pub(super) fn has_quorum(raft: &Raft) -> bool {
-    let recently = Duration::from_millis(4 * raft.config().election_timeout_max);
+    had_quorum_within(raft, Duration::from_millis(4 * raft.config().election_timeout_max))
+}
+
+pub(super) fn had_quorum_within(raft: &Raft, recently: Duration) -> bool {
     let metrics = raft.metrics();
     let now = metrics.borrow_watched();
     let is_only_voter = now.membership_config.voter_ids().eq([now.id]);
