@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import Executor
 from functools import cached_property
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from ...hooks import Around
 from ..transport import Header
@@ -14,6 +13,9 @@ from ..transport.grant import Grant
 from ..transport.lease import Lease
 from ..transport.link import Write
 from ..transport.places import Loan
+
+if TYPE_CHECKING:
+    from ..transport.threads import DaemonThreads
 
 MAX_THREADS = 1024
 
@@ -57,7 +59,7 @@ class Resources:
         """A test has crashed an instance, which the agent does not announce as a recovery."""
 
     @cached_property
-    def threads(self) -> Executor:
+    def threads(self) -> DaemonThreads:
         """Runs synchronous steps. They mostly wait for I/O, so the pool is large; threads start on demand."""
         from ..transport.threads import DaemonThreads
 

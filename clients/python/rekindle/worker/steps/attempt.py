@@ -16,7 +16,7 @@ from ...codecs import Encoded, exact, failures
 from ...errors import NotExecuted, OutcomeUnknown, PayloadError, summary, terminal_error
 from ..replay.observation import Observation, describe, log_failure
 from ..replay.scope import current_run
-from ..transport import django
+from ..transport import django, loops
 from ..transport.grant import Grant
 from ..transport.places import Place
 from . import current_attempt, mutations, previews, shutdown
@@ -207,22 +207,22 @@ class Attempt:
             self._start_task(body)
             return
         try:
-            run.resources.threads.submit(context.copy().run, self._call_in_thread, body)
+            run.resources.threads.start(partial(context.copy().run, self._call_in_thread, body))
         except RuntimeError as error:
             self._finish(None, error)
 
     def _call_in_thread(self, body: Callable[[], Any]) -> None:
-        resume = self.call.run.loop.call_soon_threadsafe
+        loop = self.call.run.loop
         try:
             fence = self.grant or self.call.run.resources.lease
             value = body() if fence is None else fence.call(body)
         except BaseException as error:
-            resume(self._finish, None, error)
+            loops.post(loop, partial(self._finish, None, error))
             return
         if hasattr(type(value), "__await__"):
-            resume(self._start_task, lambda: value)
+            loops.post(loop, partial(self._start_task, lambda: value))
         else:
-            resume(self._finish, value, None)
+            loops.post(loop, partial(self._finish, value, None))
 
     def _start_task(self, body: Callable[[], Awaitable[Any]]) -> None:
         if self._phase == "running":

@@ -10,6 +10,7 @@ from itertools import islice
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any, NamedTuple
 
+from ...codecs import exact
 from ...errors import UsageError
 from ..replay.run import RoleRun
 from .call import Call
@@ -71,6 +72,8 @@ def of_value(run: RoleRun, name: str, value: Any) -> dict[str, Any]:
 def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
     """`opaque_calls` has the instance's last such call of each name."""
     function, arguments, keywords = call.function, call.arguments, call.keywords
+    if (plain := _of_plain_step(call)) is not None:
+        return plain
     while isinstance(function, partial):
         arguments, keywords = (*function.args, *arguments), function.keywords | keywords
         function = function.func
@@ -92,6 +95,38 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
     elif digests.is_opaque and call.run.tasks.is_concurrent:
         signature |= _order(call, opaque_calls)
     return signature
+
+
+def _of_plain_step(call: Call) -> dict[str, Any] | None:
+    """A shortcut to the same signature, for a top-level function that gets JSON by position."""
+    function, arguments, run = call.function, call.arguments, call.run
+    if call.keywords or call.varies or call.is_untracked or run.loaded is not None:
+        return None
+    if type(function) is not FunctionType or "<" in function.__qualname__ or (form := _plain_form(function)) is None:
+        return None
+    names, code = form
+    try:
+        if len(names) != len(arguments) or not exact.is_json(arguments):
+            return None
+        entries = [[name, digest([value]), False] for name, value in zip(names, arguments)]
+    except RuntimeError:
+        # It is nested too deeply, or another thread has changed it.
+        return None
+    signature: dict[str, Any] = {"version": VERSION, "arguments": entries}
+    if not call.is_declared:
+        signature["code"] = code
+    if run.pauses_on_change:
+        signature["pauses"] = True
+    return signature
+
+
+@lru_cache(maxsize=4096)
+def _plain_form(function: FunctionType) -> tuple[tuple[str, ...], int] | None:
+    """The names of the entries and the digest of the code, unless the function has values of its own."""
+    positional, _, _, defaults = _inspect(function)
+    if defaults or function.__closure__ or function.__dict__ or len(positional) > _MAX_ENTRIES:
+        return None
+    return tuple(map(_short, positional)), digest([function.__name__])
 
 
 def _signature(run: RoleRun, digests: Digests) -> dict[str, Any]:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
 from collections.abc import Awaitable, Callable
+from contextvars import Context, copy_context
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
@@ -27,6 +29,37 @@ async def run_on(loop: asyncio.AbstractEventLoop, body: Callable[[], Awaitable[T
     return await _Guest(loop, body).wait()
 
 
+class _Batch:
+    """The callbacks that one iteration of a loop posts to another. Each wake-up would also pass the GIL back and forth."""
+
+    _open = threading.local()
+
+    def __init__(self, source: asyncio.AbstractEventLoop, target: asyncio.AbstractEventLoop) -> None:
+        self._route = (source, target)
+        self._entries: list[tuple[Context, Callable[[], None], Callable[[], None] | None]] = []
+        source.call_soon(self._send, context=Context())
+
+    @classmethod
+    def add(cls, target: asyncio.AbstractEventLoop, callback: Callable[[], None], on_closed: Callable[[], None] | None = None) -> None:
+        """The target runs the callbacks in order. If it is closed, the current loop calls `on_closed` instead."""
+        route = (asyncio.get_running_loop(), target)
+        batch = getattr(cls._open, "batch", None)
+        if batch is None or batch._route != route:
+            batch = cls._open.batch = cls(*route)
+        batch._entries.append((copy_context(), callback, on_closed))
+
+    def _send(self) -> None:
+        self._open.batch = None
+        if not post(self._route[1], self._run):
+            for *_, on_closed in self._entries:
+                if on_closed is not None:
+                    on_closed()
+
+    def _run(self) -> None:
+        for context, callback, _ in self._entries:
+            context.run(callback)
+
+
 class _Guest(Generic[T]):
     _value: T
 
@@ -40,20 +73,26 @@ class _Guest(Generic[T]):
         self._error: BaseException | None = Interrupted()
 
     async def wait(self) -> T:
-        is_reachable = post(self._loop, self._start)
-        while is_reachable and not self._has_ended:
+        _Batch.add(self._loop, self._start, self._end)
+        while not self._has_ended:
             try:
                 await self._waiter
             except asyncio.CancelledError:
                 self._is_cancelled, self._waiter = True, self._home.create_future()
-                is_reachable = post(self._loop, lambda: self._task.cancel())
+                _Batch.add(self._loop, self._cancel, self._end)
         if self._error is None:
             return self._value
         raise asyncio.CancelledError if self._is_cancelled and isinstance(self._error, Interrupted) else self._error
 
     def _start(self) -> None:
         self._task: asyncio.Task[None] = asyncio.Task(self._run(), loop=self._loop)
-        self._task.add_done_callback(lambda _: post(self._home, self._end))
+        self._task.add_done_callback(self._on_done)
+
+    def _cancel(self) -> None:
+        self._task.cancel()
+
+    def _on_done(self, _task: object) -> None:
+        post(self._home, self._end)
 
     async def _run(self) -> None:
         try:
@@ -66,6 +105,9 @@ class _Guest(Generic[T]):
                 self._error = error
         except BaseException as error:
             self._error = error
+        else:
+            self._task.remove_done_callback(self._on_done)
+            _Batch.add(self._home, self._end)
 
     def _end(self) -> None:
         self._has_ended = True

@@ -35,16 +35,19 @@ class DaemonThreads(Executor):
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Runs the function in a thread."""
         future: Future[T] = Future()
-        work = partial(_resolve, future, partial(fn, *args, **kwargs))
+        self.start(partial(_resolve, future, partial(fn, *args, **kwargs)))
+        return future
+
+    def start(self, work: Work) -> None:
+        """Like `submit`, for a function that reports its own outcome and does not raise."""
         with self._lock:
             if self._idle:
                 self._idle.pop().put(work)
-                return future
+                return
             if self._count < self._limit:
                 threading.Thread(target=self._work, name="rekindle-step", daemon=True).start()
                 self._count += 1
             self._waiting.append(work)
-        return future
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Ends each thread once it is idle, without waiting for that."""
