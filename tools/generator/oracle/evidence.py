@@ -80,6 +80,7 @@ class Evidence:
         events: Its part of the ledger, with that of its children.
         orphans: Its `orphaned_steps` in the end.
         rewound: The steps that a rewind has listed as not compensated, and the callbacks that it has withdrawn.
+        to_undo: The other steps of its plan.
         failed: The attempts that its log names as failed, with their numbers.
         has_warned_of_callback: Its log shows that the agent knew of a delivery when it withdrew the callback.
         of_children: Its children that have `orphaned_steps` of their own.
@@ -96,6 +97,7 @@ class Evidence:
     result: Any = None
     orphans: list[Report] = field(default_factory=list)
     rewound: list[Report] = field(default_factory=list)
+    to_undo: list[Report] = field(default_factory=list)
     failed: list[tuple[Report, int]] = field(default_factory=list)
     has_warned_of_callback: bool = False
     of_children: list[Report] = field(default_factory=list)

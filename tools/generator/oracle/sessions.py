@@ -95,8 +95,9 @@ class Session:
                 self.record_rewind(rollback)
 
     def record_rewind(self, rollback: Rollback) -> None:
-        """Records the steps that a rewind leaves in place."""
+        """Records the steps of a rewind's plan."""
         self.evidence.rewound = [_report(step) for step in rollback.steps if step.fate != "compensated"]
+        self.evidence.to_undo = [_report(step) for step in rollback.steps if step.fate == "compensated"]
 
     async def wait_for_late_steps(self, killer: Killer) -> None:
         """Reads the ledger until no effect is on its way. Such a step can outlive its session."""

@@ -104,6 +104,22 @@ def test_a_step_that_retries_and_succeeds_is_not_reported(trouble):
     assert rules(steps, ledger, [A], orphans=[REPORT], rollbacks=[]) == ["needless report"]
 
 
+def test_a_step_whose_retry_has_lost_its_argument_must_be_reported():
+    steps = [call(reversible=True), call(2, dependent=True, trouble="reset", troubles=1, retries=2)]
+    again, report = [A_AGAIN, "2|1|again||buy|c"], Report("main", "step", '("2|1|a|")')
+    ledger = [A, ("effect", B_ON_A), ("undo", A), *again]
+    assert rules(steps, ledger, again, "patient") == ["doubt"]
+    assert rules(steps, ledger, again, "patient", orphans=[report]) == []
+    assert rules(steps, [A, B_ON_A, ("undo", A), *again], again, "patient", orphans=[report]) == ["needless report"]
+
+
+def test_a_rewind_repeats_a_step_that_it_could_not_settle_only_if_that_is_listed():
+    steps, ledger, told = [call(reversible=True, trouble="hang", troubles=1)], [("effect", A), A_AGAIN], {"operations": ["rewind"]}
+    assert rules(steps, ledger, [A_AGAIN], to_undo=[COMPENSATED], orphans=[REPORT], **told) == []
+    assert rules(steps, ledger, [A_AGAIN], to_undo=[COMPENSATED], **told) == ["doubt", "repeat"]
+    assert rules(steps, ledger, [A_AGAIN], orphans=[REPORT], **told) == ["repeat"]
+
+
 def test_a_stopped_session_keeps_only_the_irreversible_effects_of_its_last_run():
     for ending, end in (([], {}), ([("ending", [[0, [A]]])], {"status": "failed"})):
         assert rules([call()], [A, *ending], **end) == []

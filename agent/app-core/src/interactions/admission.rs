@@ -231,6 +231,7 @@ impl CallLog {
         }
         let overtaken =
             self.before(&index.orphans, leftover).take_while(|_| is_effect && !index.undisturbed.is_empty());
+        let overtaken = overtaken.chain(self.newer_followers(&request, leftover).map(|(id, _)| id));
         let overtaken: BTreeSet<RoleId> =
             overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
         let has_happened = is_effect || (is_taken && !self.may_be_retried(id));

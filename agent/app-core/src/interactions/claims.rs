@@ -159,8 +159,12 @@ impl CallLog {
         let is_elsewhere = id.0 != request.role
             && leftover.open.is_some()
             && (self.busy_members.contains(&id.0) || !request.can_take_over(leftover));
+        let is_late = || self.newer_followers(request, leftover).any(|(_, it)| it.is_owed());
         if class != Class::Inert
-            && (self.is_early(leftover) || is_elsewhere || (leftover.is_owed() && self.is_overtaken(request, leftover)))
+            && (self.is_early(leftover)
+                || is_elsewhere
+                || is_late()
+                || (leftover.is_owed() && self.is_overtaken(request, leftover)))
         {
             Ruling::Contested(Some(id))
         } else if self.may_be_retried(&id) && is_contested() {
@@ -184,7 +188,8 @@ impl CallLog {
         if let Some(leftover) = claim.and_then(|id| self.state.leftover(id)) {
             let is_overtaken = self.is_overtaken(request, leftover);
             let itself = index.owed().take_while(|_| is_overtaken).find(|id| Some(*id) == claim);
-            return Box::new(self.before(&index.owed_in_order, leftover).chain(itself));
+            let followers = self.newer_followers(request, leftover).filter(|(_, it)| it.is_owed()).map(|(id, _)| id);
+            return Box::new(self.before(&index.owed_in_order, leftover).chain(itself).chain(followers));
         }
         // A new effect would precede these kept ones in the run, and follow them in the world.
         let followers = index.followers(request.role, request.sent);
@@ -207,6 +212,19 @@ impl CallLog {
                 .chain(followers)
                 .chain(self.rest_of_item(request)),
         )
+    }
+
+    /// A step without a success may act only when it is resumed. These effects of other roles would then follow it in the run, although
+    /// they are from an execution that has left it out.
+    pub(super) fn newer_followers<'a>(
+        &'a self,
+        request: &Request,
+        step: &'a Displaced,
+    ) -> impl Iterator<Item = (&'a LeftoverId, &'a Displaced)> + use<'a> {
+        let may_act = step.call.kind() == Kind::Step && step.class().is_effect() && step.success().is_none();
+        let followers = self.index().followers(request.role, request.sent).take_while(move |_| may_act);
+        let is_newer = move |it: &&Displaced| it.call.after.as_ref().is_some_and(|after| after.cut > step.cut);
+        followers.filter_map(move |id| Some((id, self.state.leftover(id).filter(is_newer)?)))
     }
 
     /// The kept effects of the item that the role has taken over.

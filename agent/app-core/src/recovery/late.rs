@@ -56,7 +56,11 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
             return None;
         }
         if outcome.value.describes_undo() && leftover.needs_settling() {
-            complete(calls, &id, outcome, reporter);
+            // A kept effect has followed its failure, which the role therefore has to get again. The step stays in doubt.
+            let is_needed = leftover.open.is_none() && leftover.precedes(role, &calls.state.foundation());
+            if leftover.is_discarded || !is_needed {
+                complete(calls, &id, outcome, reporter);
+            }
             return None;
         }
     }

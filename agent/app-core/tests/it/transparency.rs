@@ -68,6 +68,12 @@ fn the_pivot_holds_for_two_crashes_at_any_points() {
 }
 
 #[test]
+fn an_interrupted_step_is_not_resumed_in_silence_before_a_newer_effect() {
+    let bounds = Bounds { executions: &[&[Same, Dropped(0), Same]], crashes: 2, is_first_crash_late: false };
+    check(&[Roles], &[(Charge, Mail)], bounds);
+}
+
+#[test]
 fn a_call_keeps_its_order_when_another_member_claims_it() {
     let pairs = by_tier(vec![(Book, Mail), (Kind::Read, Charge)], pairs_of(&Kind::STEPS));
     let executions: &[&[Variation]] = &[&[Same, Reassigned, Same], &[Same, Reassigned, Reassigned]];

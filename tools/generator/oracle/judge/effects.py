@@ -64,6 +64,9 @@ def check_repeats(case: Case) -> None:
             effect = next(it for it in case.live if it.request == request)
             most = max(sum(it.id == action.id for it in walk(sequence)) for sequence in sequences)
             most += sum(case.names(report, effect) for report in case.evidence.rewound)
+            # A step in doubt that the rewind could not settle is both in its plan and listed afterwards.
+            if effect not in case.evidence.receipts("seen") and case.is_named(effect, case.evidence.orphans):
+                most += sum(case.names(report, effect) for report in case.evidence.to_undo)
             case.require(count <= most, "repeat", f"{request} has {count} effects")
 
 

@@ -32,7 +32,7 @@ def check_reports(case: Case) -> None:
     for report in evidence.orphans:
         if is_callback(report):
             has_cause = bool(evidence.rollbacks and evidence.of("delivered"))
-        elif _may_be_taken_over(case, report):
+        elif _may_be_taken_over(case, report) or _has_lost_its_retry(case, report) or _has_lost_its_draw(case, report):
             has_cause = True
         elif can_undo_all:
             has_cause = False
@@ -57,6 +57,22 @@ def _may_be_taken_over(case: Case, report: Report) -> bool:
     """The cluster cannot know that the first process will not act after all."""
     is_at_most_once = any(case.actions[id].recovery != "idempotent" for id in _candidates(case, report))
     return case.evidence.may_be_taken_over and is_at_most_once
+
+
+def _has_lost_its_retry(case: Case, report: Report) -> bool:
+    """A step that has only raised is no pivot. If a rollback takes back a receipt or a URL in its request, no equal request retries it."""
+    if not (report.shown and case.evidence.rollbacks):
+        return False
+    steps = [case.actions[id] for id in _candidates(case, report)]
+    may_lose_retry = any(it.trouble in ("refuse", "reset") and (report.shown[2] or it.kind == "callback") for it in steps)
+    returned = (it for it in case.evidence.receipts("return") if it[:3] == report.shown)
+    return may_lose_retry and not any(it.url in report.arguments for it in returned)
+
+
+def _has_lost_its_draw(case: Case, report: Report) -> bool:
+    """Concurrent tasks draw in the order in which they run, so after a rollback another call may get the UUID."""
+    own = (it for it in case.own if it.url.startswith("urn:uuid:") and it.url in report.arguments and case.names(report, it))
+    return bool(case.evidence.rollbacks) and any(other.url == it.url and other.id != it.id for it in own for other in case.own)
 
 
 def _may_be_in_doubt(case: Case, report: Report) -> bool:

@@ -100,3 +100,54 @@ def test_a_session_pauses_before_it_repeats_a_compensated_call_with_the_same_uui
         until(lambda: handle.status().finished)
         assert [(it.name, it.fate) for it in handle.status().orphaned_steps] == [("reserve", "compensated")]
     assert calls == ["reserve", "unbook", "reserve"]
+
+
+def test_a_rewind_names_a_failed_step_that_an_earlier_rollback_has_passed(cluster):
+    app = rekindle.App("rewound-failure", abort_timeout=0.1)
+
+    @app.workflow(deterministic=False)
+    async def order(ctx):
+        runs.append(None)
+        if len(runs) == 1:
+            await ctx.step("charge", int, "no amount")
+        await ctx.signal("end")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(order)
+        until(lambda: len(runs) > 1 and handle.status().rollbacks)
+        assert [(it.name, it.fate) for it in handle.rewind(role="order").steps] == [("charge", "repeated")]
+        handle.terminate()
+
+
+@rekindle.step(idempotent=True, compensate=unbook, timeout=0.1)
+def book_until_the_rollback():
+    until(lambda: len(runs) > 1)
+    return "booked"
+
+
+def test_a_late_success_does_not_replace_a_failure_that_a_kept_effect_has_followed(cluster):
+    app = rekindle.App("late-leftover", "global protocol P(role lead, role desk) { go() from lead to desk; done() from desk to lead; }")
+
+    @app.role("lead", deterministic=False)
+    async def lead(ctx):
+        runs.append(None)
+        await ctx.send("desk", "go")
+        await ctx.receive("desk")
+        await ctx.step("mail", abs, 1)
+        if len(runs) == 1:
+            raise RuntimeError("crash")
+
+    @app.role("desk")
+    async def desk(ctx):
+        await ctx.receive("lead")
+        try:
+            calls.append(await book_until_the_rollback())
+        except rekindle.StepTimeout:
+            calls.append("timeout")
+        await ctx.send("lead", "done")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(app)
+        until(lambda: handle.status().finished)
+        assert calls == ["timeout", "timeout"]
+        assert [it.name for it in handle.status().orphaned_steps] == ["book_until_the_rollback"]

@@ -129,6 +129,8 @@ impl Rollbacks {
                 rollback.steps.push(AffectedStep { name: CALLBACK_LABEL.to_owned(), fate: Fate::Withdrawn, ..step });
             } else if leftover.standing == Standing::Orphaned {
                 rollback.steps.push(step);
+            } else if leftover.cut < self.count && leftover.call.is_effect() && leftover.has_failed() {
+                rollback.steps.push(AffectedStep { fate: Fate::Repeated, ..step });
             }
         }
     }
