@@ -125,8 +125,10 @@ def book_until_the_rollback():
     return "booked"
 
 
-def test_a_late_success_does_not_replace_a_failure_that_a_kept_effect_has_followed(cluster):
-    app = rekindle.App("late-leftover", "global protocol P(role lead, role desk) { go() from lead to desk; done() from desk to lead; }")
+def test_a_late_success_does_not_replace_a_failure_that_a_kept_effect_has_followed(cluster, tmp_path):
+    protocol = tmp_path / "desk.scr"
+    protocol.write_text("global protocol Desk(role lead, role desk) { go() from lead to desk; done() from desk to lead; }")
+    app = rekindle.App("late-leftover", protocol)
 
     @app.role("lead", deterministic=False)
     async def lead(ctx):
