@@ -212,7 +212,7 @@ impl Attempt {
     }
 
     async fn settle(self: &Arc<Self>) -> Result<Payload, (Facts, Failure)> {
-        let miss = match self.call(&self.plan.action, true).await {
+        let miss = match self.call(&self.plan.action, !self.plan.options.idempotent).await {
             Ok(result) => return Ok(result),
             Err(miss) => miss,
         };
@@ -290,6 +290,11 @@ impl Attempt {
         task.0.abort();
         self.is_given_up.store(true, Ordering::Relaxed);
         let options = &self.plan.options;
+        if options.settles.is_some() {
+            // Another settlement could be compensated while this one is still on its way.
+            let ended = timeout(OVERRUN, &mut task.0).await;
+            return if let Ok(Ok(Ok(result))) = ended { Ok(result) } else { Err(Miss::Timeout { may_retry: true }) };
+        }
         let may_overlap = options.idempotent && options.undo.is_none();
         let is_retried = self.failure(Miss::Timeout { may_retry: true }, false).await.retry;
         let overrun =

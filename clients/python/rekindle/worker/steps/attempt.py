@@ -274,8 +274,8 @@ class Attempt:
             self._set_timer(left, self._time_out)
             return
         error = self.call.timeout_error()
-        # Even if the role has abandoned the call, it may await it again after a rollback.
-        is_retried = self._decide(error)[1]
+        # Even if the role has abandoned the call, it may await it again after a rollback. The agent retries a settlement.
+        is_retried = bool(self.call.settles) or self._decide(error)[1]
         if self.task is None and not self._looks_up:
             following = "the next attempt waits for it" if is_retried else "it may yet take effect"
             self.call.run.link.warn(f"{error}, but its thread still runs; {following}")

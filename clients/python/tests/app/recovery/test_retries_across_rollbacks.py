@@ -153,3 +153,29 @@ def test_a_late_success_does_not_replace_a_failure_that_a_kept_effect_has_follow
         until(lambda: handle.status().finished)
         assert calls == ["timeout", "timeout"]
         assert [it.name for it in handle.status().orphaned_steps] == ["book_until_the_rollback"]
+
+
+@rekindle.step(idempotent=True, compensate=unbook, timeout=0.1)
+async def book_despite_the_timeout():
+    runs.append(None)
+    try:
+        await asyncio.sleep(TIMEOUT if len(runs) < 3 else 0)
+    except asyncio.CancelledError:
+        if len(runs) == 1:
+            raise
+        await asyncio.sleep(0.5)
+    calls.append("book")
+
+
+def test_a_settlement_that_has_timed_out_does_not_act_after_the_compensation(cluster):
+    async def order(ctx):
+        with pytest.raises(rekindle.StepTimeout):
+            await book_despite_the_timeout()
+        raise rekindle.TerminalError("no room")
+
+    app = rekindle.App("slow-settlement")
+    app.workflow(order)
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(order)
+        until(lambda: handle.status().finished)
+    assert (calls, len(runs)) == (["book", "unbook"], 2)

@@ -245,7 +245,8 @@ export class RunningAttempt implements Running {
       // `#threw` reports the error of the predicate.
       isRetried = false;
     }
-    if (isRetried) {
+    // The agent retries a settlement, and could compensate that while this one is still on its way.
+    if (isRetried || (plan.settles !== undefined && !this.#isLookingUp)) {
       this.#timers.push(after(overrunMs, giveUp));
     } else {
       if (plan.compensate !== undefined) this.#release = instance.activity.hold(overrunMs);
