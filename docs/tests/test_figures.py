@@ -6,7 +6,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 # For each item of the README, how the lines with its figures begin.
 SOURCES = [
-    ("| none |", "| at every fourth event"),
+    ("| crawler |",),
     ("| [crawler]", "| the roles work independently"),
     ("| W1, 32 orders", "| the same with default steps |"),
     ("| W1, one at a time",),
