@@ -23,7 +23,7 @@ use crate::journal::{Env, Recorder, Reporter, Track};
 const DOUBT_ATTEMPTS: u32 = 3;
 /// The time that each of them gets beyond the step's own timeout.
 const DOUBT_TIMEOUT_MS: u64 = 30_000;
-/// The same bound for an interrupted step. With a high `max_restarts`, a step that always fails would hold up its session for hours.
+/// The most attempts for an interrupted step. With a high `max_restarts`, a step that always fails would hold up its session for hours.
 const INTERRUPTED_ATTEMPTS: u32 = 11;
 
 /// Which instances may start.
