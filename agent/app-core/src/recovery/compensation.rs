@@ -182,9 +182,12 @@ pub(crate) fn accept(
             role.instance.outbox.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
         }
         FromWorker::Step { request, timeout_ms, .. } => {
-            if let Some(own) = role.compensation.as_mut().filter(|_| is_doubt(track.role, &key, calls)) {
+            // The deadline comes before the worker gives up a run that has timed out, which a second run must not overtake.
+            let may_time_out = env.has_matching && timeout_ms.is_some() && matches!(duty, Duty::Settle(_));
+            let is_doubted = is_doubt(track.role, &key, calls);
+            if let Some(own) = role.compensation.as_mut().filter(|_| is_doubted || may_time_out) {
                 own.deadline = Some(EntryTime(timeout_ms.unwrap_or(0).saturating_add(env.now.0 + DOUBT_TIMEOUT_MS)));
-                own.raised = doubt_rerun((track.role, key), env, reporter, calls);
+                own.raised = is_doubted.then(|| doubt_rerun((track.role, key), env, reporter, calls)).flatten();
             }
             let run = ToWorker::Run {
                 request,
@@ -280,7 +283,7 @@ pub(crate) fn deadline(role: &Role) -> Option<EntryTime> {
 fn end_overdue(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
     for Slot { track, role, .. } in slots {
         if let Some(role) = role.as_mut().filter(|role| deadline(role).is_some_and(|at| at <= env.now)) {
-            role.failed_compensations = DOUBT_ATTEMPTS;
+            role.failed_compensations = INTERRUPTED_ATTEMPTS;
             role.instance.is_abandoned = true;
             fail(role, track, env, stores, "it did not finish in time");
         }

@@ -101,7 +101,7 @@ pub(crate) struct Compensation {
     pub(super) execution: String,
     /// The running attempt and its start time.
     pub(super) running: Option<(Attempt, EntryTime)>,
-    /// When the attempt to settle a step in doubt is given up.
+    /// When the attempt to settle a step is given up.
     pub(super) deadline: Option<EntryTime>,
     /// Set if the step had only raised errors before this attempt to settle it.
     pub(super) raised: Option<u32>,

@@ -180,3 +180,12 @@ def test_a_replay_that_has_to_move_does_not_stop_before_its_interrupted_step(sta
     (tmp_path / "finish").touch()
     handle.result(TIMEOUT, or_paused=True)
     assert not [line.text for line in handle.logs() if "replay differs" in line.text]
+
+
+@pytest.mark.slow
+def test_a_settlement_that_never_ends_is_not_overtaken_by_a_compensation(start, tmp_path):
+    handle = start("unanswered")
+    info = until(lambda: (it := handle.status()).status in ("paused", "completed") and it)
+    assert (info.status, effects(tmp_path)) == ("paused", {})
+    assert "book_without_a_reply" in info.reason
+    (tmp_path / "reply").touch()

@@ -222,3 +222,19 @@ async def moving(ctx: rekindle.Context, directory: Path) -> None:
 def die_once(directory: Path) -> None:
     if is_first(directory, "crashed"):
         os._exit(1)
+
+
+@rekindle.step(idempotent=True, compensate=cancel, timeout=1)
+def book_without_a_reply(directory: Path, what: str) -> None:
+    if is_first(directory, "killed"):
+        os._exit(1)
+    if is_first(directory, "settled"):
+        while not (directory / "reply").exists():
+            time.sleep(0.1)
+    record(directory, what)
+
+
+@nondeterministic
+async def unanswered(ctx: rekindle.Context, directory: Path) -> None:
+    if is_first(directory, "started"):
+        await book_without_a_reply(directory, "room")
