@@ -45,6 +45,9 @@ impl CallLog {
                 Admission::Later
             };
         }
+        if contests.get(key).is_some_and(|it| self.is_queued(it)) {
+            return Admission::Later;
+        }
         let run = |call: &Call, was_open| Admission::Run {
             execution: call.execution.clone(),
             key: call.origin.clone(),
@@ -105,7 +108,7 @@ impl CallLog {
             ..Call::default()
         };
         let request = Request { role, key: key.to_owned(), call, sent: track.progress.sent.sum(), has_waited: true };
-        let ruling = self.rule(&request, &env.network);
+        let ruling = self.rule(&request, env);
         self.enter(request, &ruling, env, reporter);
     }
 
@@ -126,18 +129,25 @@ impl CallLog {
             call.moment = Some(Moment { cuts: self.state.count, sent, received: if is_member { 0 } else { received } });
         }
         let request = Request { role: track.role, key: key.to_owned(), call, sent, has_waited };
-        let ruling = self.rule(&request, &env.network);
+        let ruling = self.rule(&request, env);
         let is_effect = request.call.is_effect();
         let awaits_choices =
             is_effect && track.is_exposed && self.choices != Choices::Stored && !Mutant::ChoiceNotStored.is_injected();
         if awaits_choices {
             self.choices = Choices::Awaited;
         }
+        let turn = match &ruling {
+            Ruling::Take(id) | Ruling::Resume(id) => {
+                self.state.leftover(id).and_then(|it| self.turn(&request, it, env))
+            }
+            Ruling::New | Ruling::Contested(_) => None,
+        };
         if awaits_choices
+            || turn.is_some()
             || matches!(ruling, Ruling::Contested(_))
             || (is_effect && (self.is_accepting || self.pause.is_some()))
         {
-            contests.insert(key.to_owned(), Contest { request, since: earlier.map_or(env.now, |it| it.since) });
+            contests.insert(key.to_owned(), Contest { request, turn, since: earlier.map_or(env.now, |it| it.since) });
             return None;
         }
         Some((request, ruling))
@@ -231,7 +241,8 @@ impl CallLog {
         }
         let overtaken =
             self.before(&index.orphans, leftover).take_while(|_| is_effect && !index.undisturbed.is_empty());
-        let overtaken = overtaken.chain(self.newer_followers(&request, leftover).map(|(id, _)| id));
+        let followers = self.newer_followers(&request, leftover).take_while(|_| env.has_matching);
+        let overtaken = overtaken.chain(followers.map(|(id, _)| id));
         let overtaken: BTreeSet<RoleId> =
             overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
         let has_happened = is_effect || (is_taken && !self.may_be_retried(id));
@@ -262,6 +273,10 @@ impl CallLog {
         if is_taken && leftover.success().is_some() {
             call.intent = String::new();
         }
+        if env.has_matching {
+            self.claimed_at = env.now;
+        }
+        self.claims += 1;
         self.items.extend(item.map(|item| (role, item)));
         for role in overtaken {
             self.decide(Decision::Overtake(role), env, reporter);

@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::rollback::ledger::{
 };
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
+use rekindle_statemachine::ids::EntryTime;
 
 use super::claims::Item;
 use super::index::Index;
@@ -74,6 +75,12 @@ pub(crate) struct CallLog {
     pub(crate) refuted: BTreeSet<LeftoverId>,
     /// The item that each member of a pool has last taken over.
     pub(super) items: BTreeMap<RoleId, Item>,
+    /// The number of claims in this assignment.
+    pub(crate) claims: u64,
+    /// The time of the last one, from which the waits for further claims count.
+    pub(crate) claimed_at: EntryTime,
+    /// The cut after which claims no longer wait for their turns.
+    pub(super) disordered_cut: Option<u64>,
     /// The number of step outcomes so far.
     outcomes: u64,
     /// The number of the last rewind that was requested.

@@ -12,6 +12,8 @@ use rekindle_statemachine::ids::EntryTime;
 use super::CallLog;
 use super::index::{ByRole, rank};
 use super::matching::acceptance;
+use super::turns::{self, Turn};
+use crate::journal::Env;
 
 /// The number of equal leftovers, oldest first, among which a request chooses.
 const CANDIDATES: usize = 16;
@@ -35,6 +37,8 @@ pub(crate) type Contests = BTreeMap<String, Contest>;
 pub(crate) struct Contest {
     pub(crate) request: Request,
     pub(crate) since: EntryTime,
+    /// Set if it has a claim, which only waits for its turn.
+    pub(crate) turn: Option<Turn>,
 }
 
 /// The work of which a member of a pool has claimed a part from another. It owes the rest too, until its next send or cut.
@@ -143,7 +147,7 @@ pub(crate) fn pool_of(role: RoleId, network: &Network) -> &[RoleId] {
 }
 
 impl CallLog {
-    pub(crate) fn rule(&self, request: &Request, network: &Network) -> Ruling {
+    pub(crate) fn rule(&self, request: &Request, env: &Env) -> Ruling {
         if !self.index().has_offers() {
             return Ruling::New;
         }
@@ -152,14 +156,14 @@ impl CallLog {
                 && self.obstacles(request, None).next().is_some()
                 && !Mutant::EffectPassesLeftovers.is_injected()
         };
-        let Some((id, leftover)) = self.candidate(request, network) else {
+        let Some((id, leftover)) = self.candidate(request, env) else {
             return if is_contested() { Ruling::Contested(None) } else { Ruling::New };
         };
         let (id, class) = (id.clone(), leftover.class());
         let is_elsewhere = id.0 != request.role
             && leftover.open.is_some()
             && (self.busy_members.contains(&id.0) || !request.can_take_over(leftover));
-        let is_late = || self.newer_followers(request, leftover).any(|(_, it)| it.is_owed());
+        let is_late = || env.has_matching && self.newer_followers(request, leftover).any(|(_, it)| it.is_owed());
         if class != Class::Inert
             && (self.is_early(leftover)
                 || is_elsewhere
@@ -295,12 +299,11 @@ impl CallLog {
                 || self.is_needed(role, leftover))
     }
 
-    fn candidate(&self, request: &Request, network: &Network) -> Option<(&LeftoverId, &Displaced)> {
+    fn candidate(&self, request: &Request, env: &Env) -> Option<(&LeftoverId, &Displaced)> {
         let index = self.index();
         let similar = index.similar(&request.call);
         let of = |role: RoleId| similar.and_then(|it| it.get(&role)).into_iter().flatten().map(|(_, id)| id);
-        let offered =
-            |id| Some((id, self.state.leftover(id).filter(|it| self.is_offered(request, id.0, it, network))?));
+        let offered = |id| Some((id, self.state.leftover(id).filter(|it| self.is_offered(request, id.0, it, env))?));
         let preference = |(id, it): &(&LeftoverId, &Displaced)| {
             // Of equal effects, the one that is next in causal order stays next. The key decides only among concurrent ones.
             let is_outdated = it.class() == Class::ReadOnly && it.precedes(id.0, &index.claimed);
@@ -321,12 +324,12 @@ impl CallLog {
             .chain(index.loose(request.role, &request.call));
         own.filter_map(offered).take(CANDIDATES).min_by_key(preference).or_else(|| {
             similar?;
-            let peers = pool_of(request.role, network).iter().flat_map(|peer| of(*peer));
+            let peers = pool_of(request.role, &env.network).iter().flat_map(|peer| of(*peer));
             peers.filter_map(offered).take(CANDIDATES).min_by_key(preference)
         })
     }
 
-    fn is_offered(&self, request: &Request, role: RoleId, leftover: &Displaced, network: &Network) -> bool {
+    fn is_offered(&self, request: &Request, role: RoleId, leftover: &Displaced, env: &Env) -> bool {
         let (likeness, index) = (request.compare(leftover), self.index());
         let is_alike = match likeness {
             Likeness::Equal => true,
@@ -343,7 +346,7 @@ impl CallLog {
                 || *leftover.call.origin.as_ref().unwrap_or(&leftover.key) == request.key;
             // A member of a pool may get the same item in any round.
             let is_timely = !leftover.has_expired(round_of(&request.key))
-                || (request.can_take_over(leftover) && !pool_of(role, network).is_empty());
+                || (request.can_take_over(leftover) && !pool_of(role, &env.network).is_empty());
             is_timely && (has_its_key || self.has_answer(request, role, leftover))
         } else if request.can_take_over(leftover) {
             true
@@ -355,7 +358,11 @@ impl CallLog {
         let is_fresh = || {
             let is_early = self.is_early(leftover);
             if self.is_needed(role, leftover) {
-                return !(is_early && request.has_waited);
+                let is_passed = leftover.call.kind() == Kind::Step
+                    && !leftover.is_loose
+                    && leftover.precedes(role, &index.claimed)
+                    && turns::is_ordered(role, env);
+                return !(is_passed || (is_early && request.has_waited));
             }
             !is_early
                 && !leftover.precedes(role, &index.claimed)

@@ -32,6 +32,8 @@ pub(crate) struct Index {
     pub(super) orphans: ByRole,
     /// By sender, the effects of other roles that follow a rolled-back message, with the number of that message.
     followers: ByRole,
+    /// The read-only steps on which kept effects rest, unless one of those is claimed.
+    pub(super) needed_reads: ByRole,
     /// The roles with a read-only leftover.
     pub(super) readers: BTreeSet<RoleId>,
     /// The roles with an orphan whose report a claim would still remove.
@@ -67,8 +69,13 @@ impl Index {
                     index.unsettled.extend((is_due || (it.open.is_some() && it.call.has_compensation)).then_some(id));
                 }
                 Standing::Kept | Standing::Orphaned => {
-                    index.has_loose_reads |=
-                        it.class() == Class::ReadOnly && !it.is_loose && !it.precedes(role, &foundation);
+                    if it.class() == Class::ReadOnly && !it.is_loose {
+                        if !it.precedes(role, &foundation) {
+                            index.has_loose_reads = true;
+                        } else if it.call.kind() == Kind::Step {
+                            index.needed_reads.entry(role).or_default().insert((rank(it), id.clone()));
+                        }
+                    }
                     index.offer(id, it);
                 }
                 Standing::Undoing => index.unsettled.extend((it.is_in_doubt() && it.needs_settling()).then_some(id)),
@@ -78,7 +85,16 @@ impl Index {
         index.undoing = undoing.into_iter().map(|(_, id)| id).collect();
         let effects = state.effects.values().flat_map(|it| it.calls.values()).filter(|call| call.is_effect());
         effects.filter_map(|call| call.after.as_deref()).for_each(|after| index.claimed.merge(after));
+        index.drop_passed_reads();
         index
+    }
+
+    fn drop_passed_reads(&mut self) {
+        for (role, own) in &mut self.needed_reads {
+            while own.first().is_some_and(|(rank, _)| *rank <= self.claimed.rank_of(*role)) {
+                own.pop_first();
+            }
+        }
     }
 
     fn offer(&mut self, id: LeftoverId, it: &Displaced) {
@@ -110,7 +126,12 @@ impl Index {
         }
         let equal = self.by_request.get_mut(&request_of(&leftover.call));
         let ranked_as = leftover.call.ranked_as.unwrap_or(id.0);
-        let all = [(&mut self.owed, id.0), (&mut self.owed_in_order, ranked_as), (&mut self.orphans, ranked_as)];
+        let all = [
+            (&mut self.owed, id.0),
+            (&mut self.owed_in_order, ranked_as),
+            (&mut self.orphans, ranked_as),
+            (&mut self.needed_reads, id.0),
+        ];
         for (sets, role) in all.into_iter().chain(equal.map(|sets| (sets, id.0))) {
             if sets.get_mut(&role).is_some_and(|own| own.remove(&entry) && own.is_empty()) {
                 sets.remove(&role);
@@ -118,6 +139,7 @@ impl Index {
         }
         if let Some(after) = leftover.call.after.as_deref().filter(|_| leftover.class().is_effect()) {
             self.claimed.merge(after);
+            self.drop_passed_reads();
         }
     }
 

@@ -253,6 +253,13 @@ impl Step {
         self.call.as_ref().is_some_and(|it| it.ahead) && env.has_matching && env.has_direct_workers()
     }
 
+    /// Whether it is the first attempt of an effect that does not wait for any record of its own, in a role that no failure rolls back.
+    pub(super) fn outruns_its_call(&self) -> bool {
+        let has_effect = self.call.as_ref().is_some_and(|it| !it.readonly);
+        let is_plain = !self.begin && self.limited.is_none();
+        has_effect && is_plain && self.attempt.number == 1 && self.signature().is_some_and(|it| !it.pauses)
+    }
+
     pub(super) fn is_compensable(&self) -> bool {
         self.call.as_ref().map_or(self.begin && self.grace_ms.is_none(), |it| it.compensable)
     }
@@ -325,8 +332,11 @@ impl Instance {
 
     /// Whether it makes no further request until the ledger lets a waiting one through.
     pub(crate) fn only_contests(&self) -> bool {
+        self.receives.is_empty() && self.only_contests_or_receives()
+    }
+
+    pub(crate) fn only_contests_or_receives(&self) -> bool {
         self.is_idle()
-            && self.receives.is_empty()
             && self.sleeps.iter().all(|sleep| !sleep.is_admitted)
             && self.steps.iter().all(|step| self.contests.contains_key(step.attempt.step()))
     }

@@ -188,7 +188,8 @@ impl StepLog {
                 (!permits.is_ready(role, step) || instance.places.take())
                     && permits.acquire(role, step, &mut requests, env, reporter)
             };
-            let was_called = calls.call(role, step.attempt.step()).is_some_and(Call::stands_for_start);
+            let was_called = calls.call(role, step.attempt.step()).is_some_and(Call::stands_for_start)
+                || (env.seeks_unrecorded.is_some() && !track.is_exposed && step.outruns_its_call());
             instance.has_acted = true;
             let mut step = instance.steps.get_mut(at);
             let (execution, key, was_open) =
@@ -462,7 +463,7 @@ impl StepLog {
 fn store_request(step: &Step, env: &Env, reporter: &mut Reporter) -> Ticket {
     let has_effect = step.call.as_ref().is_some_and(|it| !it.readonly);
     match step.signature().filter(|_| step.attempt.number == 1) {
-        Some(signature) if signature.pauses && has_effect && !Mutant::EffectOutrunsRequest.is_injected() => {
+        Some(_) if has_effect && !step.outruns_its_call() && !Mutant::EffectOutrunsRequest.is_injected() => {
             reporter.mark_choice();
         }
         Some(_) => reporter.flush_shortly(env.now),

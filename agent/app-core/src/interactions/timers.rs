@@ -230,7 +230,7 @@ pub(crate) fn deliver(
     calls: &CallLog,
     inbox: &mut Inbox,
 ) -> bool {
-    let (role, is_race) = (track.role, instance.pending() > 1);
+    let role = track.role;
     let is_asked = |timer: &FiredTimer| {
         instance.sleeps.with_key(&timer.key).any(|(_, it)| it.is_admitted && only.is_none_or(|only| only == it.request))
             && !calls.is_of_dropped_child(timer)
@@ -240,12 +240,9 @@ pub(crate) fn deliver(
     };
     *skipped += at;
     let Some((_, timer)) = inbox.fired.remove(*skipped) else { return false };
-    // Without its record, a signal that arrives later could take the place of the timeout.
-    let is_race = is_race || instance.sleeps.iter().any(|sleep| sleep.listen.is_some());
     fire(track, instance, &timer);
     reporter.record(track, Event::Fired(Box::new(timer)));
-    if is_race {
-        reporter.mark_choice();
-    }
+    // Without its record, another answer or a stop could take its place.
+    reporter.mark_choice();
     true
 }

@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, DoubtNote, 
 use rekindle_wire::outcomes::{Cause, Lookup, Miss};
 
 use super::instance::Step;
-use super::{CallLog, describe};
+use super::{CallLog, Instance, describe};
 use crate::journal::{Env, Reporter, Track};
 
 /// The `outcome` and the `failure` of a `complete` frame.
@@ -110,7 +110,7 @@ impl CallLog {
         self.decide(Decision::Assess { role, note: DoubtNote::Leftover { id, doubt: Some(doubt) } }, env, reporter);
     }
 
-    /// Notes the start of an attempt. `was_called` is set if the step records no start, has a call, and has had no outcome deleted.
+    /// Notes the start of an attempt. `was_called` is set if the step records no start, may have been granted before, and has had no outcome deleted.
     pub(super) fn note_run(
         &mut self,
         role: RoleId,
@@ -142,6 +142,20 @@ impl CallLog {
             keys.filter(|key| !ended.contains(key.as_str()) && !reruns.has_step(key)).cloned().collect();
         for key in running {
             self.set_doubt(track.role, &key, Some(Doubt::Unknown(1)), env, reporter);
+        }
+    }
+
+    /// Records the instance's steps that a lost agent may have started, so that the end of the session lists them.
+    pub(crate) fn note_unrecorded(
+        &mut self,
+        (track, instance): (&Track, &Instance),
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
+        for step in instance.steps.iter().filter(|step| step.granted.is_none() && step.outruns_its_call()) {
+            self.ensure_call(track, step, reporter);
+            let text = format!("step `{}` may have started before the session's agent was lost", step.attempt.name);
+            reporter.log(track.role, "warning", text, env);
         }
     }
 

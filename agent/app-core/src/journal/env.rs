@@ -29,6 +29,8 @@ pub(crate) struct Env {
     pub(crate) stop: Option<String>,
     /// Whether a role that cannot repeat its journal is cancelled where its replay ends.
     pub(crate) cuts_replay: bool,
+    /// Until when the roles may still be on their way to steps that a lost agent has started. A stop waits for that.
+    pub(crate) seeks_unrecorded: Option<EntryTime>,
     /// Whether the assignment has feature level 6.
     pub(crate) has_extensions: bool,
     /// Whether it has feature level 7.

@@ -13,17 +13,18 @@ use rekindle_statemachine::ids::{EntryTime, SessionId};
 use super::{Lifecycle, Role, Slot, Stores, coded_roles, losses, stability};
 use crate::interactions::CallLog;
 use crate::interactions::claims::{Request, Ruling, pool_of};
+use crate::interactions::turns::Turn;
 use crate::journal::Env;
 
-fn timeout_of(role: &Role, env: &Env) -> Option<EntryTime> {
+fn timeout_of(role: &Role, env: &Env, calls: &CallLog) -> Option<EntryTime> {
     let since =
         role.instance.contests.values().map(|it| it.since).min().filter(|_| role.lifecycle == Lifecycle::Running)?;
-    Some(EntryTime(since.0.saturating_add(env.claim_timeout_ms())))
+    Some(EntryTime(since.max(calls.claimed_at).0.saturating_add(env.claim_timeout_ms())))
 }
 
 /// When the next request stops waiting for other claims.
-pub(crate) fn deadline(slots: &[Slot], env: &Env) -> Option<EntryTime> {
-    coded_roles(slots).filter_map(|role| timeout_of(role, env)).filter(|at| *at > env.now).min()
+pub(crate) fn deadline(slots: &[Slot], env: &Env, calls: &CallLog) -> Option<EntryTime> {
+    coded_roles(slots).filter_map(|role| timeout_of(role, env, calls)).filter(|at| *at > env.now).min()
 }
 
 /// Restarts the waits for claims while a member of a pool still runs a leftover, which no other member can claim until it ends.
@@ -72,6 +73,12 @@ pub(crate) fn resolve(
         return true;
     }
     let due = coded_roles(slots).find_map(|role| due_contest(role, slots, env, &stores.calls));
+    // Claims that only wait for their turns may avert the discrepancy.
+    if slots.iter().any(|slot| awaits_turn_in_vain(slot, slots, due.is_some(), env, &stores.calls))
+        && stores.calls.give_up_turns()
+    {
+        return true;
+    }
     let Some((request, obstacles)) = due else { return false };
     if request.call.is_effect() && !obstacles.is_empty() {
         judge(obstacles, Some(&request), env, stores);
@@ -81,13 +88,29 @@ pub(crate) fn resolve(
     contest.is_some_and(|it| !std::mem::replace(&mut it.request.has_waited, true))
 }
 
+/// Whether the role has a claim whose turn will not come, or with `is_urgent` any that waits for its turn.
+fn awaits_turn_in_vain(slot: &Slot, slots: &[Slot], is_urgent: bool, env: &Env, calls: &CallLog) -> bool {
+    let Some(role) = slot.role.as_ref().filter(|it| it.lifecycle == Lifecycle::Running) else { return false };
+    let turns = || role.instance.contests.values().map(|it| it.turn);
+    let is_stuck = |it: &Role| {
+        it.has_returned() || it.is_dormant() || (it.is_blocked() && it.instance.only_contests_or_receives())
+    };
+    let is_own = |turn| !matches!(turn, Turn::Read(reader) if reader != slot.track.role);
+    turns().any(|it| it.is_some())
+        && (is_urgent
+            || timeout_of(role, env, calls).is_some_and(|at| at <= env.now)
+            || coded_roles(slots).all(is_stuck)
+            || (role.instance.only_contests() && turns().all(|it| it.is_some_and(is_own))))
+}
+
 /// The request of a role that has waited long enough, with the effects in its way.
 fn due_contest(role: &Role, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<(Request, Vec<LeftoverId>)> {
-    let is_overdue = timeout_of(role, env)? <= env.now && calls.busy_members.is_empty();
-    if !is_overdue && !role.instance.only_contests() {
+    let is_overdue = timeout_of(role, env, calls)? <= env.now && calls.busy_members.is_empty();
+    let awaits_turn = || role.instance.contests.values().any(|it| it.turn.is_some());
+    if !is_overdue && (!role.instance.only_contests() || awaits_turn()) {
         return None;
     }
-    let contested = role.instance.contests.values().filter_map(|it| match calls.rule(&it.request, &env.network) {
+    let contested = role.instance.contests.values().filter_map(|it| match calls.rule(&it.request, env) {
         Ruling::Contested(claim) => Some((&it.request, claim)),
         _ => None,
     });

@@ -16,6 +16,7 @@ pub(crate) mod rollback;
 mod slot;
 pub(crate) mod stability;
 mod stores;
+pub(crate) mod unrecorded;
 
 pub(crate) use self::checkpointer::{Candidate, CheckpointDemand, Checkpointer};
 pub(crate) use self::checkpoints::MAX_IMMEDIATE_BYTES;

@@ -10,7 +10,7 @@ use rekindle_wire::frames::ToWorker;
 use super::{Output, Session, attempts, external, inheritance, launch, relocation, reshaping, residence, runner};
 use crate::recovery::{
     Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, compensation, dependencies, discrepancies, doubts,
-    failures, rollback, stability,
+    failures, rollback, stability, unrecorded,
 };
 
 impl Session {
@@ -108,7 +108,7 @@ impl Session {
     fn run(&mut self, out: &mut Vec<Output>) {
         let state = |session: &Self| {
             let positions: u64 = session.slots.iter().map(|slot| slot.track.progress.position).sum();
-            (positions, session.env.stop.is_some(), session.compensation_turn())
+            (positions + session.stores.calls.claims, session.env.stop.is_some(), session.compensation_turn())
         };
         let mut before = state(self);
         loop {
@@ -151,6 +151,7 @@ impl Session {
             let Session { slots, env, stores, .. } = self;
             let is_settled = !has_moved
                 && coded_roles(slots).all(|role| role.setback.is_none())
+                && !unrecorded::conclude(slots, env, stores)
                 && !stability::store_choices(slots, env, stores)
                 && !discrepancies::resolve(slots, env, stores, |slots, stores| {
                     residence::is_finished(slots, env, &stores.channels)
@@ -187,7 +188,8 @@ impl Session {
             .chain(checkpoints)
             .chain(commit)
             .chain(coded_roles(&self.slots).filter_map(compensation::deadline))
-            .chain(discrepancies::deadline(&self.slots, &self.env))
+            .chain(discrepancies::deadline(&self.slots, &self.env, &self.stores.calls))
+            .chain(self.env.seeks_unrecorded.filter(|_| self.env.stop.is_some()))
             .chain(self.residence.drain_time(&self.env))
             .chain(self.residence.eviction_time(&self.slots, &self.env, &self.stores.calls))
             .chain(evacuations.chain(reviews).filter(|at| *at > self.env.now))

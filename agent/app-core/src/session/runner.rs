@@ -97,6 +97,7 @@ impl Runner<'_> {
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
                 _ if self.track.recorded().is_some() => self.replay(network).map_err(|it| self.differ(&it))?,
                 Some(_) => self.act(network)?,
+                None if self.postpones_cancel() => self.instance.pending() == 1 && self.receiver().deliver(false),
                 None => self.cancel() || self.answer(network, &mut skipped_timers),
             };
             if moved {
@@ -558,6 +559,16 @@ impl Runner<'_> {
             || (only.is_none() && self.receiver().deliver(is_race));
         *self.repeats_logs &= !is_delivered;
         is_delivered
+    }
+
+    /// See [`crate::recovery::unrecorded`].
+    fn postpones_cancel(&self) -> bool {
+        self.env.stop.is_some()
+            && self.env.seeks_unrecorded.is_some()
+            && self.instance.cancel == Cancel::NotSent
+            && self.instance.expects.is_none()
+            && !self.track.is_exposed
+            && !self.track.was_ended()
     }
 
     /// Cancels a live instance of a stopping session, once no step of it is open.

@@ -15,7 +15,7 @@ use super::{Session, lineage};
 use crate::channels::Channels;
 use crate::interactions::{CallLog, Inbox, Permits};
 use crate::journal::{Env, Recorder, Reporter, Track};
-use crate::recovery::{Checkpointer, Lifecycle, NEVER, Role, Slot, Stores, dependencies};
+use crate::recovery::{Checkpointer, Lifecycle, NEVER, Role, Slot, Stores, dependencies, unrecorded};
 
 impl Session {
     pub(crate) fn new(mut assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime, lag_ms: u64) -> Self {
@@ -97,6 +97,8 @@ impl Session {
             lag_ms,
             stop: None,
             cuts_replay: false,
+            seeks_unrecorded: (restart.is_some() && assignment.level.has(Feature::Matching))
+                .then(|| unrecorded::deadline(now)),
             has_extensions: assignment.level.has(Feature::Extensions),
             has_ledger: assignment.level.has(Feature::Ledger),
             has_matching: assignment.level.has(Feature::Matching),

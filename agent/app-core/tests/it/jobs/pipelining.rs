@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use rekindle_app_core::ProcessId;
 use rekindle_protocol::mutants::{self, Mutant};
-use rekindle_statemachine::apps::command::{AppCommand, Start};
+use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
 use rekindle_statemachine::apps::directive::StreamEvent;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::Payload;
@@ -24,7 +24,7 @@ use crate::world::{self, Cluster};
 
 const PROTOCOL: &str = "global protocol Job(role lead, role clerk) { seen(int) from lead to clerk; }";
 /// Steps that are read-only, idempotent, at most once, compensable or failing, and a stream item. In a plan, `|` hands over to the other role,
-/// and `w` waits for ever. With a capital letter, the worker offers to continue without `result`.
+/// `t` is a timer, and `w` waits for ever. With a capital letter, the worker offers to continue without `result`.
 const KINDS: [char; 9] = ['r', 'i', 'o', 'c', 'f', 's', 'R', 'I', 'C'];
 const TICKS_PER_COMMIT: u64 = 5;
 const TICKS_PER_MS: u64 = 20;
@@ -36,6 +36,8 @@ struct Outside {
     attempts: Vec<usize>,
     /// The outcomes on which something rests, with the rule that they break if they are lost.
     relied_on: Vec<(&'static str, Vec<Value>)>,
+    /// The number of steps whose outcomes a role has seen.
+    answered: usize,
     items: usize,
     results: usize,
     end: Vec<Value>,
@@ -91,13 +93,16 @@ async fn perform(ctx: &Ctx, plan: &str, mut seen: Vec<Value>) -> Vec<Value> {
         let kind = letter.to_ascii_lowercase();
         match kind {
             's' => ctx.stream(&json!(seen)),
+            't' => ctx.sleep(1).await,
             'w' => std::future::pending().await,
             _ => {
                 let call = json!({
                     "readonly": kind == 'r', "idempotent": kind != 'o', "compensable": kind == 'c', "ahead": letter != kind,
+                    "signature": {},
                 });
                 let outcome = ctx.described_step(call, |in_doubt| attempt(kind, in_doubt, &seen)).await;
                 seen.push(outcome);
+                OUTSIDE.with_borrow_mut(|it| it.answered = it.answered.max(seen.len()));
             }
         }
         if matches!(kind, 'c' | 'f') {
@@ -127,6 +132,10 @@ fn spec(is_pipelined: bool) -> RevisionSpec {
 
 /// Runs a plan until it has finished, or for [`MAX_TICKS`].
 fn run(spec: &RevisionSpec, plan: &str, kill_at: Option<u64>) -> Outside {
+    run_with(spec, plan, kill_at, |_| ()).0
+}
+
+fn run_with(spec: &RevisionSpec, plan: &str, kill_at: Option<u64>, after_kill: fn(&mut Cluster)) -> (Outside, Cluster) {
     let mut cluster = Cluster::with(spec.clone());
     let mut agent = Agent::<Worker>::new(cluster.register("east", 1));
     cluster.start(Start { input: Payload::json(json!(plan).to_string()), ..world::start(SESSION) }).expect("started");
@@ -134,14 +143,15 @@ fn run(spec: &RevisionSpec, plan: &str, kill_at: Option<u64>) -> Outside {
     while ticks < MAX_TICKS {
         let Some(session) = cluster.machine.apps().sessions_from(Generation(u64::MAX)).next() else { break };
         let (is_placed, session) = (session.host() == Some(&agent.host), session.generation);
-        if !is_placed {
+        if !is_placed || plan.contains('t') {
             drop(cluster.apply(AppCommand::Wake { session, host: Some(agent.host.clone()) }));
         }
         ticks += 1;
         cluster.now.0 += u64::from(ticks.is_multiple_of(TICKS_PER_MS));
         send_directives(&mut cluster, std::slice::from_mut(&mut agent));
         agent.handle_directive(&cluster);
-        for (&(process, instance), model) in agent.workers.0.iter_mut().filter(|(_, it)| it.is_busy()) {
+        let was_killed = kill_at.is_some_and(|at| at < ticks);
+        for (&(process, instance), model) in agent.workers.0.iter_mut().filter(|(_, it)| it.is_busy() || was_killed) {
             for (header, body) in model.frames(1) {
                 agent.engine.accept(process, Frame { instance, header, body }, cluster.now);
             }
@@ -149,11 +159,12 @@ fn run(spec: &RevisionSpec, plan: &str, kill_at: Option<u64>) -> Outside {
         agent.poll(&cluster);
         if kill_at == Some(ticks) {
             agent.restart(&mut cluster);
+            after_kill(&mut cluster);
         } else if ticks.is_multiple_of(TICKS_PER_COMMIT) {
             entries += usize::from(agent.report(&mut cluster).is_some());
         }
     }
-    Outside { entries, ticks, ..OUTSIDE.take() }
+    (Outside { entries, ticks, ..OUTSIDE.take() }, cluster)
 }
 
 /// Returns what has relied on a lost outcome, if anything has.
@@ -209,5 +220,20 @@ fn early_outcomes_are_bounded_in_time_and_number() {
     for (mutant, plan) in [(Mutant::EarlyOutcomeLingers, "rw".to_owned()), (Mutant::UnboundedTail, "r".repeat(70))] {
         let entries = || run(&spec(true), &plan, None).entries;
         assert_eq!(entries(), mutants::with(mutant, entries) + 1, "{mutant:?}");
+    }
+}
+
+#[test]
+fn a_cancellation_lists_the_step_that_a_killed_agent_has_started() {
+    let spec = spec(false);
+    for plan in ["ii", "i|i", "|i", "ti"] {
+        for kill_at in 1..=run(&spec, plan, None).ticks {
+            let cancel = |cluster: &mut Cluster| drop(cluster.control(SESSION, Action::Cancel));
+            let (outside, cluster) = run_with(&spec, plan, Some(kill_at), cancel);
+            assert!(outside.ticks < MAX_TICKS, "{plan} hangs after a kill at {kill_at}");
+            let listed = cluster.get(SESSION).expect("it exists").1.orphaned.len();
+            let unanswered = outside.attempts.len() - outside.answered;
+            assert!((unanswered..=1).contains(&listed), "{plan} lists {listed} steps after a kill at {kill_at}");
+        }
     }
 }

@@ -1,0 +1,62 @@
+//! Lets a claim wait for earlier claims without which it would be no discrepancy, but might cause one. From feature level 8 on.
+//!
+//! The claim of an effect outdates the reads before it, which a slower task may yet request. And concurrent tasks draw their UUIDs in
+//! the order of their outcomes.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::rollback::effects::Displaced;
+use rekindle_statemachine::apps::rollback::ledger::Kind;
+
+use super::CallLog;
+use super::claims::{Contest, Request, pool_of};
+use crate::journal::Env;
+
+/// What a claim waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Turn {
+    /// A read of this role.
+    Read(RoleId),
+    /// The steps of its own role below this rank.
+    Rank(u64),
+}
+
+/// Whether the role's calls have an order. A member of a pool gets its items in any.
+pub(super) fn is_ordered(role: RoleId, env: &Env) -> bool {
+    env.has_matching && pool_of(role, &env.network).is_empty()
+}
+
+impl CallLog {
+    pub(super) fn turn(&self, request: &Request, leftover: &Displaced, env: &Env) -> Option<Turn> {
+        if self.disordered_cut == Some(self.state.count) || leftover.is_loose {
+            return None;
+        }
+        let has_draws = self.state.draws_of(request.role).is_some() && is_ordered(request.role, env);
+        let rank = leftover.call.rank.filter(|_| has_draws && leftover.call.kind() == Kind::Step);
+        rank.filter(|rank| self.has_step_below(request.role, *rank)).map(Turn::Rank).or_else(|| {
+            let after = leftover.call.after.as_deref().filter(|_| leftover.class().is_effect())?;
+            let reads = self.index().needed_reads.iter().filter(|(role, _)| is_ordered(**role, env));
+            let mut oldest = reads.filter_map(|(_, own)| own.first());
+            let (_, id) = oldest.find(|(_, id)| self.state.leftover(id).is_some_and(|it| it.precedes(id.0, after)))?;
+            Some(Turn::Read(id.0))
+        })
+    }
+
+    /// Whether a new ruling is sure to change nothing. In a wide fan-out, that holds for all claims but one.
+    pub(super) fn is_queued(&self, contest: &Contest) -> bool {
+        self.disordered_cut != Some(self.state.count)
+            && matches!(contest.turn, Some(Turn::Rank(rank)) if self.has_step_below(contest.request.role, rank))
+    }
+
+    fn has_step_below(&self, role: RoleId, rank: u64) -> bool {
+        let index = self.index();
+        [&index.needed_reads, &index.owed_in_order]
+            .into_iter()
+            .filter_map(|sets| sets.get(&role)?.first())
+            .any(|(oldest, _)| *oldest < rank)
+    }
+
+    /// Ends all waits for a turn until the next cut, because the roles have gone another way. Returns whether that is new.
+    pub(crate) fn give_up_turns(&mut self) -> bool {
+        self.disordered_cut.replace(self.state.count) != self.disordered_cut
+    }
+}

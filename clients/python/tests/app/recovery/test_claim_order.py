@@ -1,0 +1,104 @@
+"""After a rollback, claims are answered in the order of the lost execution."""
+
+import asyncio
+
+import pytest
+
+import rekindle
+from tools.cluster import TIMEOUT
+
+world = []
+runs = []
+
+
+@pytest.fixture(autouse=True)
+def empty_world():
+    world.clear()
+    runs.clear()
+
+
+@rekindle.step(readonly=True)
+async def count(what, after=None):
+    while after and after not in world:
+        await asyncio.sleep(0.01)
+    return world.count(what)
+
+
+@rekindle.step(idempotent=True)
+async def act(what, detail=None):
+    world.append(what)
+
+
+def play(cluster, function):
+    """Rolls the function back once, at its end. Returns the second result."""
+    app = rekindle.App(function.__name__.replace("_", "-"), claim_timeout=10 * TIMEOUT)
+
+    @app.workflow(deterministic=False)
+    async def order(ctx):
+        runs.append(None)
+        result = await function(ctx, len(runs) == 1)
+        if len(runs) == 1:
+            raise RuntimeError("crash")
+        return result
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(order)
+        result = handle.result(timeout=TIMEOUT)
+        assert not handle.status().orphaned_steps
+        return result
+
+
+def test_a_read_that_has_moved_behind_an_effect_sees_it(cluster):
+    async def moved_read(ctx, is_first):
+        if not is_first:
+            await act("pay")
+        payments = await count("pay")
+        if is_first:
+            await act("pay")
+        await act("mail")
+        return payments
+
+    assert (play(cluster, moved_read), world) == (1, ["pay", "mail"])
+
+
+def test_a_read_in_a_slower_task_keeps_its_result(cluster):
+    async def slower_read(ctx, is_first):
+        async def read():
+            await ctx.sleep(0.01 if is_first else 0.5)
+            return await count("pay")
+
+        payments = asyncio.ensure_future(read())
+        if is_first:
+            await payments
+        await act("pay")
+        await act("mail", await payments)
+        return await payments
+
+    assert (play(cluster, slower_read), world) == (0, ["pay", "mail"])
+
+
+def test_concurrent_tasks_keep_their_uuids(cluster):
+    async def racing_draws(ctx, _):
+        async def pay(name, after, lookups):
+            for _ in range(lookups):
+                await count(name, after)
+            await act(name, str(ctx.uuid()))
+
+        await asyncio.gather(pay("ada", "bob", 1), pay("bob", "eve", 1), pay("eve", None, 2))
+
+    play(cluster, racing_draws)
+    assert world == ["eve", "bob", "ada"]
+
+
+def test_concurrent_calls_may_be_claimed_one_after_the_other(cluster):
+    async def serial_claims(ctx, is_first):
+        reference = str(ctx.uuid())
+        if is_first:
+            await asyncio.gather(count("ada", "bob"), act("bob", reference))
+        else:
+            await count("ada", "bob")
+            await act("bob", reference)
+        await act("mail")
+
+    play(cluster, serial_claims)
+    assert world == ["bob", "mail"]
