@@ -113,6 +113,20 @@ def test_a_step_whose_retry_has_lost_its_argument_must_be_reported():
     assert rules(steps, [A, B_ON_A, ("undo", A), *again], again, "patient", orphans=[report]) == ["needless report"]
 
 
+@pytest.mark.parametrize(("waits", "broken"), [([], ["needless report"]), ([Action("race", 4, durations=[1])], [])])
+def test_tasks_may_swap_a_uuid_only_if_one_waits_for_more_than_steps(waits, broken):
+    tasks = [Action("gather", 3, branches=[[call(drawn=True)], [*waits, call(2, drawn=True)]])]
+    lost, first, second = "1|1||urn:uuid:x|buy|a", "1|1||urn:uuid:y|buy|c", "2|1||urn:uuid:x|buy|b"
+    values, report = [[[first], [0] * len(waits) + [second]]], Report("main", "step", '("1|1||urn:uuid:x")')
+    assert rules(tasks, [lost, first, second], values, "patient", orphans=[report]) == broken
+
+
+@pytest.mark.parametrize(("past", "broken"), [([], ["needless report"]), ([("trouble", None, 1), ("effect", A)], [])])
+def test_a_fork_may_list_only_a_step_that_failed_in_its_original(past, broken):
+    steps, original = [call(trouble="hang", troubles=1)], Evidence("o", events(past))
+    assert rules(steps, [A_AGAIN], [A_AGAIN], "replay", orphans=[REPORT], original=original) == broken
+
+
 def test_a_rewind_repeats_a_step_that_it_could_not_settle_only_if_that_is_listed():
     steps, ledger, told = [call(reversible=True, trouble="hang", troubles=1)], [("effect", A), A_AGAIN], {"operations": ["rewind"]}
     assert rules(steps, ledger, [A_AGAIN], to_undo=[COMPENSATED], orphans=[REPORT], **told) == []

@@ -71,6 +71,15 @@ pub(super) fn accept(
     dispatch(role, track, env, reporter, calls, header, data)
 }
 
+/// Names an effect whose request has crossed `cancel`. It may be the start of a cleanup, which only the role's author can tell.
+fn log_cancelled_step(track: &Track, header: &FromWorker, env: &Env, (reporter, calls): (&mut Reporter, &CallLog)) {
+    let FromWorker::Step { key, name, attempt: 1, call: Some(call), .. } = header else { return };
+    let is_new = key.rsplit_once('/').is_some_and(|(step, _)| calls.call(track.role, step).is_none());
+    if is_new && call.signature.is_some() && !call.readonly && track.recorded().is_none() {
+        reporter.log(track.role, "warning", format!("step `{name}` was cancelled before it could run"), env);
+    }
+}
+
 /// Records the frame, or queues it as an action or a request.
 fn dispatch(
     role: &mut Role,
@@ -121,7 +130,10 @@ fn dispatch(
             Action::Done { result: payload(content_type), compensations, error }
         }
         FromWorker::Log { level, text, .. } => Action::Log { level, text },
-        _ if instance.cancel == Cancel::Sent => return Ok(()),
+        _ if instance.cancel == Cancel::Sent => {
+            log_cancelled_step(track, &header, env, (reporter, calls));
+            return Ok(());
+        }
         FromWorker::Send { .. } | FromWorker::Checkpoint { .. } if instance.cancel == Cancel::Confirmed => {
             return Ok(());
         }

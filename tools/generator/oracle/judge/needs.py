@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ..evidence import Report
+from ..plans import walk
 from .case import Case
 from .waits import is_callback
 
@@ -32,7 +33,7 @@ def check_reports(case: Case) -> None:
     for report in evidence.orphans:
         if is_callback(report):
             has_cause = bool(evidence.rollbacks and evidence.of("delivered"))
-        elif _may_be_taken_over(case, report) or _has_lost_its_retry(case, report) or _has_lost_its_draw(case, report):
+        elif any(cause(case, report) for cause in (_may_be_taken_over, _has_lost_its_retry, _has_lost_its_draw, _is_inherited)):
             has_cause = True
         elif can_undo_all:
             has_cause = False
@@ -70,9 +71,18 @@ def _has_lost_its_retry(case: Case, report: Report) -> bool:
 
 
 def _has_lost_its_draw(case: Case, report: Report) -> bool:
-    """Concurrent tasks draw in the order in which they run, so after a rollback another call may get the UUID."""
+    """Concurrent tasks draw in the order in which they run. A rollback repeats that order only for steps that succeed at once."""
+    tasks = (it for action in case.plan.actions() if action.kind == "gather" for task in action.branches for it in walk(task))
+    if all(it.kind in ("step", "read", "raise") and not it.trouble for it in tasks):
+        return False
     own = (it for it in case.own if it.url.startswith("urn:uuid:") and it.url in report.arguments and case.names(report, it))
     return bool(case.evidence.rollbacks) and any(other.url == it.url and other.id != it.id for it in own for other in case.own)
+
+
+def _is_inherited(case: Case, report: Report) -> bool:
+    """A fork lists a step that had failed in its original, and may have acted there."""
+    troubled = {str(event.id) for event in case.original.of("trouble")}
+    return not report.arguments and not troubled.isdisjoint(_candidates(case, report))
 
 
 def _may_be_in_doubt(case: Case, report: Report) -> bool:

@@ -37,6 +37,8 @@ pub(super) struct Item {
     /// A cut up to this position displaces it.
     pub(super) last: u64,
     pub(super) footprint: Footprint,
+    /// It has failed, or has a step that has, and may have acted all the same. That prevents no fork.
+    pub(super) is_in_doubt: bool,
     /// It is idempotent, and has no compensation.
     is_plain: bool,
     /// The outcome of a child that its stopped parent has not received, with the key of the wait.
@@ -58,7 +60,8 @@ impl Item {
 
     /// Its entry in a plan in which it runs again.
     pub(super) fn repetition(&self) -> AffectedStep {
-        let fate = if self.has_lasting_effect() && !self.is_plain { Fate::Uncompensated } else { Fate::Repeated };
+        let stays = self.is_in_doubt || (self.has_lasting_effect() && !self.is_plain);
+        let fate = if stays { Fate::Uncompensated } else { Fate::Repeated };
         AffectedStep { role: self.role, key: self.key.clone(), name: self.name.clone(), fate, arguments: String::new() }
     }
 }
@@ -136,6 +139,7 @@ impl Relative {
         Relative {
             has_lasting_effects: items.iter().any(Item::has_lasting_effect)
                 || checkpoints().any(|it| it.progress.position > 0),
+            has_doubts: items.iter().any(|it| it.is_in_doubt),
             has_compensations: items.iter().any(Item::is_undone) || checkpoints().any(|it| it.state.describes_undo()),
             ..relatives.original
         }
@@ -210,6 +214,8 @@ impl Saved {
                 }
                 Some(_) => Footprint::Lasting,
             };
+            let is_unsettled = || effects.is_some_and(|it| it.listed_doubts().any(|(its, _)| its == key));
+            let is_unknown = |it: &Call| it.is_unknown() || (it.doubt.is_some() && is_unsettled());
             let mut item = Item {
                 role,
                 key: key.to_owned(),
@@ -218,6 +224,7 @@ impl Saved {
                 first: items.get(key).map_or(position, |earlier| earlier.first),
                 last: position,
                 footprint,
+                is_in_doubt: footprint == Footprint::Nothing && call.is_some_and(is_unknown),
                 is_plain: !has_compensation && call.is_none_or(|it| it.is_idempotent),
                 missed_outcome: None,
             };
@@ -298,6 +305,7 @@ impl Saved {
                 first: child.call.position,
                 last: child.call.position,
                 footprint: child.footprint(session, parent, last_action),
+                is_in_doubt: session.is_some_and(|it| it.has_doubts),
                 is_plain: false,
                 missed_outcome: missed.map(|it| (child.call.id(child.key), outcome(it))),
             }

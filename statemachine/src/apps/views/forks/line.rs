@@ -86,7 +86,8 @@ impl Source {
         };
         let lasting = || wanted().filter(|it| it.has_lasting_effect() && is_past(&plan, it.role, it.last));
         let Some(repeated) = lasting().find(|it| spec.pauses_on_orphan || it.footprint != Footprint::Abandoned) else {
-            let orphans = lasting().map(Item::repetition).collect();
+            let doubts = items.iter().filter(|it| it.is_in_doubt && is_past(&plan, it.role, it.last));
+            let orphans = lasting().filter(|it| !it.is_in_doubt).chain(doubts).map(Item::repetition).collect();
             return Ok(Line { plan, renewed, orphans });
         };
         let cause = match undone().next() {

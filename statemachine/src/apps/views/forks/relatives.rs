@@ -18,6 +18,7 @@ pub struct Relative {
     /// Whether it leaves effects behind after its cleanup. True unless [`Relative::inspect`] rules that out.
     pub(super) has_lasting_effects: bool,
     pub(super) has_compensations: bool,
+    pub(super) has_doubts: bool,
 }
 
 impl Relative {
@@ -30,6 +31,7 @@ impl Relative {
             children: session.children.unfinished.iter().map(|child| child.request.id.0.clone()).collect(),
             has_lasting_effects: true,
             has_compensations: false,
+            has_doubts: false,
         }
     }
 
@@ -47,6 +49,7 @@ impl Relative {
             children: BTreeSet::new(),
             has_lasting_effects: true,
             has_compensations: false,
+            has_doubts: false,
         }
     }
 
