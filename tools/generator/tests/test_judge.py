@@ -113,6 +113,13 @@ def test_a_step_whose_retry_has_lost_its_argument_must_be_reported():
     assert rules(steps, [A, B_ON_A, ("undo", A), *again], again, "patient", orphans=[report]) == ["needless report"]
 
 
+def test_a_report_without_a_preview_needs_a_compensation_between_the_error_and_the_retry():
+    steps = [call(reversible=True), call(2, dependent=True, bound=True, trouble="reset", troubles=1, retries=2)]
+    failure, again = [A, ("trouble", None, 2), ("effect", B_ON_A)], [A_AGAIN, "2|1|again||buy|c"]
+    assert rules(steps, [*failure, ("undo", A), *again], again, "patient", orphans=[REPORT]) == []
+    assert rules(steps, [*failure, B_ON_A], [A, B_ON_A], "patient", orphans=[REPORT]) == ["needless report"]
+
+
 @pytest.mark.parametrize(("waits", "broken"), [([], ["needless report"]), ([Action("race", 4, durations=[1])], [])])
 def test_tasks_may_swap_a_uuid_only_if_one_waits_for_more_than_steps(waits, broken):
     tasks = [Action("gather", 3, branches=[[call(drawn=True)], [*waits, call(2, drawn=True)]])]

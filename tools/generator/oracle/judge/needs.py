@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from ..evidence import Report
-from ..plans import walk
+from ..plans import Action, walk
 from .case import Case
 from .waits import is_callback
 
@@ -62,12 +64,22 @@ def _may_be_taken_over(case: Case, report: Report) -> bool:
 
 def _has_lost_its_retry(case: Case, report: Report) -> bool:
     """A step that has only raised is no pivot. If a rollback takes back a receipt or a URL in its request, no equal request retries it."""
-    if not (report.shown and case.evidence.rollbacks):
-        return False
     steps = [case.actions[id] for id in _candidates(case, report)]
-    may_lose_retry = any(it.trouble in ("refuse", "reset") and (report.shown[2] or it.kind == "callback") for it in steps)
+    steps = [it for it in steps if it.trouble in ("refuse", "reset") and case.evidence.rollbacks]
+    if not report.shown:
+        return any(it.bound and _is_taken_back(case, it) for it in steps)
+    may_lose_retry = any(report.shown[2] or it.kind == "callback" for it in steps)
     returned = (it for it in case.evidence.receipts("return") if it[:3] == report.shown)
     return may_lose_retry and not any(it.url in report.arguments for it in returned)
+
+
+def _is_taken_back(case: Case, step: Action) -> bool:
+    """Whether a rollback that can change the step's request has come between one of its errors and its next success."""
+    if not (step.dependent or step.kind == "callback"):
+        return False
+    rollback = "variant" if step.kind == "callback" else "undo"
+    events = [it.event for it in case.evidence.of("trouble", "return", rollback) if it.id == step.id or it.event == rollback]
+    return ("trouble", rollback) in pairwise(events)
 
 
 def _has_lost_its_draw(case: Case, report: Report) -> bool:
