@@ -69,6 +69,8 @@ pub(crate) struct CallLog {
     pub(crate) stale_tokens: BTreeSet<RoleId>,
     /// The members of pools that were rolled back, and whose steps are still running.
     pub(crate) busy_members: BTreeSet<RoleId>,
+    /// The roles of a stopping session that were rolled back after their end. Their effects so far make up the whole run.
+    pub(crate) ended_roles: BTreeSet<RoleId>,
     /// The late successes that their own workers are compensating.
     pub(crate) held: BTreeSet<LeftoverId>,
     /// The steps in doubt that were found to have had no effect. A late success may still prove that wrong.
@@ -92,7 +94,9 @@ impl CallLog {
         let last_request = state.request.as_ref().map_or(0, |rewind| rewind.number);
         let has_callbacks =
             state.effects.values().flat_map(|it| it.calls.values()).any(|it| it.kind() == Kind::Callback);
-        CallLog { state, requested, has_callbacks, outcomes, last_request, ..CallLog::default() }
+        let last_calls = state.leftovers().filter(|(.., it)| it.is_final || it.call.compensates.is_some());
+        let ended_roles = last_calls.map(|(role, ..)| role).collect();
+        CallLog { ended_roles, state, requested, has_callbacks, outcomes, last_request, ..CallLog::default() }
     }
 
     /// Takes the pending rewind from a repeated assignment.
@@ -255,6 +259,14 @@ impl CallLog {
         };
         self.change(change, reporter);
         reporter.flush();
+    }
+
+    /// Lists a step that has just succeeded if it stays, and its role had ended before.
+    pub(super) fn list_if_surplus(&mut self, role: RoleId, key: &str, env: &Env, reporter: &mut Reporter) {
+        let has_ended = env.has_matching && env.stop.is_some() && self.ended_roles.contains(&role);
+        if has_ended && self.call(role, key).is_some_and(|it| it.is_effect() && !it.has_compensation) {
+            self.decide(Decision::Skip { role, key: key.to_owned() }, env, reporter);
+        }
     }
 
     /// Whether the role has requested a step or a child since this position.

@@ -351,6 +351,7 @@ impl StepLog {
         reporter.record(track, Event::Step(Box::new(outcome.clone())));
         if verdict == Verdict::Ok {
             calls.set_doubt(track.role, step.attempt.step(), None, env, reporter);
+            calls.list_if_surplus(track.role, step.attempt.step(), env, reporter);
         }
         if !(pipelining::is_seen_early(track, &step, &outcome, env) && reporter.mark_early(env.now)) {
             self.recorded = reporter.flush();

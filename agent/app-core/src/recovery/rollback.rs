@@ -196,6 +196,7 @@ fn roll_back(
     }
     losses::note_callbacks(&withdrawn, false, env, stores);
     if env.has_ledger && env.stop.is_some() {
+        stores.calls.ended_roles.extend(&ended);
         let stop = if env.has_matching { Decision::StopRoles(ended) } else { Decision::Stop };
         stores.calls.decide(stop, env, &mut stores.reporter);
     }

@@ -189,3 +189,8 @@ def test_a_settlement_that_never_ends_is_not_overtaken_by_a_compensation(start, 
     assert (info.status, effects(tmp_path)) == ("paused", {})
     assert "book_without_a_reply" in info.reason
     (tmp_path / "reply").touch()
+
+
+def test_a_cleanup_that_runs_again_after_its_end_lists_its_new_effects(start, tmp_path):
+    assert listed(start("failing"), "failed") == [("charge", "uncompensated")]
+    assert effects(tmp_path) == {"room": 1, "undo-room": 1, "fee": 2}

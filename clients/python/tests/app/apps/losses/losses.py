@@ -238,3 +238,17 @@ def book_without_a_reply(directory: Path, what: str) -> None:
 async def unanswered(ctx: rekindle.Context, directory: Path) -> None:
     if is_first(directory, "started"):
         await book_without_a_reply(directory, "room")
+
+
+def cancel_at_second_attempt(_: None, directory: Path, what: str) -> None:
+    crash_once(directory)
+    record(directory, f"undo-{what}")
+
+
+@nondeterministic
+async def failing(ctx: rekindle.Context, directory: Path) -> None:
+    try:
+        await ctx.step("book", record, directory, "room", idempotent=True, compensate=cancel_at_second_attempt)
+        raise rekindle.TerminalError("no payment")
+    finally:
+        await charge(directory, f"fee {time.time_ns()}")
