@@ -120,6 +120,12 @@ def test_a_report_without_a_preview_needs_a_compensation_between_the_error_and_t
     assert rules(steps, [*failure, B_ON_A], [A, B_ON_A], "patient", orphans=[REPORT]) == ["needless report"]
 
 
+def test_a_dependent_rests_on_the_last_use_of_a_spent_uuid():
+    steps, ledger = [call(reversible=True, drawn=True), call(2, reversible=True, dependent=True)], [A, ("undo", A), A, B_ON_A]
+    assert "undo order" not in rules(steps, [*ledger, ("undo", B_ON_A), ("undo", A)])
+    assert "undo order" in rules(steps, [*ledger, ("undo", A), ("undo", B_ON_A)])
+
+
 @pytest.mark.parametrize(("waits", "broken"), [([], ["needless report"]), ([Action("race", 4, durations=[1])], [])])
 def test_tasks_may_swap_a_uuid_only_if_one_waits_for_more_than_steps(waits, broken):
     tasks = [Action("gather", 3, branches=[[call(drawn=True)], [*waits, call(2, drawn=True)]])]

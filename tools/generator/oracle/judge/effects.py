@@ -51,7 +51,10 @@ def check_undos(case: Case) -> None:
         is_last = case.own[receipt][-1] < undos[-1]
         case.require(is_last or case.is_spent_draw_named(receipt), rule, f"{receipt} ran again after its compensation")
         for dependent in (it for it in case.undos if it.basis == receipt.key):
-            case.require(case.undos[dependent][0] < undos[0], "undo order", f"{receipt} is undone before {dependent}")
+            # A spent UUID gives two effects one key, and the dependent rests on the last one before it.
+            began, ended = case.effects.get(dependent, undos)[0], case.undos[dependent][0]
+            basis = max((it for it in case.own[receipt] if it < began), default=case.own[receipt][0])
+            case.require(not any(basis < it < ended for it in undos), "undo order", f"{receipt} is undone before {dependent}")
 
 
 def check_repeats(case: Case) -> None:
