@@ -102,6 +102,28 @@ def test_a_session_pauses_before_it_repeats_a_compensated_call_with_the_same_uui
     assert calls == ["reserve", "unbook", "reserve"]
 
 
+def test_a_fork_with_new_uuids_does_not_report_one_that_its_original_has_spent(cluster):
+    app = rekindle.App("spent-before-fork")
+
+    @app.workflow(deterministic=False)
+    async def order(ctx, original):
+        runs.append(None)
+        reference = str(ctx.uuid())
+        await ctx.step("announce", len, reference)
+        if len(runs) == 1 or ctx.session != original:
+            await reserve(reference)
+        if len(runs) == 1:
+            raise RuntimeError("crash")
+        await ctx.step("mail", abs, 1)
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(order, "spender", id="spender")
+        until(lambda: handle.status().finished)
+        fork = handle.fork(id="spender-fork", step="announce")
+        until(lambda: fork.status().finished)
+        assert (calls, fork.status().orphaned_steps) == (["reserve", "unbook", "reserve"], [])
+
+
 def test_a_rewind_names_a_failed_step_that_an_earlier_rollback_has_passed(cluster):
     app = rekindle.App("rewound-failure", abort_timeout=0.1)
 

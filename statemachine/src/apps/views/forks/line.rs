@@ -16,7 +16,7 @@ pub(super) struct Line {
     pub(super) plan: Rollback,
     /// The keys of the callbacks before the line that get new tokens.
     pub(super) renewed: Vec<(RoleId, String)>,
-    /// The cancelled children with lasting effects that start again, although the request does not cover them.
+    /// The steps in doubt that run again, and the cancelled children with lasting effects that the request does not cover.
     pub(super) orphans: Vec<AffectedStep>,
 }
 

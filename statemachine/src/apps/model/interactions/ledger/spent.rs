@@ -100,6 +100,10 @@ impl Rollbacks {
     /// Notes the original's unkeyed steps past the line of a fork. An equal call of the fork would share the original's effect.
     pub(super) fn note_forked_calls(&mut self, calls: &[(RoleId, Call)]) {
         let borrows_draws = self.has_standing_draws();
+        if !borrows_draws {
+            // All of the fork's UUIDs are new, so it cannot reuse one that the original has spent.
+            self.effects.values_mut().filter_map(|it| it.draws.as_mut()).for_each(|draws| draws.spent.clear());
+        }
         for (role, call) in calls.iter().filter(|(_, call)| borrows_draws && !call.is_opaque) {
             self.spend(*role, SpentCall { is_forked: true, ..SpentCall::of(call) });
         }
