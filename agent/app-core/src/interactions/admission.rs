@@ -15,6 +15,7 @@ use super::calls::{Admission, Choices};
 use super::claims::{Contest, Contests, Item, Likeness, Request, Ruling, pool_of};
 use super::instance::Step;
 use super::requests::shortened;
+use super::turns::Turn;
 use super::{CallLog, describe};
 use crate::journal::{Env, Reporter, Track};
 
@@ -45,9 +46,6 @@ impl CallLog {
                 Admission::Later
             };
         }
-        if contests.get(key).is_some_and(|it| self.is_queued(it)) {
-            return Admission::Later;
-        }
         let run = |call: &Call, was_open| Admission::Run {
             execution: call.execution.clone(),
             key: call.origin.clone(),
@@ -69,7 +67,12 @@ impl CallLog {
             );
         }
         let call = describe::step(track, step, self.execution(role));
-        let Some((request, ruling)) = self.hear((track, contests), key, call, env) else { return Admission::Later };
+        let Some((request, ruling)) = self.hear((track, contests), key, call, env) else {
+            if let Some(Turn::Rank(rank)) = contests.get(key).and_then(|it| it.turn) {
+                step.queued_at = Some(rank);
+            }
+            return Admission::Later;
+        };
         if matches!(ruling, Ruling::New) && self.pause_for_spent_uuid(&request, env, reporter) {
             return Admission::Blocked;
         }

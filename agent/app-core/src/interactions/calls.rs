@@ -96,7 +96,7 @@ impl CallLog {
             state.effects.values().flat_map(|it| it.calls.values()).any(|it| it.kind() == Kind::Callback);
         let last_calls = state.leftovers().filter(|(.., it)| it.is_final || it.call.compensates.is_some());
         let ended_roles = last_calls.map(|(role, ..)| role).collect();
-        CallLog { ended_roles, state, requested, has_callbacks, outcomes, last_request, ..CallLog::default() }
+        CallLog { state, requested, has_callbacks, ended_roles, outcomes, last_request, ..CallLog::default() }
     }
 
     /// Takes the pending rewind from a repeated assignment.

@@ -157,5 +157,6 @@ pub(crate) fn restore_step(instance: &mut Instance, grant: &StepGrant, call: Opt
         streamed: 0,
         started: None,
         is_straggling: false,
+        queued_at: None,
     });
 }

@@ -234,6 +234,8 @@ pub(crate) struct Step {
     /// Its arguments, for display.
     pub(crate) shown: String,
     pub(crate) limited: Option<Limited>,
+    /// The rank of its claim, while that waits for lower ones. A wide fan-out is then not scanned again for each claim.
+    pub(super) queued_at: Option<u64>,
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
     pub(crate) streamed: u64,
@@ -269,6 +271,7 @@ impl Step {
 pub(crate) enum StepTag {
     Request(u64),
     Waiting,
+    Queued(u64),
     Granted,
 }
 
@@ -280,7 +283,8 @@ impl Listed for Step {
     }
 
     fn tags(&self) -> impl Iterator<Item = StepTag> {
-        [StepTag::Request(self.request), self.granted.map_or(StepTag::Waiting, |_| StepTag::Granted)].into_iter()
+        let waiting = self.queued_at.map_or(StepTag::Waiting, StepTag::Queued);
+        [StepTag::Request(self.request), self.granted.map_or(waiting, |_| StepTag::Granted)].into_iter()
     }
 }
 

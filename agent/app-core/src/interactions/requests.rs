@@ -156,6 +156,7 @@ fn queue(
                 granted: None,
                 streamed: 0,
                 is_straggling: false,
+                queued_at: None,
                 started: None,
             });
         }

@@ -152,7 +152,8 @@ impl StepLog {
         permits: &mut Permits,
         turn: Option<u64>,
     ) {
-        let Some(mut cursor) = instance.steps.find(StepTag::Waiting) else { return };
+        let first = instance.steps.find(StepTag::Waiting).or_else(|| calls.dequeue(track.role, &mut instance.steps));
+        let Some(mut cursor) = first else { return };
         // An attempt that was interrupted by a crash is resolved even in a stopping session: it may need to be compensated.
         let awaits_cancel = env.stop.is_some() && instance.cancel == Cancel::NotSent;
         // The role may be asking for the interrupted step under another key, which would repeat its effect.
@@ -161,7 +162,11 @@ impl StepLog {
         let is_alone = instance.pending() == 1;
         // A claim needs no permit.
         let may_claim = track.is_exposed || calls.state.leftovers().next().is_some();
-        while let Some(at) = instance.steps.next_tagged(StepTag::Waiting, &mut cursor) {
+        while let Some(at) = instance
+            .steps
+            .next_tagged(StepTag::Waiting, &mut cursor)
+            .or_else(|| calls.dequeue(track.role, &mut instance.steps))
+        {
             let step = &instance.steps[at];
             // A wide fan-out is not scanned again for each place.
             if !may_claim && instance.places.wanted > 0 && step.limited.is_none() {

@@ -1,4 +1,4 @@
-//! Lets a claim wait for earlier claims without which it would be no discrepancy, but might cause one. From feature level 8 on.
+//! Makes a valid claim wait for earlier ones if passing them could cause a discrepancy later. From feature level 8 on.
 //!
 //! The claim of an effect outdates the reads before it, which a slower task may yet request. And concurrent tasks draw their UUIDs in
 //! the order of their outcomes.
@@ -6,9 +6,11 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::rollback::effects::Displaced;
 use rekindle_statemachine::apps::rollback::ledger::Kind;
+use rekindle_statemachine::shared::{Listing, Place};
 
 use super::CallLog;
-use super::claims::{Contest, Request, pool_of};
+use super::claims::{Request, pool_of};
+use super::instance::{Step, StepTag};
 use crate::journal::Env;
 
 /// What a claim waits for.
@@ -41,10 +43,14 @@ impl CallLog {
         })
     }
 
-    /// Whether a new ruling is sure to change nothing. In a wide fan-out, that holds for all claims but one.
-    pub(super) fn is_queued(&self, contest: &Contest) -> bool {
-        self.disordered_cut != Some(self.state.count)
-            && matches!(contest.turn, Some(Turn::Rank(rank)) if self.has_step_below(contest.request.role, rank))
+    /// Takes the role's first step out of the queue, if its turn has come.
+    pub(super) fn dequeue(&self, role: RoleId, steps: &mut Listing<Step>) -> Option<Place> {
+        let at = steps.lowest(StepTag::Queued(0)..=StepTag::Queued(u64::MAX))?;
+        if self.disordered_cut != Some(self.state.count) && self.has_step_below(role, steps[at].queued_at?) {
+            return None;
+        }
+        steps.get_mut(at).queued_at = None;
+        Some(at)
     }
 
     fn has_step_below(&self, role: RoleId, rank: u64) -> bool {

@@ -7,6 +7,7 @@ use crate::apps::model::{AppSession, Event, Original, Payload, Revision, Rollbac
 use crate::ids::SessionId;
 
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Relative {
     pub(super) summary: Summary,
     /// Whether it has begun to compensate its steps.
