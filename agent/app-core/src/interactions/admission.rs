@@ -12,10 +12,9 @@ use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, LeftoverId};
 use rekindle_statemachine::ids::SessionId;
 
 use super::calls::{Admission, Choices};
-use super::claims::{Contest, Contests, Item, Likeness, Request, Ruling, pool_of};
+use super::claims::{Contest, Contests, Item, Likeness, Request, Ruling, Turn, pool_of};
 use super::instance::Step;
 use super::requests::shortened;
-use super::turns::Turn;
 use super::{CallLog, describe};
 use crate::journal::{Env, Reporter, Track};
 

@@ -12,7 +12,6 @@ use rekindle_statemachine::ids::EntryTime;
 use super::CallLog;
 use super::index::{ByRole, rank};
 use super::matching::acceptance;
-use super::turns::{self, Turn};
 use crate::journal::Env;
 
 /// The number of equal leftovers, oldest first, among which a request chooses.
@@ -39,6 +38,15 @@ pub(crate) struct Contest {
     pub(crate) since: EntryTime,
     /// Set if it has a claim, which only waits for its turn.
     pub(crate) turn: Option<Turn>,
+}
+
+/// What a claim waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Turn {
+    /// A read of this role.
+    Read(RoleId),
+    /// The steps of its own role below this rank.
+    Rank(u64),
 }
 
 /// The work of which a member of a pool has claimed a part from another. It owes the rest too, until its next send or cut.
@@ -144,6 +152,11 @@ pub(crate) fn pool_of(role: RoleId, network: &Network) -> &[RoleId] {
     let family = network.family(declared_name(network.role_name(role)));
     let pool = family.filter(|family| network.roles.iter().any(|machine| !machine.pools(family).is_empty()));
     pool.map_or(&[], |family| &family.members)
+}
+
+/// Whether the role's calls have an order. A member of a pool gets its items in any.
+pub(super) fn is_ordered(role: RoleId, env: &Env) -> bool {
+    env.has_matching && pool_of(role, &env.network).is_empty()
 }
 
 impl CallLog {
@@ -361,7 +374,7 @@ impl CallLog {
                 let is_passed = leftover.call.kind() == Kind::Step
                     && !leftover.is_loose
                     && leftover.precedes(role, &index.claimed)
-                    && turns::is_ordered(role, env);
+                    && is_ordered(role, env);
                 return !(is_passed || (is_early && request.has_waited));
             }
             !is_early

@@ -21,7 +21,7 @@ pub(crate) mod signals;
 mod steps;
 mod swaps;
 pub(crate) mod timers;
-pub(crate) mod turns;
+mod turns;
 pub(crate) mod verdicts;
 
 pub(crate) use self::calls::{CallLog, Choices, Findings};

@@ -9,23 +9,9 @@ use rekindle_statemachine::apps::rollback::ledger::Kind;
 use rekindle_statemachine::shared::{Listing, Place};
 
 use super::CallLog;
-use super::claims::{Request, pool_of};
+use super::claims::{Request, Turn, is_ordered};
 use super::instance::{Step, StepTag};
 use crate::journal::Env;
-
-/// What a claim waits for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Turn {
-    /// A read of this role.
-    Read(RoleId),
-    /// The steps of its own role below this rank.
-    Rank(u64),
-}
-
-/// Whether the role's calls have an order. A member of a pool gets its items in any.
-pub(super) fn is_ordered(role: RoleId, env: &Env) -> bool {
-    env.has_matching && pool_of(role, &env.network).is_empty()
-}
 
 impl CallLog {
     pub(super) fn turn(&self, request: &Request, leftover: &Displaced, env: &Env) -> Option<Turn> {

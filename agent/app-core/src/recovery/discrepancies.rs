@@ -12,8 +12,7 @@ use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use super::{Lifecycle, Role, Slot, Stores, coded_roles, losses, stability};
 use crate::interactions::CallLog;
-use crate::interactions::claims::{Request, Ruling, pool_of};
-use crate::interactions::turns::Turn;
+use crate::interactions::claims::{Request, Ruling, Turn, pool_of};
 use crate::journal::Env;
 
 fn timeout_of(role: &Role, env: &Env, calls: &CallLog) -> Option<EntryTime> {
