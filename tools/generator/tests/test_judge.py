@@ -126,6 +126,13 @@ def test_a_dependent_rests_on_the_last_use_of_a_spent_uuid():
     assert "undo order" in rules(steps, [*ledger, ("undo", A), ("undo", B_ON_A)])
 
 
+@pytest.mark.parametrize(("seed", "replay", "broken"), [(1, [], []), (1, [("seen", A)], ["needless report"]), (2, [], ["needless report"])])
+def test_a_seen_step_may_be_listed_only_if_pipelined_commit_has_lost_its_outcome(seed, replay, broken):
+    ledger = events([A, ("seen", A), ("variant", 0), *replay])
+    evidence = Evidence("s", ledger, "cancelled", operations=["cancel"], orphans=[REPORT])
+    assert [it.rule for it in check(Plan([Round([[call()]])], mode="replay", seed=seed), evidence)] == broken
+
+
 @pytest.mark.parametrize(("waits", "broken"), [([], ["needless report"]), ([Action("race", 4, durations=[1])], [])])
 def test_tasks_may_swap_a_uuid_only_if_one_waits_for_more_than_steps(waits, broken):
     tasks = [Action("gather", 3, branches=[[call(drawn=True)], [*waits, call(2, drawn=True)]])]

@@ -45,9 +45,19 @@ def check_reports(case: Case) -> None:
             failed = [request.id for request, _ in run.failures]
             has_cause = any(id in failed for id in _candidates(case, report))
         else:
-            seen = {receipt.id for receipt in evidence.receipts("seen")}
+            seen = {receipt.id for receipt in evidence.receipts("seen")} - _lost_outcomes(case)
             has_cause = case.plan.mode != "replay" or ":" in report.name or not seen.issuperset(_candidates(case, report))
         case.require(has_cause, "needless report", f"{report} is reported")
+
+
+def _lost_outcomes(case: Case) -> set[str]:
+    """The steps whose results `main` has seen under pipelined commit, and that its last replay of their round did not get."""
+    starts = case.evidence.of("variant")
+    starts = [it for it in starts if it.id == starts[-1].id]
+    if not (case.plan.is_pipelined and starts):
+        return set()
+    last_seen = {receipt.id: events[-1] for receipt, events in case.evidence.receipts("seen").items()}
+    return {id for id, event in last_seen.items() if event.role == "main" and starts[0] < event < starts[-1]}
 
 
 def _candidates(case: Case, report: Report) -> list[str]:
