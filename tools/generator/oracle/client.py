@@ -20,6 +20,7 @@ from rekindle.client import apps_pb2
 
 from ..history import Event, Violation
 from . import judge
+from .blackouts import marker
 from .coverage import Coverage
 from .evidence import Evidence, Receipt
 from .judge.waits import is_callback
@@ -44,6 +45,7 @@ class Trial:
         self._kinds = {action.kind for action in plan.actions()}
         self._sessions: list[Session] = []
         self._posted: set[str] = set()
+        self._earlier_lost_agents = outages.lost_agents
 
     async def play(self, app: str, timeout: float) -> list[Violation]:
         """Runs the plan until its sessions have finished, or for `timeout` seconds. Returns the broken rules."""
@@ -164,6 +166,7 @@ class Trial:
         await session.wait_for_late_steps(killer)
         processes = {event.process for event in session.evidence.events if event.process}
         session.evidence.may_be_taken_over = bool(killer.faults) and any(map(killer.is_gone, processes))
+        session.evidence.has_lost_agent = self._outages.lost_agents > self._earlier_lost_agents or marker(self._path).exists()
         if info.status != "completed":
             await session.record_children()
         if session.evidence.of("last error") or any(map(is_callback, session.evidence.orphans)):

@@ -87,6 +87,7 @@ class Evidence:
         rollbacks: The origin of each that its status shows.
         operations: Those that the cluster has accepted.
         may_be_taken_over: An attached worker has failed while the session ran.
+        has_lost_agent: The agent was killed while its program ran.
         original: The evidence about the session of which it is a fork, at the time of the fork.
         used_keys: The keys of a deleted session with the same id.
     """
@@ -108,6 +109,7 @@ class Evidence:
     label: str | None = None
     outputs: list[str] = field(default_factory=list)
     may_be_taken_over: bool = False
+    has_lost_agent: bool = False
     original: Evidence | None = None
     used_keys: list[str] = field(default_factory=list)
 

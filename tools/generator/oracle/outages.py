@@ -21,6 +21,7 @@ class Outages:
 
     Attributes:
         struck: The sessions that were on the agent during an outage, by its kind.
+        lost_agents: The number of kills of the agent that have been carried out.
     """
 
     def __init__(self, cluster: Cluster, deploy: Callable[[int], object], killer: Killer, max_wait: float) -> None:
@@ -31,6 +32,7 @@ class Outages:
         self._turn = asyncio.Lock()
         self.counts: Counter[str] = Counter()
         self.struck: dict[str, set[str]] = {"agent": set(), "leader": set()}
+        self.lost_agents = 0
 
     async def request(self, kind: str) -> None:
         """Returns after the next outage of a kind: "agent", "leader" or "deploy"."""
@@ -58,6 +60,7 @@ class Outages:
         cluster.wait_for(name, lambda: True)
         if isinstance(name, str):
             cluster.kill(name)
+            self.lost_agents += 1
             self._note_sessions(kind)
             cluster.start_agent(name)
         else:

@@ -126,10 +126,18 @@ def test_a_dependent_rests_on_the_last_use_of_a_spent_uuid():
     assert "undo order" in rules(steps, [*ledger, ("undo", A), ("undo", B_ON_A)])
 
 
-@pytest.mark.parametrize(("seed", "replay", "broken"), [(1, [], []), (1, [("seen", A)], ["needless report"]), (2, [], ["needless report"])])
-def test_a_seen_step_may_be_listed_only_if_pipelined_commit_has_lost_its_outcome(seed, replay, broken):
+@pytest.mark.parametrize(
+    ("seed", "replay", "has_lost_agent", "broken"),
+    [
+        (1, [], True, []),
+        (1, [], False, ["needless report"]),
+        (1, [("seen", A)], True, ["needless report"]),
+        (2, [], True, ["needless report"]),
+    ],
+)
+def test_a_seen_step_may_be_listed_only_if_pipelined_commit_has_lost_its_outcome(seed, replay, has_lost_agent, broken):
     ledger = events([A, ("seen", A), ("variant", 0), *replay])
-    evidence = Evidence("s", ledger, "cancelled", operations=["cancel"], orphans=[REPORT])
+    evidence = Evidence("s", ledger, "cancelled", operations=["cancel"], orphans=[REPORT], has_lost_agent=has_lost_agent)
     assert [it.rule for it in check(Plan([Round([[call()]])], mode="replay", seed=seed), evidence)] == broken
 
 
@@ -145,6 +153,11 @@ def test_tasks_may_swap_a_uuid_only_if_one_waits_for_more_than_steps(waits, brok
 def test_a_fork_may_list_only_a_step_that_failed_in_its_original(past, broken):
     steps, original = [call(trouble="hang", troubles=1)], Evidence("o", events(past))
     assert rules(steps, [A_AGAIN], [A_AGAIN], "replay", orphans=[REPORT], original=original) == broken
+
+
+def test_a_fork_may_not_list_a_step_that_was_only_slow_in_its_original():
+    steps, original = [call(trouble="slow", troubles=1)], Evidence("o", events([("trouble", None, 1), A, ("seen", A)]))
+    assert rules(steps, [A_AGAIN], [A_AGAIN], "replay", orphans=[REPORT], original=original) == ["needless report"]
 
 
 def test_a_rewind_repeats_a_step_that_it_could_not_settle_only_if_that_is_listed():

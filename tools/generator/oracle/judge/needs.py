@@ -54,7 +54,7 @@ def _lost_outcomes(case: Case) -> set[str]:
     """The steps whose results `main` has seen under pipelined commit, and that its last replay of their round did not get."""
     starts = case.evidence.of("variant")
     starts = [it for it in starts if it.id == starts[-1].id]
-    if not (case.plan.is_pipelined and starts):
+    if not (case.plan.is_pipelined and starts and (case.evidence.has_lost_agent or case.evidence.may_be_taken_over)):
         return set()
     last_seen = {receipt.id: events[-1] for receipt, events in case.evidence.receipts("seen").items()}
     return {id for id, event in last_seen.items() if event.role == "main" and starts[0] < event < starts[-1]}
@@ -104,6 +104,7 @@ def _has_lost_its_draw(case: Case, report: Report) -> bool:
 def _is_inherited(case: Case, report: Report) -> bool:
     """A fork lists a step that had failed in its original, and may have acted there."""
     troubled = {str(event.id) for event in case.original.of("trouble")}
+    troubled -= {it.id for it in case.original.receipts("seen") if case.actions[it.id].trouble == "slow"}
     return not report.arguments and not troubled.isdisjoint(_candidates(case, report))
 
 
