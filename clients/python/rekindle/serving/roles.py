@@ -26,6 +26,7 @@ from ..worker.transport import loops
 from ..worker.transport.lease import Lease
 from ..worker.transport.link import Write
 from ..worker.transport.places import Loan, Places
+from ..worker.transport.selector import WatchedSelector
 from ..worker.transport.threads import DaemonThreads
 from . import code
 from .attempts import AttemptTable
@@ -46,7 +47,7 @@ class RoleThread:
         self._connections: dict[Lease, Write] = {}
         self._app = app
         self._context = contextvars.copy_context()
-        self._selector = watchdog.WatchedSelector()
+        self._selector = WatchedSelector()
         self._loop = mistakes.WorkerLoop(self._selector)
         self._loader = Loader(app.load_hooks, self._loop, self._context, state, self._call_load_hook)
         self.places = Places(max_steps, self._loop) if max_steps else None

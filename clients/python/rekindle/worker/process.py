@@ -18,6 +18,7 @@ from .host import Host
 from .replay import tasks
 from .transport import buffers
 from .transport.connection import Connection
+from .transport.selector import WatchedSelector
 
 _EXIT_TIMEOUT = 0.5
 
@@ -29,7 +30,7 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
         sys.stdout.reconfigure(line_buffering=True)
     debugger.install()
     # The runtime inspects the standard loop, so an event loop policy of the app does not apply.
-    selector = watchdog.WatchedSelector()
+    selector = WatchedSelector()
     loop = mistakes.WorkerLoop(selector)
     asyncio.set_event_loop(loop)
     # The app may import the function by name.

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
-from selectors import BaseSelector
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet, ref
 
@@ -20,6 +19,7 @@ from ..replay.run import RoleRun
 from ..replay.scope import current_run
 from ..steps.attempt import Attempts
 from ..transport import introspection
+from ..transport.selector import WatchedSelector
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVarTuple, Unpack
@@ -35,8 +35,10 @@ class WorkerLoop(asyncio.SelectorEventLoop):
 
     call_soon: Any = introspection.call_soon
 
-    def __init__(self, selector: BaseSelector | None = None) -> None:
+    def __init__(self, selector: WatchedSelector) -> None:
         super().__init__(selector)
+        if selector.can_wake:
+            introspection.set_waker(self, selector.wake)
         self._warned: WeakSet[RoleRun] = WeakSet()
 
     def call_at(

@@ -6,8 +6,6 @@ import asyncio
 import contextlib
 import json
 import os
-import select
-import selectors
 import sys
 import threading
 import time
@@ -21,62 +19,11 @@ from ..replay.scope import current_run
 from ..steps import current_attempt
 from ..steps.breakpoints import stops
 from ..transport import introspection
+from ..transport.selector import WatchedSelector
 
 _PROBE_INTERVAL = 0.25
 _PROBES_PER_STALL = 4
 _LINE_BYTES = 3500
-_MAX_WAIT = 3600.0
-
-
-class WatchedSelector(selectors.DefaultSelector):
-    """Counts the iterations of its loop, and wakes the watchdog when the loop has work."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.iterations = 0
-        self.is_waiting = False
-        self._is_awaited = False
-        self._working = threading.Event()
-        self._epoll = select.epoll.fromfd(os.dup(self.fileno())) if hasattr(select, "epoll") else None
-
-    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """Waits for I/O."""
-        self.is_waiting = True
-        try:
-            return super().select(timeout)
-        finally:
-            self._end_wait()
-
-    def wait_for_input(self, descriptor: int, timeout: float | None) -> bool:
-        """Waits like `select`, and returns whether only this descriptor is readable. Other events remain for `select`."""
-        if self._epoll is None:
-            return False
-        self.is_waiting = True
-        try:
-            events = self._epoll.poll(None if timeout is None else min(timeout, _MAX_WAIT), 2)
-            return events == [(descriptor, select.EPOLLIN)]
-        finally:
-            self._end_wait()
-
-    def close(self) -> None:
-        """Also closes the second descriptor of the epoll set."""
-        super().close()
-        if self._epoll is not None:
-            self._epoll.close()
-
-    def _end_wait(self) -> None:
-        self.is_waiting = False
-        self.iterations += 1
-        if self._is_awaited:
-            self._is_awaited = False
-            self._working.set()
-
-    def wait_for_work(self) -> None:
-        """Blocks the calling thread while the loop waits."""
-        self._working.clear()
-        self._is_awaited = True
-        if self.is_waiting:
-            self._working.wait()
 
 
 def start(loop: asyncio.AbstractEventLoop, selector: WatchedSelector) -> None:

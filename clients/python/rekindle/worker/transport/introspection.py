@@ -27,6 +27,11 @@ def call_soon(loop: Any, callback: Callable[..., object], *args: Any, context: C
     return handle
 
 
+def set_waker(loop: Any, wake: Callable[[], None]) -> None:
+    """Makes `call_soon_threadsafe` call `wake`, instead of writing to a socket that the loop then has to drain."""
+    loop._write_to_self = wake
+
+
 def has_ready_callbacks(loop: Any) -> bool:
     """Whether any callback runs in the next iteration."""
     return bool(loop._ready)
