@@ -55,6 +55,13 @@ def run_together(sides: list[multiprocessing.Process]) -> bool:
     return not any(process.exitcode for process in sides)
 
 
+def summary(name: str, ours: list[list[float]], theirs: list[list[float]]) -> str:
+    """Each slice has its figure and its wake-ups."""
+    ratio = "{:.2f} ({:.2f} to {:.2f})".format(*median_with_interval([a / b for (a, _), (b, _) in zip(ours, theirs)]))
+    figures, wake_ups = (f"{statistics.median(a):,.1f} against {statistics.median(b):,.1f}" for a, b in zip(zip(*ours), zip(*theirs)))
+    return f"{name}: {figures} {WORKLOADS[name]}; ratio {ratio}; {wake_ups} wake-ups"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     sandbox.add_options(parser)
@@ -91,10 +98,8 @@ def main() -> int:
             if not run_together(sides):
                 return 1
         ours, theirs = (json.loads(Path(scratch, f"{side}.json").read_text()) for side in (0, 1))
-    for name, values in ours.items():
-        ratio = "{:.2f} ({:.2f} to {:.2f})".format(*median_with_interval([a / b for a, b in zip(values, theirs[name])]))
-        medians = f"{statistics.median(values):,.1f} against {statistics.median(theirs[name]):,.1f}"
-        print(f"{name}: {medians} {WORKLOADS[name]}; ratio {ratio}")
+    for name in ours:
+        print(summary(name, ours[name], theirs[name]))
     return 0
 
 

@@ -7,6 +7,7 @@ import statistics
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import NamedTuple
 
 from harness import processes
 from programs import work
@@ -20,39 +21,48 @@ WAITING_SESSIONS = 200
 SETTLING_SECONDS = 5
 
 
-async def latency(system: System, variant: str) -> AsyncIterator[float]:
+class Slice(NamedTuple):
+    value: float
+    units: float
+    """The number of orders, rounds or steps, or the seconds at rest."""
+
+
+async def latency(system: System, variant: str) -> AsyncIterator[Slice]:
     while True:
-        yield 1000 * statistics.median(await closed_loop(system, variant, 1, system.options.seconds))
+        latencies = await closed_loop(system, variant, 1, system.options.seconds)
+        yield Slice(1000 * statistics.median(latencies), len(latencies))
 
 
-async def throughput(system: System, variant: str) -> AsyncIterator[float]:
+async def throughput(system: System, variant: str) -> AsyncIterator[Slice]:
     await closed_loop(system, variant, 1, 0.01)
     while True:
         begun = time.monotonic()
-        yield len(await closed_loop(system, variant, 32, system.options.seconds)) / (time.monotonic() - begun)
+        orders = len(await closed_loop(system, variant, 32, system.options.seconds))
+        yield Slice(orders / (time.monotonic() - begun), orders)
 
 
-async def rounds(system: System, variant: str, large: bool = False) -> AsyncIterator[float]:
+async def rounds(system: System, variant: str, large: bool = False) -> AsyncIterator[Slice]:
     while True:
         progress = progress_file()
         async with running(system, Conversation(progress, large, variant)):
             first, begun = work.mark_count(progress), time.monotonic()
             await asyncio.sleep(system.options.seconds)
             rate = (work.mark_count(progress) - first) / (time.monotonic() - begun)
-        yield rate * (work.ARRAY_BYTES / 1e6 if large else 1)
+        yield Slice(rate * (work.ARRAY_BYTES / 1e6 if large else 1), work.mark_count(progress))
 
 
-async def steps(system: System, readonly: bool) -> AsyncIterator[float]:
+async def steps(system: System, readonly: bool) -> AsyncIterator[Slice]:
+    count = max(1, round(system.options.seconds * 1000))
     while True:
-        yield await step_time(system, "embedded", readonly, max(1, round(system.options.seconds * 1000)))
+        yield Slice(await step_time(system, "embedded", readonly, count), count)
 
 
-async def replays(system: System) -> AsyncIterator[float]:
+async def replays(system: System) -> AsyncIterator[Slice]:
     async for seconds in system.replays(REPLAYED_STEPS, "embedded"):
-        yield seconds * 1e6 / REPLAYED_STEPS
+        yield Slice(seconds * 1e6 / REPLAYED_STEPS, REPLAYED_STEPS)
 
 
-async def idle(system: System) -> AsyncIterator[float]:
+async def idle(system: System) -> AsyncIterator[Slice]:
     progress = progress_file()
     for _ in range(WAITING_SESSIONS):
         await system.wait_for_approval(progress)
@@ -64,10 +74,11 @@ async def idle(system: System) -> AsyncIterator[float]:
         # The client's share must not include the measurement itself.
         own = time.process_time() - own
         used = processes.growth(before, processes.cpu_seconds(), 1) | {"client": own}
-        yield 100 * sum(used.values()) / (time.monotonic() - begun)
+        seconds = time.monotonic() - begun
+        yield Slice(100 * sum(used.values()) / seconds, seconds)
 
 
-def measures(system: System) -> dict[str, AsyncIterator[float]]:
+def measures(system: System) -> dict[str, AsyncIterator[Slice]]:
     """Returns the figures of each workload, one for each slice."""
     pipelined = "pipelined-order" if system.options.pipelined else "default-order"
     return {
@@ -89,17 +100,24 @@ def measures(system: System) -> dict[str, AsyncIterator[float]]:
     }
 
 
+async def with_wake_ups(slices: AsyncIterator[Slice]) -> tuple[float, float]:
+    """Returns the figure of the next slice, and the wake-ups of all threads for each of its units."""
+    before = processes.wake_ups()
+    value, units = await anext(slices)
+    return value, sum(processes.growth(before, processes.wake_ups(), 1 / units).values())
+
+
 async def main(options: argparse.Namespace) -> bool:
     """Takes each turn from the FIFO `options.turn`, passes it to `options.next`, and writes the figures to `options.out`."""
     system = AttachedRekindle(options) if options.attached else Rekindle(options)
     await system.start()
     slices = measures(system)
-    figures: dict[str, list[float]] = {name: [] for name in options.workloads}
+    figures: dict[str, list[tuple[float, float]]] = {name: [] for name in options.workloads}
     with open(options.turn, "r+b", buffering=0) as turn, open(options.next, "r+b", buffering=0) as following:
         for name, values in figures.items():
             for _ in range(WARM_UP_SLICES + options.slices):
                 await asyncio.to_thread(turn.read, 1)
-                values.append(await anext(slices[name]))
+                values.append(await with_wake_ups(slices[name]))
                 following.write(b".")
             del values[:WARM_UP_SLICES]
         # Stopping this cluster must not disturb the other's last slice.
