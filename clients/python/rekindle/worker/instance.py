@@ -21,6 +21,7 @@ from .diagnostics import mistakes
 from .released import hash_order
 from .replay import decoding
 from .replay.cancellation import Cancellation
+from .replay.lineage import ANSWERS
 from .replay.mailbox import Delivery
 from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from .host import Host
 
 _RECANCEL_INTERVAL = 0.05
+_TIMER_POLL_INTERVAL = 0.02
 _UNWIND_ITERATIONS = 20
 _CONTROL_FRAMES = frozenset(("credit", "due", "forecast", "abort"))
 _NO_VALUE: Encoded = ("", ())
@@ -62,6 +64,7 @@ class Instance:
         self.seen = (1 if checkpoint is None else 2) + len(adopted)
         self._answers: deque[tuple[str, Header, Body]] = deque()
         self._adopted = adopted
+        self._retry: asyncio.TimerHandle | None = None
         self.context: Context | None = None
         """None until the role's function is called. Its calls raise once the role has ended."""
         self._in_role = False
@@ -87,7 +90,7 @@ class Instance:
             return
         if kind in _CONTROL_FRAMES:
             self._control(kind, header, body)
-        elif self._answers or kind == "cancel" or (self.run.tasks.is_concurrent and kind != "run"):
+        elif self._answers or kind == "cancel" or (kind != "run" and (self.run.tasks.is_concurrent or self.run.tasks.has_set_timer)):
             self._answers.append((kind, header, body))
             self._host.deliver_when_blocked(self)
         else:
@@ -114,7 +117,13 @@ class Instance:
             self._abort(header.get("abandoned", False))
 
     def deliver_next(self) -> bool:
-        """Hands over one queued answer. Returns whether more are queued."""
+        """Hands over one queued answer. Returns whether more are ready."""
+        if self._answers and timers.comes_first(self.run):
+            if self._retry is not None:
+                self._retry.cancel()
+            host = self._host
+            self._retry = host.loop.call_later(_TIMER_POLL_INTERVAL, host.deliver_when_blocked, self, context=host.context)
+            return False
         if self._answers:
             self._deliver(*self._answers.popleft())
         return bool(self._answers)
@@ -132,6 +141,8 @@ class Instance:
             run.cursor.note_frame(kind)
         if run.lineage.originals:
             run.lineage.note_frame(kind)
+        if kind in ANSWERS:
+            run.crossings.note_answer(header.get("request", 0), not run.recorded.answers)
         if run.recorded.is_replaying:
             run.recorded.note_frame(kind)
         if kind != "run":

@@ -13,6 +13,7 @@ from ..transport import Header
 from ..transport.introspection import Answer
 from ..transport.link import Credit, Link
 from .checkpoints.progress import Progress
+from .crossings import Crossings
 from .cursor import Cursor
 from .inbox import Inbox
 from .lineage import Lineage
@@ -80,6 +81,7 @@ class RoleRun:
         self.credit = Credit(link)
         self.tasks = Tasks(link)
         self.progress = Progress(start, link)
+        self.crossings = Crossings(self.progress, self.memos)
         self.checkpoint = NextCheckpoint()
         self.position = Position(start)
         self.cursor = Cursor(start)

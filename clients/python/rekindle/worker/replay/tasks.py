@@ -50,6 +50,8 @@ class Tasks:
         """It has passed `asyncio.as_completed` a future that is not a task, and that a thread may resolve."""
         self.framework_waits = 0
         """Requests that an agent framework waits for. Its other tasks then wait for those, in ways that are opaque."""
+        self.has_set_timer = False
+        """A timer of asyncio may be due when an answer arrives, and then fires first."""
         self.woken_by_timer: str | None = None
         """Where the timer of asyncio was set that has run the role's code since the last answer."""
         self.record_timer: Callable[[str], None] | None = None

@@ -39,6 +39,8 @@ class Forecast:
         run = call.run
         if not self._steps or run.link.last_request != self._after or run.tasks.running or run.has_requests():
             return None
+        if run.crossings.awaits_marker():
+            return None
         step = self._steps.popleft()
         recorded = step["key"], step["version"], step["arguments"], step["code"]
         if recorded != (call.key, signature["version"], signature["arguments"], signature.get("code")):

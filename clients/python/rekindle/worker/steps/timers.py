@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from ..replay import places
@@ -18,6 +19,9 @@ from ..replay.scope import current_run
 from ..transport import introspection
 from .call import Call
 from .step import Step, StepTable
+
+# A task that polls with `asyncio.sleep(0)` never stops reacting.
+_MAX_DEFERRALS = 100
 
 
 def track(loop: asyncio.AbstractEventLoop) -> None:
@@ -32,17 +36,48 @@ def track(loop: asyncio.AbstractEventLoop) -> None:
         run = current_run.get() if context is None else context.get(current_run)
         if run is None:
             return original(when, callback, *args, context=context)
-        return original(when, _fire, run, places.caller(), callback, args, context=context)
+        run.tasks.has_set_timer = True
+        schedule = partial(original, when, context=context)
+        timer = _Timer(run, partial(callback, *args), schedule)
+        handle = timer.handle = schedule(timer)
+        return handle
 
     vars(loop)["call_at"] = call_at
 
 
-def _fire(run: RoleRun, place: str | None, callback: Callable[..., Any], args: tuple[Any, ...]) -> None:
-    # While the role is still reacting to an answer, a cancellation is the answer's doing.
-    if run.has_requests() and not introspection.is_woken(run.loop, current_run):
-        run.tasks.is_concurrent = True
-        run.tasks.woken_by_timer = place or "a task of the role"
-    callback(*args)
+class _Timer:
+    """Like an answer, it waits until the role has reacted to the last one, so that its place in the journal is certain."""
+
+    def __init__(self, run: RoleRun, callback: Callable[[], object], schedule: Callable[..., asyncio.TimerHandle]) -> None:
+        self._run = run
+        self._place = places.caller()
+        self._callback = callback
+        self._schedule = schedule
+        self._delivered = run.delivered
+        self._deferrals = 0
+        self.handle: asyncio.TimerHandle | None = None
+
+    def __call__(self) -> None:
+        run, handle, self.handle = self._run, self.handle, None
+        if handle is None or handle.cancelled():
+            return
+        is_woken = introspection.is_woken(run.loop, current_run)
+        # Timers that are due together share a marker.
+        follows_answer = run.delivered > self._delivered and run.tasks.woken_by_timer is None
+        if is_woken and follows_answer and self._deferrals < _MAX_DEFERRALS:
+            self._deferrals, self.handle = self._deferrals + 1, handle
+            self._schedule(self)
+            return
+        # While the role is still reacting to an answer, a cancellation is the answer's doing.
+        if run.has_requests() and not is_woken:
+            run.tasks.is_concurrent = True
+            run.tasks.woken_by_timer = self._place or "a task of the role"
+        self._callback()
+
+
+def comes_first(run: RoleRun) -> bool:
+    """Whether the replay's next answer waits for a timer. If an edit has removed that, the agent stops the replay at its marker."""
+    return run.recorded.answers > 0 and run.crossings.awaits_marker() and run in introspection.with_timers(run.loop, current_run)
 
 
 def record_cancellation(run: RoleRun, steps: StepTable, place: str) -> None:
@@ -55,6 +90,7 @@ def record_cancellation(run: RoleRun, steps: StepTable, place: str) -> None:
     call = Call(run, run.progress.key("asyncio-timer"), name, _nothing)
     call.idempotent = call.readonly = call.is_marker = True
     Step(steps, call).abandon()
+    run.crossings.note_marker(run.link.last_request)
 
 
 async def _nothing() -> None:

@@ -70,7 +70,7 @@ def must_yield(loop: Any, owner: ContextVar[T]) -> bool:
     """Whether the current task could tell if its next `await` did not suspend it."""
     task: Any = asyncio.current_task(loop)
     has_due_timer = bool(loop._scheduled) and loop._scheduled[0]._when <= loop.time() and owner.get() in with_timers(loop, owner)
-    return task is None or task._must_cancel or has_due_timer or is_woken(loop, owner)
+    return task is None or task._must_cancel or has_due_timer or owner.get() in runnable(loop, owner)
 
 
 def callback_context(frame: FrameType) -> Context | None:
