@@ -62,7 +62,16 @@ pub(crate) fn accept(
     request: FromWorker,
     input: Payload,
 ) -> Result<(), String> {
-    if instance.pending() >= MAX_PENDING_REQUESTS {
+    // Other frames, such as `idle`, also come here.
+    let awaits_answer = matches!(
+        request,
+        FromWorker::Step { .. }
+            | FromWorker::Sleep { .. }
+            | FromWorker::Call { .. }
+            | FromWorker::Listen { .. }
+            | FromWorker::Receive { .. }
+    );
+    if awaits_answer && instance.pending() >= MAX_PENDING_REQUESTS {
         return Err(format!(
             "it has {MAX_PENDING_REQUESTS} steps, timers, calls and receives pending, which is the limit"
         ));

@@ -122,3 +122,12 @@ def test_such_a_session_is_evicted_and_resumes(cluster, client, tmp_path):
     until(lambda: handle.status() == "waiting")
     handle.signal("b", "note", "hello")
     assert handle.result() == "hello"
+
+
+def test_a_role_may_wait_for_as_many_calls_as_the_limit_allows(solo):
+    async def role(ctx):
+        waits = [asyncio.create_task(ctx.sleep(3600 if number else 1)) for number in range(10_000)]
+        await waits[0]
+        return sum(wait.done() for wait in waits)
+
+    assert run(solo(role)) == 1
