@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod decodings;
+pub(crate) mod executable;
 pub(crate) mod landmarks;
 pub(crate) mod memos;
 pub(crate) mod patches;

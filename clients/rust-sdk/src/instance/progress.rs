@@ -12,7 +12,7 @@ use std::panic::Location;
 
 use serde::{Deserialize, Serialize};
 
-use super::matching::landmarks::BUILD;
+use super::matching::executable::BUILD;
 use super::matching::patches::Patches;
 use super::matching::setup;
 use super::prologue::{Prologue, Site};

@@ -1,22 +1,12 @@
 //! Gives the places that a checkpoint refers to ids that survive comments and moved code.
 
-use std::fs::File;
 use std::panic::Location;
-use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
 const REMEMBERED_SITES: usize = 512;
 /// Calls in one column that are at most so many lines apart are in one block.
 const BLOCK_LINES: u32 = 2;
-
-/// Identifies the executable.
-pub(crate) static BUILD: LazyLock<u64> = LazyLock::new(|| {
-    let mut hasher = blake3::Hasher::new();
-    // Without the file, all builds count as one, and places are compared by position.
-    let _ = File::open("/proc/self/exe").and_then(|file| hasher.update_reader(file).map(drop));
-    crate::payload::digest(hasher.finalize().as_bytes())
-});
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Landmark {
