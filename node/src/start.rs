@@ -226,7 +226,7 @@ where
     let rate_limiter = RateLimiter::new(config.token_rate);
     let admission =
         Arc::new(Admission { guard, consensus: consensus.clone(), replica: Arc::clone(&replica), rate_limiter });
-    let observed = Arc::new(Observed::new(consensus.clone(), replica, leases, history_budget));
+    let observed = Arc::new(Observed::new(consensus.clone(), replica, leases, history_budget, &config.data_dir));
     let clients = services(&engine, &members, (hub, &observed, started_empty), &admission, &relay, &tasks, &stop);
     drop(members);
     let security = ServerSecurity { transport: config.transport.clone(), admission };

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures::{Stream, StreamExt, stream};
 use rekindle_proto::convert::view;
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
+use rekindle_statemachine::access::Access;
 use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 use tokio::time::Instant;
 
@@ -34,6 +36,7 @@ pub(crate) struct Observed {
     pub(crate) replica: Arc<Replica>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) history_budget: HistoryBudget,
+    pub(super) data_dir: PathBuf,
     pub(super) commits: CommitWatch,
 }
 
@@ -60,8 +63,10 @@ impl Observed {
         replica: Arc<Replica>,
         leases: Arc<Leases>,
         history_budget: HistoryBudget,
+        data_dir: &Path,
     ) -> Self {
-        Observed { consensus, replica, leases, history_budget, commits: CommitWatch::default() }
+        let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+        Observed { consensus, replica, leases, history_budget, data_dir, commits: CommitWatch::default() }
     }
 
     fn recovered(&self, emitted: &EmittedEvent) -> Option<Recovered> {
@@ -112,7 +117,7 @@ impl Observer {
         drop(view);
         let lease_ages = if leads { leases.ages(Instant::now()) } else { Vec::new() };
         let takes_work = consensus.takes_work().is_ok();
-        let problems = verdict::verdict(&observed).problems;
+        let problems = verdict::verdict(&observed, None).problems;
         replica.metrics().text(GaugeValues {
             progress: consensus.progress(),
             leads: leads && consensus.has_quorum().is_ok(),
@@ -166,8 +171,8 @@ impl Observer {
     }
 
     /// Whether the cluster can work, as far as this node knows; `None` once it has stopped.
-    pub(crate) fn verdict(&self) -> Option<v1::ClusterVerdict> {
-        self.0.upgrade().map(|observed| verdict::verdict(&observed))
+    pub(crate) fn verdict(&self, caller: &Access) -> Option<v1::ClusterVerdict> {
+        self.0.upgrade().map(|observed| verdict::verdict(&observed, Some(caller)))
     }
 
     /// Fails with the reason if the node cannot serve requests now.

@@ -69,13 +69,13 @@ pub(crate) fn status(service: &ClusterService, access: Access, digest: bool) -> 
         cluster: cluster.clone(),
         role: own_role.to_wire(),
         up_ms: millis(started.elapsed()),
+        verdict: service.observer.verdict(&access),
         right: access.permission.to_wire(),
         sessions: access.sessions,
         level: service.levels.in_force().0,
         highest_level: service.levels.highest().0,
         level_waits_for: if leads { service.levels.waits_for() } else { Vec::new() },
         not_ready: consensus.ready().err().unwrap_or_default(),
-        verdict: service.observer.verdict(),
     }
 }
 

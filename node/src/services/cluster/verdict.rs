@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::access::Access;
 use rekindle_statemachine::command::Duty;
 use tokio::time::Instant;
 
@@ -18,6 +19,8 @@ use crate::services::apps::workers::status::apps_without_workers;
 const ABSENT_AFTER: Duration = Duration::from_secs(3);
 /// An entry that stays uncommitted for this long shows that a majority does not store entries.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// How many apps a problem names.
+const NAMED_APPS: usize = 5;
 /// The codes of all problems.
 pub(super) const CODES: [&str; 7] =
     ["no_quorum", "disk", "commits_stalled", "history_full", "no_agent", "node_absent", "workers_absent"];
@@ -43,7 +46,8 @@ fn outage(code: &str, text: &str, hint: &str) -> v1::ClusterProblem {
     v1::ClusterProblem { outage: true, ..warning(code, text.to_owned(), hint) }
 }
 
-pub(super) fn verdict(node: &Observed) -> v1::ClusterVerdict {
+/// The texts name only the apps and paths that the `caller` may see.
+pub(super) fn verdict(node: &Observed, caller: Option<&Access>) -> v1::ClusterVerdict {
     let (consensus, now) = (&node.consensus, Instant::now());
     let leads = consensus.leading().is_ok();
     let mut problems = Vec::new();
@@ -55,8 +59,11 @@ pub(super) fn verdict(node: &Observed) -> v1::ClusterVerdict {
     if let Err(error) = consensus.takes_work() {
         let state = if matches!(error, RequestError::DiskFull { .. }) { "is nearly full" } else { "hangs" };
         let text = format!("the disk of node {} {state}, so the node accepts no writes", consensus.id());
-        let hint = "free space on that disk, or move the node with `rekindle cluster replace`";
-        problems.push(v1::ClusterProblem { outage: leads, ..warning("disk", text, hint) });
+        let directory = node.data_dir.display();
+        let is_shown = caller.is_some_and(|it| !it.is_limited());
+        let disk = if is_shown { format!("the disk of `{directory}`") } else { "that disk".to_owned() };
+        let hint = format!("free space on {disk}, or move the node with `rekindle cluster replace`");
+        problems.push(v1::ClusterProblem { outage: leads, ..warning("disk", text, &hint) });
     }
     if leads {
         if node.commits.is_stalled(consensus.first_uncommitted(), now) && problems.is_empty() {
@@ -73,13 +80,13 @@ pub(super) fn verdict(node: &Observed) -> v1::ClusterVerdict {
     }
     // Without a quorum, the leases of healthy agents expire too.
     if quorum.is_ok() {
-        problems.extend(of_sessions(node, leads, now));
+        problems.extend(of_sessions(node, caller, leads, now));
     }
     v1::ClusterVerdict { problems }
 }
 
 /// What keeps sessions from starting or running although the nodes can commit.
-fn of_sessions(node: &Observed, leads: bool, now: Instant) -> Vec<v1::ClusterProblem> {
+fn of_sessions(node: &Observed, caller: Option<&Access>, leads: bool, now: Instant) -> Vec<v1::ClusterProblem> {
     let (mut problems, view) = (Vec::new(), node.replica.view());
     let history = view.apps().history();
     if history.bytes() >= node.history_budget.bytes(history) {
@@ -93,18 +100,36 @@ fn of_sessions(node: &Observed, leads: bool, now: Instant) -> Vec<v1::ClusterPro
         let text = "every agent is cordoned or draining, so no session starts or wakes";
         problems.push(outage("no_agent", text, "run `rekindle agent uncordon NAME`"));
     } else if leads {
-        // The apps are not named, because the caller's token may be limited to others.
-        let apps = apps_without_workers(&node.replica).len();
-        let text = format!("no worker is attached for {apps} of the apps");
-        problems
-            .extend((apps > 0).then(|| warning("workers_absent", text, "`rekindle app workers` shows the versions")));
+        let apps = apps_without_workers(&node.replica);
+        let named: Vec<&String> = apps.iter().filter(|app| caller.is_some_and(|it| it.manages(app))).collect();
+        problems.extend((!apps.is_empty()).then(|| workers_absent(&named, apps.len())));
     }
     problems
+}
+
+fn workers_absent(named: &[&String], total: usize) -> v1::ClusterProblem {
+    let mut apps: Vec<String> = named.iter().take(NAMED_APPS).map(|app| format!("`{app}`")).collect();
+    match total - apps.len() {
+        0 => {}
+        1 => apps.push("1 other app".to_owned()),
+        others => apps.push(format!("{others} other apps")),
+    }
+    let example = named.first().map_or("APP", |app| app.as_str());
+    let hint = format!("start one; `rekindle app workers {example}` shows the versions");
+    warning("workers_absent", format!("no worker is attached for {}", apps.join(", ")), &hint)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn apps_that_the_caller_may_not_see_are_only_counted() {
+        let shop = "shop".to_owned();
+        assert_eq!(workers_absent(&[&shop], 1).text, "no worker is attached for `shop`");
+        assert_eq!(workers_absent(&[&shop], 3).text, "no worker is attached for `shop`, 2 other apps");
+        assert_eq!(workers_absent(&[], 1).text, "no worker is attached for 1 other app");
+    }
 
     #[test]
     fn commits_are_stalled_only_while_one_entry_stays_uncommitted() {
