@@ -32,10 +32,14 @@ pub fn timeline(recorded: &Timeline, borrowed: Vec<Entry>, session: &v1::AppSess
     for row in &mut entries {
         settle(row, session);
     }
+    let requested = |time_ms: u64| {
+        let mut rollbacks = session.rollbacks.iter().filter(|it| ["rewind", "fork"].contains(&it.origin.as_str()));
+        rollbacks.find(|it| it.time_ms == time_ms).map(|it| it.origin.clone()).unwrap_or_default()
+    };
     let recoveries = session.recoveries.iter().map(|it| Row {
         error: it.cause.clone(),
         roles: it.restarted.clone(),
-        ..row(RowKind::Recovery, it.time_ms, String::new(), String::new())
+        ..row(RowKind::Recovery, it.time_ms, String::new(), requested(it.time_ms))
     });
     let branches =
         session.branches.iter().map(|it| row(RowKind::Branch, it.time_ms, it.role.clone(), it.trigger.clone()));
@@ -178,7 +182,8 @@ impl Rows<'_> {
                 self.waits.insert((role, key), self.rows.len());
                 let (kind, outcome) = (RowKind::Timer.into(), Outcome::Waiting.into());
                 let due_ms = timeout_ms.map_or(0, |ms| time.0.saturating_add(ms));
-                self.rows.push(Row { kind, outcome, name: format!("wait for {name}"), due_ms, ..new });
+                let name = format!("wait for {name}");
+                self.rows.push(Row { kind, outcome, name, due_ms, awaits_signal: true, ..new });
             }
             Kind::WaitAnswered { key } => _ = self.end_wait(&(role, key), Outcome::Succeeded, &new),
             Kind::TimerFired { key } => _ = self.end_wait(&(role, key), Outcome::Fired, &new),

@@ -122,7 +122,7 @@ fn entry(it: &v1::AppTimelineEntry) -> Json {
             "role": it.role, "name": it.name, "outcome": outcome, "duration_ms": it.duration_ms, "session": it.session,
             "payload": input, "result": result, "error": error,
         }),
-        v1::AppTimelineKind::Recovery => json!({"error": error, "restarted": it.roles}),
+        v1::AppTimelineKind::Recovery => json!({"name": present(&it.name), "error": error, "restarted": it.roles}),
         v1::AppTimelineKind::Branch | v1::AppTimelineKind::Unspecified => json!({"role": it.role, "name": it.name}),
     };
     if let (Json::Object(entry), Json::Object(own)) = (&mut entry, own) {
@@ -133,6 +133,8 @@ fn entry(it: &v1::AppTimelineEntry) -> Json {
             ("borrowed", it.borrowed),
             ("refuses_rewind", it.refuses_rewind),
             ("refuses_fork", it.refuses_fork),
+            ("refuses_result", it.refuses_result),
+            ("awaits_signal", it.awaits_signal),
             ("still_in_effect", it.still_in_effect),
             ("supplied", it.supplied),
             ("replaced", it.replaced),

@@ -133,7 +133,7 @@ function isJson(text) {
  * @param {import("./notice.js").Perform} perform
  */
 export function rewindButtons({ id, finished_ms }, entry, perform) {
-  const { role, name, key, compensation, undone_ms, refuses_rewind, refuses_fork } = entry;
+  const { role, name, key, compensation, undone_ms, refuses_rewind, refuses_result, refuses_fork } = entry;
   if (!key || compensation || undone_ms !== undefined || !may("operate")) return undefined;
   /** @type {(verb: string, keys: object, result?: string) => Promise<{id: string, plan: Rollback}>} */
   const post = async (verb, keys, result) => {
@@ -167,6 +167,7 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     location.hash = appSessionUrl(target);
     return "Fork requested.";
   };
-  const actions = { ...(finished_ms === null && !refuses_rewind && { Rewind: rewind, "Set result": repair }), ...(!refuses_fork && { Fork: fork }) };
+  const mayRewind = finished_ms === null && !refuses_rewind;
+  const actions = { ...(mayRewind && { Rewind: rewind }), ...(mayRewind && !refuses_result && { "Set result": repair }), ...(!refuses_fork && { Fork: fork }) };
   return Object.entries(actions).map(([label, action]) => button(label, () => perform(action)));
 }

@@ -48,7 +48,7 @@ export class TimelineTable {
     const rows = shown.map((entry) => [
       html("time", { title: new Date(entry.time_ms).toISOString() }, when(entry)),
       entry.role ?? foldNames(entry.restarted ?? []).join(", "),
-      [html("small", { class: "kind", "data-kind": entry.kind }, entry.kind), title(entry)],
+      [html("small", { class: "kind", "data-kind": entry.kind }, entry.awaits_signal ? "wait" : entry.kind), title(entry)],
       [entry.outcome && badge(entry.outcome), entry.supplied && badge("supplied"), entry.undone_ms !== undefined && badge(afterRollback(entry)), entry.kept_ms !== undefined && badge("kept"), entry.borrowed && badge("borrowed")],
       duration(entry, from, span),
       [entry.borrowed && origin(session), details(entry, (field, error) => earlier(entry, field, error))],
@@ -85,7 +85,7 @@ function roundEnds(entries) {
 /** @param {Entry[]} hidden */
 function describe(hidden) {
   const rounds = roundEnds(hidden).length;
-  const troubles = hidden.filter(({ kind, outcome = "" }) => kind === "recovery" || ["failed", "unknown"].includes(outcome)).length;
+  const troubles = hidden.filter(({ kind, name, outcome = "" }) => (kind === "recovery" && !name) || ["failed", "unknown"].includes(outcome)).length;
   const size = rounds > 1 ? `${rounds} earlier rounds` : count(hidden.length, "earlier entry", "earlier entries");
   return troubles > 0 ? `${size}, with ${count(troubles, "failure")}` : size;
 }
@@ -185,6 +185,7 @@ function details(entry, earlier) {
     earlierAttempts(entry).map(([name, attempt]) => failure(name, attempt.error, attemptText(attempt))),
     pair("result", entry.result),
     entry.model_call && [pair("reply", entry.model_call.text), pair("usage", tokens(entry.model_call))],
-    failure(entry.kind === "recovery" ? "cause" : "error", entry.error),
+    // A recovery with a name is one that a client has asked for.
+    entry.kind === "recovery" ? !entry.name && failure("cause", entry.error) : failure("error", entry.error),
   );
 }

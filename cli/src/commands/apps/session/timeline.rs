@@ -71,7 +71,8 @@ fn table(timeline: &v1::AppTimeline, started_ms: u64) -> String {
             outcome += ", borrowed";
         }
         let time = format!("+{}", duration(it.time_ms.saturating_sub(started_ms)));
-        vec![time, role, kind_name(it.kind()), name, outcome, it.duration_ms.map(duration).unwrap_or_default()]
+        let kind = if it.awaits_signal { "wait".to_owned() } else { kind_name(it.kind()) };
+        vec![time, role, kind, name, outcome, it.duration_ms.map(duration).unwrap_or_default()]
     };
     let rows = tabulate(&["TIME", "ROLE", "KIND", "NAME", "OUTCOME", "DURATION"], timeline.entries.iter().map(cells));
     let details = [Vec::new()].into_iter().chain(timeline.entries.iter().map(details));
@@ -106,7 +107,8 @@ fn details(it: &v1::AppTimelineEntry) -> Vec<(String, String)> {
     let call = ModelCall::of(it);
     let (arguments, result) = call.as_ref().map_or((&it.input, &it.result), |call| (&call.arguments, &call.result));
     let before = [("session", &it.session), (input, arguments), ("due", &due)].map(named);
-    let after = [("result", result), ("error", &it.error)].map(named);
+    let error = if it.kind() == Kind::Recovery { "cause" } else { "error" };
+    let after = [("result", result), (error, &it.error)].map(named);
     let exchange = call.as_ref().map(model_lines).unwrap_or_default();
     before.into_iter().chain(earlier).chain(exchange).chain(after).filter(|(_, value)| !value.is_empty()).collect()
 }

@@ -32,6 +32,7 @@ async def rounds(ctx):
         await ctx.step("first", int, idempotent=True)
     await ctx.checkpoint(1)
     await ctx.step("second", int, idempotent=True)
+    await ctx.step("third", int, idempotent=True, compensate=str)
     await ctx.signal("go")
 
 @app.workflow
@@ -108,9 +109,22 @@ def test_the_timeline_tells_which_steps_a_rewind_refuses(shop):
     until(lambda: shop.json("session", "show", "rounds")["questions"])
     entries = shop.json("session", "show", "rounds", "--steps")["timeline"]["entries"]
     refused = {it["name"]: it.get("refuses_rewind", False) for it in entries if it["kind"] == "step"}
-    assert refused == {"first": True, "second": False}
+    assert refused == {"first": True, "second": False, "third": False}
     for step, is_refused in refused.items():
         shop.cli("session", "rewind", "rounds", "--step", step, "--dry-run", status=int(is_refused))
+    refused = {it["name"]: it.get("refuses_result", False) for it in entries if it["kind"] == "step"}
+    assert refused == {"first": True, "second": False, "third": True}
+    for step, is_refused in refused.items():
+        shop.cli("session", "rewind", "rounds", "--step", step, "--result", "1", "--dry-run", status=int(is_refused))
+
+
+def test_the_timeline_calls_neither_a_rewind_an_error_nor_a_wait_a_timer(shop):
+    start(shop, "rounds", "rewound")
+    until(lambda: shop.json("session", "show", "rewound")["questions"])
+    shop.cli("session", "rewind", "rewound", "--step", "second")
+    printed = shop.cli("session", "show", "rewound", "--steps").stdout
+    assert re.search(r"recovery +rewind *\n +cause: ", printed) and "error:" not in printed
+    assert re.search("wait +wait for go", printed) and "timer" not in printed
 
 
 def test_a_deletion_says_what_it_leaves(shop):
@@ -157,7 +171,8 @@ def test_only_the_strict_check_fails_without_agents_or_disk_space(tmp_path):
         cluster.start_node(1, *FULL_DISK)
         assert await_problems(cluster, "disk") == 4 and cluster.metrics(1)["rekindle_cluster_can_work"] == 0
         until(lambda: cluster.run("health").returncode == 0)
-        assert "the cluster cannot work" in cluster.cli("cluster", "status").stdout
+        printed = cluster.cli("cluster", "status").stdout
+        assert "the cluster cannot work" in printed and f"the disk of `{tmp_path}" in printed
 
 
 @pytest.mark.slow

@@ -214,9 +214,13 @@ impl Found {
         };
         let roles: BTreeMap<&str, RoleId> =
             shown.roles.iter().map(|it| it.name.as_str()).zip((0..).map(RoleId)).collect();
+        let ledger = if let Found::Unfinished(session, _) = self { session.rollbacks.as_ref() } else { None };
         for step in timeline.entries.iter_mut().filter(|entry| !entry.key.is_empty()) {
             let Some(&role) = roles.get(step.role.as_str()) else { continue };
             step.refuses_rewind = !reach.allows_rewind(role, &step.key);
+            let has_succeeded = step.outcome() == v1::AppOutcome::Succeeded;
+            step.refuses_result = step.refuses_rewind
+                || ledger.is_some_and(|it| it.result_refusal(role, &step.key, has_succeeded).is_some());
             step.refuses_fork = !reach.allows_fork(role, &step.key);
         }
         timeline::mark_standing(&mut timeline, standing);

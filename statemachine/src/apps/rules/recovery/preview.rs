@@ -8,10 +8,10 @@ use rekindle_protocol::network::Network;
 
 use super::cuts::repeat_signals;
 use super::trace::Trace;
-use crate::apps::model::interactions::ledger::{Standing, Supply, Terms};
+use crate::apps::model::interactions::ledger::{Supply, Terms};
 use crate::apps::model::{
-    AffectedStep, Attempt, Call, Cut, Event, Fate, Repair, Rewind, Rollback, Rollbacks, Signal, Target, Verdict,
-    limits, truncated,
+    AffectedStep, Attempt, Cut, Event, Fate, Repair, Rewind, Rollback, Rollbacks, Signal, Target, Verdict, limits,
+    truncated,
 };
 use crate::printable::excerpt;
 
@@ -79,34 +79,14 @@ impl Preview<'_> {
         let Some(Target { role, step: Some(key) }) = target else {
             return Err("a result needs a step\nhint: name it with `--step`".to_owned());
         };
-        let own = self.ledger.leftovers().filter(|(its, _, it)| its == role && it.key == *key);
-        let mut detached = own.map(|(.., it)| it).filter(|it| it.standing == Standing::Detached);
-        if let Some(late) = detached.find(|it| it.call.has_compensation() && it.success().is_some()) {
-            return Err(format!(
-                "step `{}` has succeeded late and is being compensated, so its receipt will no longer be valid\n\
-                 hint: rewind without `--result`, which runs the step again",
-                excerpt(&late.call.name, limits::NAME_BYTES)
-            ));
-        }
         let mut outcomes = self.trace.timelines[role.index()].events.iter().filter_map(Event::outcome);
-        let success = outcomes.find(|it| it.attempt.step() == key && it.verdict == Verdict::Ok);
-        let call = self.ledger.effects_of(*role).and_then(|effects| effects.call(key));
-        // An earlier supplied result may be corrected.
-        let is_reversible =
-            call.is_some_and(Call::has_compensation) && self.ledger.supplied(*role, key, None).is_none();
-        match success.filter(|_| is_reversible) {
-            Some(outcome) => Err(format!(
-                "step `{}` has succeeded and has a compensation, which would undo the wrong thing with another result\n\
-                 hint: rewind without `--result`, which compensates the step and runs it again",
-                excerpt(&outcome.attempt.name, limits::NAME_BYTES)
-            )),
-            None => Ok(Supply {
-                role: *role,
-                key: key.clone(),
-                json: json.to_owned(),
-                signature: call.and_then(|it| it.signature.clone()),
-            }),
+        let has_succeeded = outcomes.any(|it| it.attempt.step() == key && it.verdict == Verdict::Ok);
+        if let Some(refusal) = self.ledger.result_refusal(*role, key, has_succeeded) {
+            return Err(refusal);
         }
+        let call = self.ledger.effects_of(*role).and_then(|effects| effects.call(key));
+        let signature = call.and_then(|it| it.signature.clone());
+        Ok(Supply { role: *role, key: key.clone(), json: json.to_owned(), signature })
     }
 
     fn past(&self, cut: &Cut) -> &[Event] {

@@ -8,6 +8,7 @@ use super::{Booking, Doubt, Kind, LeftoverId, Standing, Supplied, Supply, Terms,
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::interactions::signature::Signature;
 use crate::apps::model::{Call, Effects, Fate, Payload, Rollbacks, limits};
+use crate::printable::excerpt;
 
 impl Displaced {
     pub(super) fn keeps_key(&self) -> bool {
@@ -59,6 +60,28 @@ impl Rollbacks {
             supplied.signature.as_deref().zip(requested.or_else(|| effects.call(key)?.signature.as_deref()));
         let differences = signatures.and_then(|(its, own)| its.differences(own));
         differences.is_none_or(|it| it.is_empty()).then_some(supplied)
+    }
+
+    /// Why the step with this key cannot get an operator's result, if a compensation stands in the way.
+    pub fn result_refusal(&self, role: RoleId, key: &str, has_succeeded: bool) -> Option<String> {
+        let own = self.leftovers().filter(|(its, _, it)| *its == role && it.key == key);
+        let mut detached = own.map(|(.., it)| it).filter(|it| it.standing == Standing::Detached);
+        if let Some(late) = detached.find(|it| it.call.has_compensation() && it.success().is_some()) {
+            return Some(format!(
+                "step `{}` has succeeded late and is being compensated, so its receipt will no longer be valid\n\
+                 hint: rewind without `--result`, which runs the step again",
+                excerpt(&late.call.name, limits::NAME_BYTES)
+            ));
+        }
+        let call = self.effects_of(role)?.call(key).filter(|it| has_succeeded && it.has_compensation())?;
+        // An earlier supplied result may be corrected.
+        self.supplied(role, key, None).is_none().then(|| {
+            format!(
+                "step `{}` has succeeded and has a compensation, which would undo the wrong thing with another result\n\
+                 hint: rewind without `--result`, which compensates the step and runs it again",
+                excerpt(&call.name, limits::NAME_BYTES)
+            )
+        })
     }
 
     /// In a trial, the role that has to decode a result.
