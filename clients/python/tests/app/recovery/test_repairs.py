@@ -269,3 +269,18 @@ def test_a_supplied_result_outlasts_the_failure_of_a_nondeterministic_role(case)
     (case.directory / "crash").touch()
     handle.rewind(step="rate", result={"percent": 9})
     assert (case.asks(), case.finish(), case.effects()) == (9, 9, ["rate"])
+
+
+def test_a_step_whose_late_success_is_being_compensated_takes_no_result(case):
+    handle = case.start("repairs.impatient")
+    try:
+        case.asks()
+        (case.directory / "deposit-gate").touch()
+        until((case.directory / "refund-reached").exists)
+        with pytest.raises(InvalidRequest, match="has succeeded late and is being compensated"):
+            handle.rewind(step="slow_deposit", result="receipt")
+    finally:
+        for gate in ("deposit-gate", "refund-gate"):
+            (case.directory / gate).touch()
+    case.finish()
+    assert (handle.status().rollbacks, case.orphans()) == ([], [])

@@ -152,3 +152,23 @@ async def overtaking(ctx: rekindle.Context, directory: str) -> str:
     await charge(directory, 100)
     await ctx.signal("go", about="after")
     return gated.gate
+
+
+def pass_gate(directory: str, name: str) -> None:
+    """Waits until the file `NAME-gate` exists."""
+    Path(directory, f"{name}-reached").touch()
+    while not Path(directory, f"{name}-gate").exists():
+        time.sleep(0.05)
+
+
+@rekindle.step(idempotent=True, timeout="100ms", compensate=lambda _, directory: pass_gate(directory, "refund"))
+def slow_deposit(directory: str) -> str:
+    pass_gate(directory, "deposit")
+    return "receipt"
+
+
+@app.workflow
+async def impatient(ctx: rekindle.Context, directory: str) -> None:
+    with contextlib.suppress(rekindle.StepTimeout):
+        await slow_deposit(directory)
+    await ctx.signal("go", about="gave up")
