@@ -5,6 +5,7 @@
 
 mod listing;
 mod map;
+mod small_map;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use listing::{ItemMut, Listed, Listing, Place};
 pub(crate) use map::SharedMap;
+pub use small_map::SmallMap;
 
 /// A copy-on-write value. It is serialized as the value itself.
 #[derive(Debug, Default, PartialEq, Eq)]

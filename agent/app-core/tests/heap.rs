@@ -149,7 +149,9 @@ impl World {
         let seen = *self.seen.entry(*instance).and_modify(|seen| *seen += 1).or_insert(1);
         let idle = json!({"type": "idle", "seen": seen});
         let headers = match header {
-            ToWorker::Start { .. } => vec![self.request(1), idle],
+            ToWorker::Start { .. } => {
+                vec![json!({"type": "memo", "key": "edition/3", "value": "0", "lasting": true}), self.request(1), idle]
+            }
             ToWorker::Result { request, .. } => vec![self.request(request + 1), idle],
             ToWorker::Run { request, .. } => {
                 vec![

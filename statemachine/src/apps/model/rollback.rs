@@ -22,15 +22,14 @@ use super::{
 };
 use crate::encoding::is_default;
 use crate::ids::{EntryTime, Generation};
-use crate::shared::Shared;
+use crate::shared::{Shared, SmallMap};
 
 /// A session's rollback state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rollbacks {
     pub count: u64,
-    /// Boxed, because a map allocates eleven values at once, and most sessions have one.
-    pub effects: BTreeMap<RoleId, Box<Effects>>,
+    pub effects: SmallMap<RoleId, Box<Effects>>,
     /// A rewind that the agent has yet to perform.
     pub request: Option<Rewind>,
     /// Until its agent releases the session, every role has the policy `Policy::ReplayOrRollBack` at least.
@@ -156,7 +155,7 @@ impl Rollbacks {
     }
 
     pub(crate) fn of(&mut self, role: RoleId) -> &mut Effects {
-        self.effects.entry(role).or_default()
+        self.effects.get_or_insert_with(role, Box::default)
     }
 
     /// Marks every pending consent as given, because an operator has resumed the session.
@@ -211,7 +210,7 @@ impl Rollbacks {
         let doubts = self.effects.values().flat_map(|it| it.passed_doubts.iter().chain(it.listed_doubts()));
         let calls = self.calls().chain(doubts.map(|(_, call)| call)).map(Call::bytes);
         let replies = self.replies.iter().filter_map(|held| held.reply.as_ref().ok());
-        let memos = self.effects.values().flat_map(|it| &it.replays).flat_map(|it| &it.memos);
+        let memos = self.effects.values().flat_map(|it| &it.replays).flat_map(|it| it.memos.pairs());
         let memos = memos.map(|(key, memo)| key.len() + memo.value.len());
         let retries = self.effects.values().flat_map(|it| it.retries.values()).map(|it| it.call.bytes());
         let supplied = self.effects.values().flat_map(|it| it.supplied.values()).map(|it| it.json.len());

@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::journal::{BACKOFF_KEY, Event};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote, split_id};
+use rekindle_statemachine::shared::SmallMap;
 use rekindle_wire::frames::FromWorker;
 use rekindle_wire::matching::{CODE_MEMO, MatchingInfo, PATCH_MEMO, Recorded, UNCHECKED_MEMO};
 
@@ -45,7 +46,7 @@ pub(crate) fn accept(
     } else if disputed {
         matcher.dispute = Some(Box::new((Dispute::Memo { key, value }, track.progress.position)));
     } else if !memos.is_some_and(|it| it.contains_key(&key)) {
-        let similar = memos.into_iter().flatten().filter(|(_, memo)| memo.position.is_none() == lasting);
+        let similar = memos.into_iter().flat_map(SmallMap::pairs).filter(|(_, memo)| memo.position.is_none() == lasting);
         if similar.map(|(key, memo)| ENTRY_BYTES + key.len() + memo.value.len()).sum::<usize>() > MAX_TOTAL_BYTES {
             let text = format!("its patches and other lasting memos exceed {MAX_TOTAL_BYTES} bytes");
             return if lasting { Err(Violation::Frame(text)) } else { Ok(()) };
@@ -84,7 +85,7 @@ pub(crate) fn info(
     });
     let outputs = track.numbered_from(track.progress.position).filter(|(_, event)| **event == Event::Output).count();
     let recorded = Recorded { outputs, keys: keys.collect(), ..messages };
-    let memos = calls.state.replays_of(track.role).into_iter().flat_map(|it| &it.memos);
+    let memos = calls.state.replays_of(track.role).into_iter().flat_map(|it| it.memos.pairs());
     MatchingInfo {
         memos: memos.map(|(key, memo)| (key.clone(), memo.value.clone())).collect(),
         unsigned: matcher.has_unsigned_steps(),

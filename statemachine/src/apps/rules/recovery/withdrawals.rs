@@ -37,7 +37,7 @@ pub(crate) fn withdraw(session: &mut AppSession, withdrawn: Vec<Withdrawn>) {
 
 /// The ids of the timers that roles have set, as opposed to the timeouts of their waits.
 pub(crate) fn recorded_timers(rollbacks: &Rollbacks) -> BTreeSet<(RoleId, String)> {
-    let calls = rollbacks.effects.iter().flat_map(|(role, it)| it.calls.iter().map(|(key, call)| (*role, key, call)));
+    let calls = rollbacks.effects.pairs().flat_map(|(role, it)| it.calls.iter().map(|(key, call)| (*role, key, call)));
     calls.filter(|(.., call)| call.kind() == Kind::Timer).map(|(role, key, call)| (role, call.id(key))).collect()
 }
 

@@ -13,7 +13,7 @@ use crate::apps::model::{Checkpoint, Consent, Form, Rollbacks};
 impl Rollbacks {
     /// Every leftover, with its role and its id.
     pub fn leftovers(&self) -> impl Iterator<Item = (RoleId, &String, &Displaced)> {
-        self.effects.iter().flat_map(|(role, effects)| effects.displaced.iter().map(|(id, it)| (*role, id, it)))
+        self.effects.pairs().flat_map(|(role, effects)| effects.displaced.iter().map(|(id, it)| (*role, id, it)))
     }
 
     pub fn leftover(&self, (role, id): &LeftoverId) -> Option<&Displaced> {
@@ -114,7 +114,7 @@ impl Rollbacks {
     }
 
     fn stop(&mut self, has_ended: impl Fn(&RoleId) -> bool) {
-        let ended = self.effects.iter_mut().filter(|(role, _)| has_ended(role));
+        let ended = self.effects.pairs_mut().filter(|(role, _)| has_ended(role));
         let leftovers = ended.flat_map(|(_, effects)| effects.displaced.values_mut());
         for leftover in leftovers.filter(|it| it.cut == self.count && it.class() == Class::Irreversible) {
             let stays = leftover.call.is_child() || (leftover.success().is_some() && !leftover.call.has_compensation());

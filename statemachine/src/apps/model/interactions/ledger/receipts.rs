@@ -13,7 +13,7 @@ impl Call {
 impl Rollbacks {
     /// The unreceived successes since the roles' checkpoints.
     pub(crate) fn unreceived(&self) -> impl Iterator<Item = AffectedStep> {
-        self.effects.iter().flat_map(|(role, effects)| {
+        self.effects.pairs().flat_map(|(role, effects)| {
             effects.calls().filter(|(_, call)| call.is_unreceived).map(|(key, call)| call.as_unreceived(*role, key))
         })
     }

@@ -22,7 +22,7 @@ impl Rollbacks {
     }
 
     fn all_draws(&self) -> impl Iterator<Item = (RoleId, &Draws)> {
-        self.effects.iter().filter_map(|(role, effects)| Some((*role, effects.draws.as_deref()?)))
+        self.effects.pairs().filter_map(|(role, effects)| Some((*role, effects.draws.as_deref()?)))
     }
 
     pub(super) fn draws_mut(&mut self, role: RoleId) -> &mut Draws {

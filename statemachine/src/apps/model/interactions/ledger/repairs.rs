@@ -87,7 +87,7 @@ impl Rollbacks {
     /// In a trial, the role that has to decode a result.
     pub fn role_on_trial(&self) -> Option<RoleId> {
         let is_on_trial = |effects: &Effects| effects.supplied.values().any(|it| it.cut.is_none());
-        self.effects.iter().find(|(_, effects)| is_on_trial(effects)).map(|(role, _)| *role)
+        self.effects.pairs().find(|(_, effects)| is_on_trial(effects)).map(|(role, _)| *role)
     }
 
     pub(crate) fn supply(&mut self, supply: &Supply, cut: Option<u64>) {
@@ -97,7 +97,7 @@ impl Rollbacks {
 
     /// The steps that rewinds have withdrawn and that keep their keys, with their roles.
     pub(super) fn retries(&self) -> impl Iterator<Item = (RoleId, &Displaced)> {
-        self.effects.iter().flat_map(|(role, effects)| effects.retries.values().map(|it| (*role, it)))
+        self.effects.pairs().flat_map(|(role, effects)| effects.retries.values().map(|it| (*role, it)))
     }
 
     /// Whether it needs `Feature::Repairs`.

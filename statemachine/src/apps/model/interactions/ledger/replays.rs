@@ -1,13 +1,12 @@
 //! What a role's replays leave in the ledger: the memos of its SDK, and the differences that were reported or wait for an operator.
 
-use std::collections::BTreeMap;
-
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::{Standing, Transition};
 use crate::apps::model::interactions::signature::Deviation;
 use crate::apps::model::{AffectedStep, Call, Consent, Fate, Rollbacks, limits};
+use crate::shared::SmallMap;
 
 /// The key of the lasting memo with which a role enters edition 3. Its value tells the SDK from which checkpoint on.
 const EDITION_3_MEMO: &str = "edition/3";
@@ -15,7 +14,7 @@ const EDITION_3_MEMO: &str = "edition/3";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Replays {
-    pub memos: BTreeMap<String, Memo>,
+    pub memos: SmallMap<String, Memo>,
     /// The difference for which the session is paused.
     pub(crate) dispute: Option<Dispute>,
     /// An operator has accepted [`Dispute::Order`], and the role's journal is not cut yet.
@@ -107,7 +106,7 @@ impl Rollbacks {
 
     pub(super) fn note_replay(&mut self, role: RoleId, note: ReplayNote) {
         match note {
-            ReplayNote::Memo { key, memo } => _ = self.replays_mut(role).memos.entry(key).or_insert(memo),
+            ReplayNote::Memo { key, memo } => _ = self.replays_mut(role).memos.get_or_insert_with(key, || memo),
             ReplayNote::Dispute(dispute) => self.replays_mut(role).dispute = Some(dispute),
             ReplayNote::Changed { key, name, description } if self.reports.len() < limits::DISPLACED_CALLS => {
                 self.reports.push(AffectedStep { role, key, name, fate: Fate::Changed, arguments: description });
@@ -158,7 +157,10 @@ impl Rollbacks {
                     }
                 }
                 Some(Dispute::Order) => replays.may_reorder = true,
-                Some(Dispute::Memo { key, value }) => _ = replays.memos.insert(key, Memo { value, position: None }),
+                Some(Dispute::Memo { key, value }) => {
+                    replays.memos.remove(&key);
+                    replays.memos.get_or_insert_with(key, || Memo { value, position: None });
+                }
                 None => {}
             }
         }
