@@ -39,7 +39,8 @@ impl Summary {
     pub fn of(session: &AppSession, revision: &Revision) -> Self {
         let reason = match (&session.lifecycle.pause, &session.lifecycle.stop, &session.lifecycle.phase) {
             (Some(pause), Some(_), _) => {
-                format!("{}; its cleanup is unfinished: upgrade and resume it, or terminate it", pause.reason)
+                let remedy = "fix the cause and resume it, which retries a failed compensation, or terminate it";
+                format!("{}; its cleanup is unfinished: {remedy}", pause.reason)
             }
             (Some(pause), None, _) => pause.reason.clone(),
             (_, Some(stop), _) => match session.children.first_awaited().filter(|_| session.placement.rules().stops) {

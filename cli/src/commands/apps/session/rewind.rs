@@ -11,6 +11,9 @@ use serde_json::json;
 use crate::args::apps::{Repair, RewindPoint};
 use crate::commands::apps::read_json;
 
+const OWN_KEY_NOTE: &str = "note: a compensated step runs again under a new idempotency key. If its provider gets another key, \
+                            such as an order number, it may ignore the repeat, and the effect stays undone";
+
 pub(crate) fn request(id: &str, point: &RewindPoint, dry_run: bool) -> v1::AppRewindRequest {
     let (role, step) = (point.role.clone().unwrap_or_default(), point.step.clone().unwrap_or_default());
     v1::AppRewindRequest {
@@ -56,6 +59,9 @@ pub(crate) async fn run(client: &Client, request: v1::AppRewindRequest, output: 
     };
     let session = if fork.is_empty() { &id } else { &fork };
     let value = json!({"session": session, "original": id, "outcome": outcome, "plan": rollbacks::json(&plan)});
-    let lines = if outcome == "exists" { Vec::new() } else { rollbacks::lines(&plan) };
+    let mut lines = if outcome == "exists" { Vec::new() } else { rollbacks::lines(&plan) };
+    if dry_run && fork.is_empty() && plan.steps.iter().any(|step| step.fate == "compensated") {
+        lines.push(OWN_KEY_NOTE.to_owned());
+    }
     output.value(&value, |_| [lines, vec![summary]].concat().join("\n"))
 }
