@@ -53,7 +53,11 @@ fn each_invariant_can_be_broken() {
         let mut watch = Watch::default();
         let mut check = |leftover: &Displaced| {
             let mut ledger = Rollbacks::default();
-            ledger.effects.get_or_insert_with(RoleId(0), Box::default).displaced.insert("0/pay/1".to_owned(), leftover.clone());
+            ledger
+                .effects
+                .get_or_insert_with(RoleId(0), Box::default)
+                .displaced
+                .insert("0/pay/1".to_owned(), leftover.clone());
             watch.broken_by(&ledger)
         };
         let mut leftover = Displaced::default();

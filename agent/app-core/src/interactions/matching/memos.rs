@@ -46,7 +46,8 @@ pub(crate) fn accept(
     } else if disputed {
         matcher.dispute = Some(Box::new((Dispute::Memo { key, value }, track.progress.position)));
     } else if !memos.is_some_and(|it| it.contains_key(&key)) {
-        let similar = memos.into_iter().flat_map(SmallMap::pairs).filter(|(_, memo)| memo.position.is_none() == lasting);
+        let similar =
+            memos.into_iter().flat_map(SmallMap::pairs).filter(|(_, memo)| memo.position.is_none() == lasting);
         if similar.map(|(key, memo)| ENTRY_BYTES + key.len() + memo.value.len()).sum::<usize>() > MAX_TOTAL_BYTES {
             let text = format!("its patches and other lasting memos exceed {MAX_TOTAL_BYTES} bytes");
             return if lasting { Err(Violation::Frame(text)) } else { Ok(()) };

@@ -135,6 +135,12 @@ def test_a_compensated_step_in_doubt_gets_a_new_key(case):
     assert (case.effects(), case.keys("book"), case.orphans()) == (["book", "book", "release 1A", "book"], 2, [])
 
 
+def test_a_plan_warns_of_providers_that_would_ignore_the_repeat_of_a_compensated_step(case, cluster):
+    handle = case.start("repairs.travel")
+    case.asks()
+    assert "may ignore the repeat" in cluster.cli("session", "rewind", handle.id, "--step=book", "--dry-run").stdout
+
+
 def test_an_unsettled_step_stays_listed_when_another_call_in_its_place_is_compensated(case):
     handle = case.start("repairs.rent", "deposit.unsure")
     case.asks()
@@ -284,3 +290,17 @@ def test_a_step_whose_late_success_is_being_compensated_takes_no_result(case):
             (case.directory / gate).touch()
     case.finish()
     assert (handle.status().rollbacks, case.orphans()) == ([], [])
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_reversible_step_in_doubt_is_listed_after_a_checkpoint_until_it_is_compensated(case, is_cancelled):
+    handle = case.start("repairs.commute", "book.unsure")
+    case.asks()
+    until(lambda: case.orphans() == ["book"])
+    case.mend()
+    if is_cancelled:
+        handle.cancel()
+        until(lambda: handle.status() == "cancelled")
+    else:
+        case.finish()
+    assert (case.orphans(), "release 1A" in case.effects()) == ([] if is_cancelled else ["book"], is_cancelled)

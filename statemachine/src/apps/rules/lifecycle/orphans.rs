@@ -59,6 +59,8 @@ fn in_doubt(session: &AppSession, was_stopped: bool) -> Vec<AffectedStep> {
         }
         steps.extend(own.into_values());
     }
+    let listed: Vec<AffectedStep> = session.rollbacks.iter().flat_map(|it| it.listed_passed_doubts()).collect();
+    steps.retain(|step| !listed.contains(step));
     steps
 }
 

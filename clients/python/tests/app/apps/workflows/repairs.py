@@ -172,3 +172,12 @@ async def impatient(ctx: rekindle.Context, directory: str) -> None:
     with contextlib.suppress(rekindle.StepTimeout):
         await slow_deposit(directory)
     await ctx.signal("go", about="gave up")
+
+
+@app.workflow(checkpoint_every=1)
+async def commute(ctx: rekindle.Context, directory: str) -> None:
+    if ctx.restored is None:
+        with contextlib.suppress(rekindle.OutcomeUnknown):
+            await book(directory)
+    await ctx.checkpoint("booked")
+    await ctx.signal("go", about="booked")

@@ -135,12 +135,20 @@ impl Rollbacks {
         }
     }
 
+    /// The steps in doubt that are listed although a stop would still compensate them, because their session may never end.
+    pub(crate) fn listed_passed_doubts(&self) -> impl Iterator<Item = AffectedStep> {
+        self.effects.pairs().filter(|(role, _)| self.edition_of(**role) >= 3).flat_map(|(role, effects)| {
+            effects.passed_doubts.iter().map(|(key, call)| call.as_uncompensated(*role, key))
+        })
+    }
+
     /// Keeps the steps in doubt among the calls that a checkpoint deletes. One that can never be compensated is reported at once.
     pub(super) fn pass_doubts(&mut self, role: RoleId, passed: Vec<(String, Box<Call>)>) {
         for (key, call) in passed.into_iter().filter(|(_, call)| call.is_unknown() && !call.is_reported) {
             let kept = &mut self.of(role).passed_doubts;
             if call.has_compensation() && kept.len() < limits::PASSED_DOUBTS {
                 kept.insert(key, *call);
+                self.discrepancies += u64::from(self.edition_of(role) >= 3);
             } else {
                 self.list(call.as_uncompensated(role, &key));
             }

@@ -27,6 +27,7 @@ impl Rollbacks {
             .chain(orphans.map(|(role, _, it)| entry(role, it)))
             .chain(unsorted)
             .chain(self.unreceived())
+            .chain(self.listed_passed_doubts())
             .take(limits::DISPLACED_CALLS)
     }
 
