@@ -82,6 +82,7 @@ class Writer:
 
     def __init__(self, set_order: bool = False, substitute: Substitute | None = None, has_notes: bool = True) -> None:
         self.has_notes = has_notes
+        self.names_members = has_notes
         self.substitute = substitute
         self.set_order = set_order
         self.tags = 0

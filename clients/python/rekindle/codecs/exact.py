@@ -31,10 +31,13 @@ _TEXT = frozenset({str})
 Encoder = Callable[[Any, Writer], Any]
 
 
-def encode(value: Any, set_order: bool = False, substitute: Substitute | None = None, notes: bool = True) -> Encoded:
+def encode(
+    value: Any, set_order: bool = False, substitute: Substitute | None = None, notes: bool = True, member_names: bool = True
+) -> Encoded:
     """Encodes a value with its types. With `set_order`, its sets also keep their order.
 
-    A digest that is stored needs `notes=False`, to equal that of earlier releases.
+    A digest that is stored needs `notes=False`, to equal that of earlier releases. With `member_names=False`, the result
+    is that of release 0.5, which had notes, but only the values of enums.
 
     Raises:
         PayloadError: It would not come back equal and of the same type.
@@ -45,6 +48,7 @@ def encode(value: Any, set_order: bool = False, substitute: Substitute | None = 
         if is_json((value,)):
             return JSON, (envelope.dump(value),)
         writer = Writer(set_order, substitute, notes)
+        writer.names_members &= member_names
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
@@ -120,7 +124,7 @@ def _tagged(kind: str, fields: Callable[[Any], Iterable[Any]]) -> Encoder:
 
 
 def _member(value: Enum, writer: Writer) -> Any:
-    arguments = enums.arguments(value) if writer.has_notes else [value.value]
+    arguments = enums.arguments(value) if writer.names_members else [value.value]
     return writer.tag("call", name_of(type(value)), _walk(arguments, writer))
 
 

@@ -1,7 +1,7 @@
 """Digests all that a step asks for, so that the agent recognises an equal request after a rollback.
 
 Data counts by value, whatever the order of its keys or members. An object of the process counts by its name, and a
-connection or lock by its type. Any other value makes the request opaque.
+connection or lock by its type. Any other value makes the request opaque. Journals store the result, so it must not change.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from collections.abc import Iterable, Mapping, Set, ValuesView
 from enum import Enum
 from functools import lru_cache, partial
 from hashlib import blake2b
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, SimpleNamespace
+from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
-from ...codecs import custom, exact, functions, state
+from ...codecs import custom, exact, functions
 from ...codecs.plain import lineage
 from ...errors import PayloadError
 from ...source_files import is_own
@@ -115,17 +115,17 @@ class Request:
         if "pydantic.BaseModel" in lineage(cls):
             return self._fields(dict(value) | (getattr(value, "__pydantic_private__", None) or {}))
         if dataclasses.is_dataclass(cls) or cls is SimpleNamespace:
-            return self._fields(state.of(value))
+            return self._fields(_attributes(value))
         with contextlib.suppress(PayloadError):
             if (codec := custom.find(cls)) and codec.contents and self._run.edition >= 3:
                 value = codec.contents(value)
-            return self._hash(b"".join(exact.encode(value)[1]))
+            return self._hash(b"".join(exact.encode(value, member_names=False)[1]))
         if path := self._residents.path(value):
             return path
         if _is_resource(cls, self._residents.packages):
             self._omitted.append(_settings(value))
             return str(getattr(value, "base_url", "")) if hasattr(cls, "base_url") else None
-        attributes = state.of(value)
+        attributes = _attributes(value)
         if cls.__module__.startswith("rekindle."):
             public = {name: item for name, item in attributes.items() if not name.startswith("_")}
             return self._fields(public | {"payload": getattr(value, "payload", None)})
@@ -179,6 +179,13 @@ def _is_same(value: object, default: object) -> bool:
     return type(value) in _LITERALS and type(value) is type(default) and value == default
 
 
+def _attributes(value: object) -> dict[str, Any]:
+    """Unlike `state.of`, it reads a slot through a property or `__getattr__`, as the stored digests have."""
+    members = (item for base in type(value).__mro__ if "__slots__" in vars(base) for item in vars(base).items())
+    slots = [name for name, member in members if isinstance(member, MemberDescriptorType) and hasattr(value, name)]
+    return {name: getattr(value, name) for name in slots} | dict(getattr(value, "__dict__", {}))
+
+
 def _configuration(cls: type, attributes: dict[str, Any]) -> dict[str, Any]:
     """The arguments with which a client of the app was created, if it has kept them all. The rest is bookkeeping."""
     kept = {name.lstrip("_"): value for name, value in attributes.items()}
@@ -191,7 +198,7 @@ def _settings(resource: object) -> dict[str, Any]:
     with contextlib.suppress(Exception):
         if type(resource).__module__.partition(".")[0] not in (*sys.stdlib_module_names, "rekindle"):
             parameters = inspect.signature(type(resource)).parameters
-            public = {name: it for name, it in state.of(resource).items() if name[0] != "_" or name[1:] in parameters}
+            public = {name: it for name, it in _attributes(resource).items() if name[0] != "_" or name[1:] in parameters}
             plain = {name: dict(it) if isinstance(it, Mapping) else it for name, it in public.items()}
             return {name: it for name, it in plain.items() if exact.is_json((it,))}
     return {}

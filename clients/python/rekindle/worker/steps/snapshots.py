@@ -6,12 +6,13 @@ step's outcome. That is read piece by piece, because the function that it names 
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import inspect
 import json
 import os
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from types import CellType, FunctionType, MethodType
 from typing import Any
@@ -181,17 +182,16 @@ class Snapshot:
         return self._decode(node)
 
     def _is_result(self, value: Any) -> bool:
-        if value is None or (encoded := _encoded(value))[0] != self._result[0]:
-            return False
-        # An earlier release has stored an enum without its name.
-        return encoded == self._result or encoded == _encoded(exact.decode(*self._result))
+        return value is not None and self._result in _encodings(value)
 
     def _is_equal(self, live: Any, node: Any) -> bool:
         """Whether they differ at most in the names of their classes."""
-        content_type, body = _encoded([live])
-        document, buffers = envelope.split(body) if content_type == exact.EXACT else (body or b"null", b"")
-        texts = {_CLASS_NAME.sub(r"\1", json.dumps(it)) for it in (json.loads(document), [node])}
-        return len(texts) == 1 and self._buffers[: len(buffers)] == buffers
+        for content_type, body in _encodings([live]):
+            document, buffers = envelope.split(body) if content_type == exact.EXACT else (body, b"")
+            texts = {_CLASS_NAME.sub(r"\1", json.dumps(it)) for it in (json.loads(document), [node])}
+            if len(texts) == 1 and self._buffers[: len(buffers)] == buffers:
+                return True
+        return False
 
 
 def _loading(run: RoleRun) -> str:
@@ -199,11 +199,11 @@ def _loading(run: RoleRun) -> str:
     return f"{hash((_PROCESS, os.getpid(), id(run.role.function))) & 0xFFFFFFFF:x}"
 
 
-def _encoded(value: Any) -> tuple[str, bytes]:
-    try:
-        return codecs.join(exact.encode(value))
-    except PayloadError:
-        return "unencodable", b""
+def _encodings(value: Any) -> Iterator[tuple[str, bytes]]:
+    """As this release records it, and as 0.5 did. None if it cannot be encoded."""
+    with contextlib.suppress(PayloadError):
+        yield codecs.join(exact.encode(value))
+        yield codecs.join(exact.encode(value, member_names=False))
 
 
 def _fields(node: Any, kind: str) -> list[Any]:

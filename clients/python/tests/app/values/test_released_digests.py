@@ -1,0 +1,38 @@
+"""Journals store digests, so editions 1 and 2 and all claims must compute those of release 0.5.0, which wrote the JSON file."""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from helpers import samples
+
+from rekindle.worker.replay.memos import Memos
+from rekindle.worker.steps import signatures
+from rekindle.worker.steps.call import Call
+from rekindle.worker.steps.requests import Request
+
+RELEASED = json.loads(Path(__file__).with_name("released_digests.json").read_text("utf-8"))
+
+
+def call(name: str, edition: int) -> Call:
+    run = SimpleNamespace(edition=edition, context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
+    run.role, run.tasks = SimpleNamespace(function=samples.pay), SimpleNamespace(is_concurrent=False)
+    run.tokens, run.start = (), {}
+    call = SimpleNamespace(run=run, function=samples.ship, arguments=(samples.VALUES[name](),), keywords={})
+    call.varies, call.is_declared, call.is_untracked = (), False, False
+    return call
+
+
+@pytest.mark.parametrize("name", samples.VALUES)
+def test_edition_2_signs_a_call_as_the_release_did(name: str) -> None:
+    signature = signatures.of_step(call(name, 2), {})
+    assert signature == RELEASED[name]["signature"]
+    assert signatures.identity(call(name, 2), signature) == RELEASED[name]["digest"]
+
+
+@pytest.mark.parametrize("name", samples.VALUES)
+def test_each_edition_claims_the_effects_that_the_release_has_left(name: str) -> None:
+    for edition in 2, 3:
+        request = Request(call(name, edition))
+        assert [request.digest, request.hidden, request.is_opaque] == RELEASED[name]["request"]
