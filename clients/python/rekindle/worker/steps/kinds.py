@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from functools import lru_cache, partial
 from itertools import chain
@@ -19,6 +19,9 @@ from ...codecs.plain import lineage
 from ...codecs.state import SCALARS
 from ...errors import PayloadError
 from ...source_files import is_own, on_install
+from ..released import attributes as released
+
+_NEUTRAL_BASES = ("abc", "collections.abc", "contextlib", "pydantic.main", "types", "typing")
 
 
 class Unrepeatable(Exception):
@@ -61,14 +64,25 @@ def is_resource(value: object) -> bool:
     return type(value) not in SCALARS and of(value) is None and not encodes(value)
 
 
-def pairs(items: list[Any]) -> Iterator[tuple[Any, Any]]:
-    """The keys and values in the contents of a mapping or an object."""
-    return zip(items[::2], items[1::2])
+def holds_resource(items: Iterable[Any]) -> bool:
+    """Whether the contents of an object include a connection, a lock or the like."""
+    return any(map(is_resource, items))
 
 
-def flat(mapping: Mapping[Any, Any]) -> list[Any]:
-    """The inverse of `pairs`."""
-    return list(chain.from_iterable(mapping.items()))
+def may_be_holder(cls: type) -> bool:
+    """The bookkeeping of a library's client is not the role's state, even if the app derives from its class."""
+    bases = (base for base in cls.__mro__[:-1] if base.__module__ not in _NEUTRAL_BASES)
+    return all(is_own(sys.modules.get(base.__module__)) for base in bases)
+
+
+def mapping(items: list[Any]) -> dict[Any, Any]:
+    """The keys and values in the contents of a dict or an object."""
+    return dict(zip(items[::2], items[1::2]))
+
+
+def flat(value: Mapping[Any, Any]) -> list[Any]:
+    """The inverse of `mapping`."""
+    return list(chain.from_iterable(value.items()))
 
 
 def _write_sequence(value: Any, items: list[Any]) -> None:
@@ -83,14 +97,8 @@ def _write_set(value: set[Any], items: list[Any]) -> None:
 
 def _write_mapping(value: dict[Any, Any], items: list[Any]) -> None:
     value.clear()
-    for key, item in pairs(items):
+    for key, item in zip(items[::2], items[1::2]):
         value[key] = item
-
-
-def _write_object(value: Any, items: list[Any]) -> None:
-    getattr(value, "__dict__", {}).clear()
-    for name, item in pairs(items):
-        object.__setattr__(value, name, item)
 
 
 def _read_cell(cell: CellType) -> list[Any]:
@@ -127,9 +135,8 @@ def _write_encoded(value: Any, items: list[Any]) -> None:
 
 
 ENCODED = Kind(lambda value: [digest([value])], _write_encoded)
-_OBJECT = Kind(lambda value: flat(state.recorded(value)), _write_object, True)
-"""That of editions 1 and 2, which sees neither the slots of a plain class nor the private attributes of a model."""
-WHOLE = Kind(lambda value: flat(state.of(value)), lambda value, items: state.assign(value, dict(pairs(items))), True)
+_RELEASED = Kind(lambda value: flat(state.recorded(value)), lambda value, items: released.assign(value, mapping(items)), True)
+WHOLE = Kind(lambda value: flat(state.of(value)), lambda value, items: state.assign(value, mapping(items)), True)
 CELL = Kind(_read_cell, _write_cell)
 ARRAY = Kind(_read_array, lambda array, items: array.__setitem__(..., items[0]))
 _KINDS: list[tuple[tuple[type, ...], Kind]] = [
@@ -166,7 +173,7 @@ def of_class(cls: type, is_whole: bool) -> Kind | None:
     is_followed = is_data or is_own(sys.modules.get(cls.__module__))
     if (codec := custom.find(cls)) and codec.plain and not (is_followed and cls.__dictoffset__):
         return ENCODED
-    return (WHOLE if is_whole else _OBJECT) if is_followed else None
+    return (WHOLE if is_whole else _RELEASED) if is_followed else None
 
 
 custom.on_register.append(of_class.cache_clear)

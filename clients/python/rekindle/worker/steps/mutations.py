@@ -14,9 +14,9 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
-import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from functools import reduce
 from itertools import chain, islice
 from operator import iadd, is_
@@ -29,13 +29,13 @@ from ...codecs import Body, Encoded, exact, state
 from ...codecs.state import SCALARS, is_unset
 from ...errors import PayloadError
 from ...source_files import is_own
+from ..released import attributes as released
 from . import caches, clients, kinds
-from .kinds import Kind
+from .kinds import Kind, holds_resource, may_be_holder
 from .kinds import Unrepeatable as Unrepeatable
 
 CONTENT_TYPE = "application/vnd.rekindle.changes"
 
-_NEUTRAL_BASES = ("abc", "collections.abc", "contextlib", "pydantic.main", "types", "typing")
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
 _MAX_SMALL_ITEMS = 256
@@ -123,8 +123,8 @@ class Watch:
                 for known in seen.intersection(found):
                     del found[known]
                 seen.update(found)
-                is_open = not kind.is_object or _may_be_holder(cls)
-                objects = [*found.values()] if is_open else [it for it in found.values() if not _holds_resource(kind.read(it))]
+                is_open = not kind.is_object or may_be_holder(cls)
+                objects = [*found.values()] if is_open else [it for it in found.values() if not holds_resource(kind.read(it))]
                 if objects:
                     self._groups.append(group := _Group(kind, objects))
                     levels += (group.keys, group.items)
@@ -159,8 +159,8 @@ class _Comparison:
             if kind is None or id(value) in self._paths or id(value) in process_state:
                 continue
             items = earlier[id(value)] if id(value) in earlier else kind.read(value)
-            if kind.is_object and path not in self._holders and _holds_resource(items):
-                if _may_be_holder(type(value)):
+            if kind.is_object and path not in self._holders and holds_resource(items):
+                if may_be_holder(type(value)):
                     # It comes last, so that an object to which another path leads does not count as its data.
                     self._holders.add(path)
                     pending.appendleft((value, path))
@@ -173,7 +173,7 @@ class _Comparison:
     def changes(self, is_shared: bool) -> list[_Change]:
         """With `is_shared`, other tasks of the role ran meanwhile, and it is they who assign to its variables."""
         changed = []
-        of_process: set[int] | None = None
+        of_process: dict[int, Any] = {}
         for value, kind, before in self._objects:
             if kind.write is None or (is_shared and kind is kinds.CELL):
                 continue
@@ -181,9 +181,9 @@ class _Comparison:
             kept = _common_prefix(before, after)
             if kept == len(before) == len(after):
                 continue
-            if kind.is_object and _holds_resource(after) and not _may_be_holder(type(value)):
+            if kind.is_object and holds_resource(after) and not may_be_holder(type(value)):
                 continue
-            of_process = of_process or with_members(self._process_state)
+            of_process = of_process or with_members([*self._process_state.values()])
             if id(value) not in of_process:
                 changed.append((value, kind, before, after))
         changed_ids = {id(it[0]) for it in changed}
@@ -200,14 +200,15 @@ class _Comparison:
         path = self._paths[id(value)]
         prefixes = [path[:end] for end in range(len(path), 0, -1)]
         holder = next((prefix for prefix in prefixes if prefix in self._holders), None)
-        if kind.is_object and _holds_resource(after):
+        if kind.is_object and holds_resource(after):
             holder = path
-        elif holder is None and self._role is not None and _holds_resource(after) and not _holds_resource(before):
+        elif holder is None and self._role is not None and holds_resource(after) and not holds_resource(before):
             # As a client does that keeps its connections in a dict.
-            holder = next((it for it in prefixes if it in self._owners and _may_be_holder(type(self._owners[it][0]))), None)
+            holder = next((it for it in prefixes if it in self._owners and may_be_holder(type(self._owners[it][0]))), None)
         change = self._change(value, kind, before, after, holder, is_exact)
         if holder is None or self._role is None:
-            return [change._replace(items=None) if holder == path and _may_connect(value, before, after) else change]
+            may_connect = holder == path and released.may_connect(value, kinds.mapping(before), kinds.mapping(after))
+            return [change._replace(items=None) if may_connect else change]
         # It stays out of the record, and does not take the holder's other changes with it.
         omission = change._replace(items=None, moved={}, holder=(*holder, -1))
         client, attributes = self._owners[holder]
@@ -215,7 +216,7 @@ class _Comparison:
             name = attributes[path[len(holder)] - 1]
             clients.note_filled(client, [name] * (change.items is None))
             return [omission if change.items is None or name in clients.filled(client) else change]
-        old, new = dict(kinds.pairs(before)), dict(kinds.pairs(after))
+        old, new = kinds.mapping(before), kinds.mapping(after)
         names = [name for name in old | new if name not in old or name not in new or not _common_prefix([old[name]], [new[name]])]
         own = self._own_attributes(client, names, old, new)
         data = [name for name in names if name not in own]
@@ -252,8 +253,9 @@ class _Comparison:
         return not ids.isdisjoint(_Comparison(tuple(items), self._process_state, {}, self._role)._paths)
 
 
-class SmallWatch(NamedTuple):
-    """For a few small lists, dicts and records, this is cheaper than a `Watch`."""
+@dataclass(slots=True)
+class SmallWatch:
+    """For a few small lists, dicts and records, this is several times cheaper than a `Watch`."""
 
     roots: tuple[Any, ...]
     outliving: list[Any]
@@ -288,7 +290,9 @@ def watch(roots: tuple[Any, ...], outliving: list[Any], role: object = None) -> 
             return Watch(roots, _by_id(outliving), role)
         # The thread of another step may be changing it.
         copies.append((value, copy := contents.copy()))
-        items += copy if cls is list else (*copy, *copy.values())
+        items += copy
+        if cls is not list:
+            items += copy.values()
     return SmallWatch(roots, outliving, role, copies)
 
 
@@ -328,11 +332,11 @@ def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loa
     return objects
 
 
-def with_members(objects: dict[int, Any]) -> set[int]:
+def with_members(objects: list[Any]) -> dict[int, Any]:
     """Adds the nearest members, such as `CLIENTS["mail"]`. Not the items of lists, which may be a log of arguments."""
-    ids, pending = set(objects), deque(objects.values())
-    limit = len(ids) + _MAX_PROCESS_OBJECTS
-    while pending and len(ids) < limit:
+    found = _by_id(objects)
+    pending, limit = deque(found.values()), len(found) + _MAX_PROCESS_OBJECTS
+    while pending and len(found) < limit:
         value = pending.popleft()
         if type(value) is ModuleType and is_own(value):
             value = vars(value)
@@ -342,10 +346,10 @@ def with_members(objects: dict[int, Any]) -> set[int]:
             kind = kinds.of(value)
             members = kind.read(value) if kind is not None and kind.is_object else caches.clients(value)
         for member in members:
-            if type(member) not in SCALARS and id(member) not in ids:
-                ids.add(id(member))
+            if type(member) not in SCALARS and id(member) not in found:
+                found[id(member)] = member
                 pending.append(member)
-    return ids
+    return found
 
 
 def wrap(outcome: Encoded, changes: list[_Change], is_shared: bool) -> Encoded:
@@ -450,7 +454,7 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
 
 def _split_new_fields(items: list[Any], change: _Change) -> tuple[list[Any], list[Any]]:
     """Returns the attributes that the step knew, in their order of that time, and the others."""
-    present = dict(kinds.pairs(items))
+    present = kinds.mapping(items)
     if change.attributes is None or not present.keys() >= set(change.attributes) or tuple(present) == change.attributes:
         return items, []
     assigned = (change.items or [])[change.kept % 2 :: 2]
@@ -460,7 +464,7 @@ def _split_new_fields(items: list[Any], change: _Change) -> tuple[list[Any], lis
 
 def _in_order_of(earlier: list[Any], items: list[Any]) -> list[Any]:
     """pydantic writes fields in the order of the attributes."""
-    values = dict(kinds.pairs(items))
+    values = kinds.mapping(items)
     return kinds.flat({name: None for name in earlier[::2] if name in values} | values)
 
 
@@ -483,7 +487,7 @@ class _Finder:
         value = self._roots
         for end, at in enumerate(path, 1):
             kind, items = self.read(value)
-            attributes = dict(kinds.pairs(items)) if kind.is_object else {}
+            attributes = kinds.mapping(items) if kind.is_object else {}
             name = self._names.get(path[:end])
             # A renamed attribute has kept its position.
             value = attributes[name] if name in attributes else items[at]
@@ -509,22 +513,3 @@ def _common_prefix(before: list[Any], after: list[Any]) -> int:
 def _replaces_object(before: list[Any], after: list[Any]) -> bool:
     remaining = set(map(id, after))
     return any(type(item) not in SCALARS and id(item) not in remaining for item in before)
-
-
-def _holds_resource(items: list[Any]) -> bool:
-    return any(map(kinds.is_resource, items))
-
-
-def _may_be_holder(cls: type) -> bool:
-    """The bookkeeping of a library's client is not the role's state, even if the app derives from its class."""
-    bases = (base for base in cls.__mro__[:-1] if base.__module__ not in _NEUTRAL_BASES)
-    return all(is_own(sys.modules.get(base.__module__)) for base in bases)
-
-
-def _may_connect(holder: object, before: list[Any], after: list[Any]) -> bool:
-    """Whether it has filled in an undeclared attribute, as a client does when it logs in. A new process must do that again."""
-    cls = type(holder)
-    declared = getattr(cls, "__dataclass_fields__", None) or getattr(cls, "model_fields", ())
-    earlier = dict(kinds.pairs(before))
-    undeclared = ((name, value) for name, value in kinds.pairs(after) if name not in declared or name.startswith("_"))
-    return any(is_unset(earlier.get(name)) and not is_unset(value) for name, value in undeclared)

@@ -6,11 +6,9 @@ import copy
 from operator import is_
 from typing import Any
 
-from ... import codecs
-from ...codecs import exact, state
-from ...errors import PayloadError
+from ...codecs import state
 from ..replay.run import RoleRun
-from . import clients, kinds, mutations, variables
+from . import clients, kinds, mutations, snapshots, variables
 from .compensations import Compensation
 
 
@@ -25,8 +23,8 @@ class Recollection:
             self._values = {name: value for name, value in variables.of(done).items() if mutations.is_followed(value)}
         if self._values:
             role = run.role.function
-            residents = mutations.with_members({id(it): it for it in mutations.process_state(role, role, run.loaded)})
-            self._earlier = mutations.Watch(tuple(self._values.values()), dict.fromkeys(residents), role).contents()
+            residents = mutations.with_members(mutations.process_state(role, role, run.loaded))
+            self._earlier = mutations.Watch(tuple(self._values.values()), residents, role).contents()
 
     def recall(self, run: RoleRun, done: Compensation) -> Compensation:
         """Like `Compensation.as_recorded`."""
@@ -49,8 +47,8 @@ class Recollection:
         assert kind is not None
         present = kind.read(value)
         if kind.is_object:
-            own = {name: it for name, it in kinds.pairs(present) if name in clients.filled(value) or kinds.is_resource(it)}
-            items = kinds.flat(dict(kinds.pairs(items)) | own)
+            own = {name: it for name, it in kinds.mapping(present).items() if name in clients.filled(value) or kinds.is_resource(it)}
+            items = kinds.flat(kinds.mapping(items) | own)
         if len(items) == len(present) and all(map(is_, items, present)):
             return value
         if type(value) is tuple:
@@ -67,15 +65,8 @@ def _add_result(recorded: Any, live: Any, result: tuple[str, bytes]) -> None:
     kind = kinds.of(live, is_whole=True)
     if kind is not None and (kind.is_object or type(live) is dict):
         before, now = (state.of(recorded), state.of(live)) if kind.is_object else (recorded, live)
-        late = {name: it for name, it in now.items() if it is not None and before.get(name) is None and _is(it, result)}
+        late = {name: it for name, it in now.items() if before.get(name) is None and snapshots.is_result(it, result)}
         if late and kind.is_object:
             state.assign(recorded, before | late)
         elif late:
             recorded.update(late)
-
-
-def _is(value: object, result: tuple[str, bytes]) -> bool:
-    try:
-        return codecs.join(exact.encode(value)) == result
-    except PayloadError:
-        return False

@@ -129,9 +129,9 @@ class Snapshot:
         return is_mutable and self._loading == _loading(self._run) and id(live) in self._process_objects
 
     @cached_property
-    def _process_objects(self) -> set[int]:
+    def _process_objects(self) -> dict[int, Any]:
         role = self._run.role.function
-        return mutations.with_members({id(it): it for it in mutations.process_state(role, role, self._run.loaded)})
+        return mutations.with_members(mutations.process_state(role, role, self._run.loaded))
 
     def _members(self, live: Any, node: Any) -> Any:
         """A value of which some part could not be stored."""
@@ -165,7 +165,7 @@ class Snapshot:
             arguments = [values[at] for at in range(len(live.args))]
             return partial(values["()"], *arguments, **{name: values[name] for name in live.keywords})
         # As in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`.
-        late = [name for name in values if values[name] is None and self._is_result(present[name])]
+        late = [name for name in values if values[name] is None and is_result(present[name], self._result)]
         if values:
             live = undecorated(live)
             late += [name for name, cell in _cells(live) if self._is_shared(cell)]
@@ -181,9 +181,6 @@ class Snapshot:
             raise PayloadError("it captures other variables than when its step ran; restore their names")
         return self._decode(node)
 
-    def _is_result(self, value: Any) -> bool:
-        return value is not None and self._result in _encodings(value)
-
     def _is_equal(self, live: Any, node: Any) -> bool:
         """Whether they differ at most in the names of their classes."""
         for content_type, body in _encodings([live]):
@@ -197,6 +194,11 @@ class Snapshot:
 def _loading(run: RoleRun) -> str:
     """Identifies the process and its import of the app."""
     return f"{hash((_PROCESS, os.getpid(), id(run.role.function))) & 0xFFFFFFFF:x}"
+
+
+def is_result(value: object, result: tuple[str, bytes]) -> bool:
+    """Whether it is what a step has returned, unless that is None."""
+    return value is not None and result in _encodings(value)
 
 
 def _encodings(value: Any) -> Iterator[tuple[str, bytes]]:

@@ -1,0 +1,27 @@
+"""How the watch for changes treats an object in editions 1 and 2. Journals store positions in these attributes.
+
+It sees neither the slots of a plain class nor the private attributes of a model. It repeats a step's changes to an
+object with a connection all or not at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ...codecs.state import is_unset
+
+
+def assign(value: Any, attributes: Mapping[str, Any]) -> None:
+    """The inverse of `state.recorded`."""
+    getattr(value, "__dict__", {}).clear()
+    for name, item in attributes.items():
+        object.__setattr__(value, name, item)
+
+
+def may_connect(holder: object, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+    """Whether it has filled in an undeclared attribute, as a client does when it logs in. A new process must do that again."""
+    cls = type(holder)
+    declared = getattr(cls, "__dataclass_fields__", None) or getattr(cls, "model_fields", ())
+    undeclared = (name for name in after if name not in declared or name.startswith("_"))
+    return any(is_unset(before.get(name)) and not is_unset(after[name]) for name in undeclared)
