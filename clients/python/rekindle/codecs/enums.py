@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+import inspect
+import sys
+from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, Flag
 from functools import lru_cache
+from types import FunctionType, ModuleType
 from typing import Any, get_args, get_type_hints
 
+from ..source_files import is_own
 from . import state
 from .fields import ClassChanged
+from .references import names_in
 
 _SUCCESSORS = 3
 
@@ -72,6 +77,26 @@ def members(value: object, annotation: Any) -> Iterator[Enum]:
             pending += item
         elif state.declared(cls) is not None:
             pending += state.of(item).values()
+
+
+@lru_cache(maxsize=1024)
+def named_beside(root: Callable[..., Any], calls: frozenset[str]) -> list[type[Enum]]:
+    """The app's numbered enums in the types that a function with one of the calls names, if `root` leads to that function."""
+    functions = [inspect.unwrap(root)]
+    found: list[type[Enum]] = []
+    for function in (it for it in functions if type(it) is FunctionType):
+        used = dict.fromkeys(names_in(function.__code__))
+        values: list[Any] = list(map(function.__globals__.get, used))
+        values += [vars(it).get(name) for it in values if type(it) is ModuleType and is_own(it) for name in used]
+        functions += {inspect.unwrap(it) for it in values if type(it) is FunctionType and _is_own(it)}.difference(functions)
+        if not calls.isdisjoint(used):
+            types = (it for it in values if type(it).__module__ in ("types", "typing") or (issubclass(type(it), type) and _is_own(it)))
+            found += (cls for it in types for cls in classes(it) or () if numbers(cls) and _is_own(cls))
+    return list(dict.fromkeys(found))
+
+
+def _is_own(definition: Any) -> bool:
+    return is_own(sys.modules.get(definition.__module__))
 
 
 @lru_cache(maxsize=1024)

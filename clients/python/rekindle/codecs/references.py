@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
 from importlib import import_module
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any
 
 from ..errors import PayloadError
@@ -83,6 +83,14 @@ def _import_root(module: str) -> str | None:
     top = sys.modules.get(module.partition(".")[0])
     location = next(iter(getattr(top, "__path__", ())), None) or getattr(top, "__file__", None)
     return os.path.dirname(os.path.abspath(location)) if location else None
+
+
+def names_in(code: CodeType) -> Iterator[str]:
+    """The global variables and attributes that a function and its nested ones use."""
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from names_in(constant)
 
 
 def _import(name: str) -> Any:

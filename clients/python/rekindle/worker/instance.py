@@ -377,6 +377,7 @@ class Instance:
         self._prepare_matching(role)
         restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
         editions.follow(self.run)
+        decoding.note_enums(self.run)
         never_starts = self.run.app_edition >= 3 and self.run.start.get("stopping") and self._is_first_run()
         if never_starts or self.run.start.get("undo") == "only":
             self._start_span()

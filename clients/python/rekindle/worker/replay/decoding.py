@@ -20,7 +20,7 @@ from ...codecs import Body, annotated, enums, plain, shapes
 from ...codecs.fields import ClassChanged, FieldLost
 from ...codecs.shapes import Shape
 from ...errors import PayloadError, printable
-from . import defaults
+from . import defaults, places
 from .memos import ACCEPTED
 from .scope import current_run
 
@@ -36,7 +36,9 @@ _DECLARED = "input/fields"
 _ENTRY_BYTES = 32
 _MAX_BYTES = 48 << 10
 """Beyond this share of a role's memos, payloads of a kind that needs more are no longer checked."""
+_MAX_VALUE_BYTES = 4096
 _MAX_NAMES = 500
+_WAITS = frozenset(("signal", "request", "callback"))
 
 
 class Signal(NamedTuple):
@@ -78,8 +80,15 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
     return value
 
 
+def note_enums(run: RoleRun) -> None:
+    """Records the numbers of the enums that a signal may have, because it can arrive before the role waits for it."""
+    for cls in enums.named_beside(run.role.function, _WAITS) if run.edition >= 3 else ():
+        if run.memos.get(key := _numbers_key(cls)) is None and len(text := json.dumps(enums.numbers(cls))) <= _MAX_VALUE_BYTES:
+            _remember(run, f"the enum `{cls.__name__}`", key, text)
+
+
 def expect(run: RoleRun, what: str, annotation: Any) -> None:
-    """Stops the role if an enum in the type of a signal has been renumbered since it has waited for that signal.
+    """Stops the role if an enum in the type of a signal has been renumbered since `note_enums` or an earlier wait.
 
     A payload has only the number, so one that was sent meanwhile would silently become another member.
     """
@@ -89,7 +98,7 @@ def expect(run: RoleRun, what: str, annotation: Any) -> None:
         if not numbers or run.memos.get(key) is not None or _is_unchecked(run, what):
             continue
         try:
-            for earlier in run.memos.with_prefix(prefix).values():
+            for earlier in run.memos.with_prefix(prefix).values() or [run.memos.get(_numbers_key(cls)) or "[]"]:
                 enums.check_numbers(cls, json.loads(earlier) if earlier != ACCEPTED else ())
         except ClassChanged as error:
             run.memos.dispute(key)
@@ -120,7 +129,12 @@ def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
     """Stops a replay at recorded data that does not fit the code."""
     if isinstance(error, FieldLost):
         run.memos.dispute(error.key)
-    run.link.stop_replay(printable(f"{what} no longer decodes as it did: {error}"))
+    place = places.caller() if asyncio._get_running_loop() is run.loop and asyncio.current_task() else None
+    run.link.stop_replay(printable(f"{place + ': ' if place else ''}{what} no longer decodes as it did: {error}"))
+
+
+def _numbers_key(cls: type[Enum]) -> str:
+    return f"{_PREFIX}numbers/{_digest((cls.__module__, cls.__qualname__))}"
 
 
 def _keep_defaults(run: RoleRun, what: str, key: str, value: Any, found: set[Shape]) -> None:
@@ -227,7 +241,7 @@ def _loss(shape: Shape, reading: str) -> FieldLost | None:
 def _remember(run: RoleRun, what: str, key: str, value: str | None) -> None:
     if run.memos.is_supported:
         size = sum(_ENTRY_BYTES + len(its) + len(text) for its, text in run.memos.with_prefix(_PREFIX).items())
-        if value is None or size > _MAX_BYTES:
+        if value is None or len(value) > _MAX_VALUE_BYTES or size > _MAX_BYTES:
             key, value = _unchecked_key(what), "unchecked"
             run.link.warn_once(f"{what} has had too many different shapes: a replay no longer checks how it decodes")
         run.memos.put(key, value, lasting=True)

@@ -160,6 +160,21 @@ def test_an_enum_cannot_be_renumbered_while_a_signal_may_be_on_its_way(outcome: 
     assert outcome(code, {"REJECT": "DECLINE", "@dataclass": "    ASK = enum.auto()\n@dataclass"}) == "DEFER"
 
 
+def test_an_enum_cannot_be_renumbered_while_a_signal_may_be_buffered(outcome: Outcome) -> None:
+    code = edit(ENUM, {"SOURCE": "None", "return decision.name": 'return (await ask(ctx)).decision.name', ", review: Review": ""})
+    code += 'async def ask(ctx):\n    return await ctx.signal("review", Review)\n'
+    early = None, [("review", {"decision": 2})]
+    reason = outcome(code, {"    APPROVE": "    ASK = enum.auto()\n    APPROVE"}, *early)
+    assert "edited.py:26: the signal `review`" in reason and "`Decision.APPROVE` would become `ASK`" in reason
+    assert outcome(code, {"@dataclass": "    ASK = enum.auto()\n@dataclass"}, *early) == "REJECT"
+
+
+def test_a_signal_may_have_an_enum_that_is_too_large_to_record(outcome: Outcome) -> None:
+    members = "".join(f"    REASON_{number} = enum.auto()\n" for number in range(300))
+    code = edit(ENUM, {"SOURCE": SOURCES["signal"], "@dataclass": members + "@dataclass"})
+    assert outcome(code, {}, {"decision": 2}, [("decision", 2)]) == "REJECT"
+
+
 def test_a_renamed_member_goes_by_value_and_a_deleted_one_does_not(outcome: Outcome) -> None:
     code = edit(ENUM, {"SOURCE": 'await ctx.step("decide", Decision, 2)'})
     assert outcome(code, {"REJECT": "DECLINE"}, {"decision": 2}) == "DECLINE"
