@@ -19,6 +19,8 @@ COLLECTIONS = (list, tuple, set, frozenset, deque)
 EXTRA = "__pydantic_extra__"
 """The attribute with the undeclared fields of a model that allows them."""
 _PRIVATE = "__pydantic_private__"
+_CACHED_HASH = "_attrs_cached_hash"
+"""It differs between processes, and attrs computes it again."""
 _BOOKKEEPING = ("__pydantic_fields_set__", "__fields_set__", "__orig_class__")
 
 Reader = Callable[[Any], dict[str, Any]]
@@ -36,7 +38,7 @@ def of(value: object) -> dict[str, Any]:
 def reader(cls: type) -> Reader:
     """Returns `of` for one class. For most classes that is `instance_dict`."""
     slots = _slots(cls)
-    if cls.__dictoffset__ and not slots:
+    if cls.__dictoffset__ and not slots and not hasattr(cls, "__attrs_attrs__"):
         return instance_dict
 
     def read(value: Any) -> dict[str, Any]:
@@ -44,6 +46,8 @@ def reader(cls: type) -> Reader:
         for name, slot in slots.items():
             with contextlib.suppress(AttributeError):
                 attributes[name] = slot.__get__(value)
+        if _CACHED_HASH in attributes:
+            attributes[_CACHED_HASH] = None
         private = attributes.pop(_PRIVATE, None)
         return attributes | private if private else attributes
 

@@ -35,6 +35,12 @@ class Digests(digests.Digests):
     def _open(self) -> set[int]:
         return set()
 
+    def _is_loaded(self, value: object) -> bool:
+        loaded = self._run.loaded
+        if loaded is None or value is loaded:
+            return value is loaded
+        return type(value).__hash__ is None and (self._residents.path(value) or ())[1:2] == ("loaded",)
+
     def _form(self, value: Any, name: str, is_optional: bool) -> object:
         """Returns JSON. Without a `name`, fields stay in it instead of going to their columns."""
         if type(value) in _LITERALS:

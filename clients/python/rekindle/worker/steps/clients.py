@@ -8,12 +8,14 @@ from __future__ import annotations
 import contextlib
 import inspect
 import weakref
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
-from types import CodeType, FunctionType
+from types import FunctionType
 from typing import Any
 
 from ...codecs import state
+from ...codecs.references import names_in
+from . import kinds
 
 _CONSTRUCTORS = ("__init__", "__post_init__", "model_post_init")
 
@@ -22,8 +24,17 @@ _unset: dict[int, set[str]] = {}
 
 
 def filled(client: object) -> Collection[str]:
-    """Those that this process has seen the object fill in."""
-    return _filled.get(id(client), ())
+    """Those that this process has seen the object fill in. One without weak references has no entry, so all its connections count."""
+    if type(client).__weakrefoffset__:
+        return _filled.get(id(client), ())
+    return [name for name, it in state.of(client).items() if _is_connection(it)]
+
+
+def filled_in_any(values: list[Any], max_examined: int) -> set[str]:
+    """Like `filled`, for objects of one class. Which of them have been used differs between processes."""
+    if len(values) <= max_examined:
+        return set().union(*map(filled, values))
+    return set().union(*filter(None, map(_filled.get, map(id, values)))) if _filled else set()
 
 
 def is_known(client: object) -> bool:
@@ -64,6 +75,11 @@ def parameters(cls: type) -> dict[str, bool]:
     return {name: state.is_unset(it.default) for signature in signatures for name, it in signature.parameters.items()}
 
 
+def _is_connection(value: object) -> bool:
+    hashing: object = type(value).__hash__
+    return hashing is object.__hash__ and kinds.is_resource(value)
+
+
 def _entry(table: dict[int, set[str]], owner: object) -> set[str]:
     if id(owner) not in table:
         # Without a weak reference, another object could inherit the entry with the id.
@@ -86,11 +102,4 @@ def _names_in_module(role: object) -> frozenset[str]:
 
 def _names_in(members: Iterable[Any]) -> frozenset[str]:
     functions = (inspect.unwrap(member) for member in members if type(member) is FunctionType)
-    return frozenset(name for function in functions if hasattr(function, "__code__") for name in _names(function.__code__))
-
-
-def _names(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _names(constant)
+    return frozenset(name for function in functions if hasattr(function, "__code__") for name in names_in(function.__code__))

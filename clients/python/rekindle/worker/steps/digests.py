@@ -8,7 +8,6 @@ The walk takes all the values at one place together, such as the prices of all l
 
 from __future__ import annotations
 
-import contextlib
 import json
 import sys
 from collections import deque
@@ -17,7 +16,8 @@ from enum import Enum
 from functools import cached_property, lru_cache, partial
 from hashlib import blake2b
 from itertools import chain, compress, filterfalse, repeat
-from operator import attrgetter, contains, is_, itemgetter
+from json.encoder import encode_basestring_ascii as quote
+from operator import attrgetter, contains, countOf, is_, itemgetter
 from types import BuiltinFunctionType, CodeType, FunctionType, MappingProxyType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
@@ -50,11 +50,12 @@ def encoder(sort_keys: bool) -> Callable[[object], str]:
     standard = json.JSONEncoder(sort_keys=sort_keys, separators=(",", ":"), check_circular=False)
     if (make := getattr(json.encoder, "c_make_encoder", None)) is None:
         return standard.encode
-    pieces = make(None, standard.default, json.encoder.encode_basestring_ascii, None, ":", ",", sort_keys, False, True)
+    pieces = make(None, standard.default, quote, None, ":", ",", sort_keys, False, True)
     return lambda value: "".join(pieces(value, 0))
 
 
 _dump = encoder(sort_keys=True)
+_EMPTY_HASH = blake2b(digest_size=6)
 
 
 def digest(form: object) -> int:
@@ -62,8 +63,15 @@ def digest(form: object) -> int:
     return int.from_bytes(blake2b(_dump(form).encode(), digest_size=6).digest(), "big")
 
 
+def digest_literal(value: object) -> int:
+    """Equals `digest([value])`, which is that of a column with one value, and is faster."""
+    text = str(value) if type(value) is int else quote(value) if type(value) is str else _dump(value)
+    (hashed := _EMPTY_HASH.copy()).update(f"[{text}]".encode())
+    return int.from_bytes(hashed.digest(), "big")
+
+
 class _Column(NamedTuple):
-    """The values that several objects have for one key."""
+    """The values that several objects have for one attribute."""
 
     gaps: object
     """Which objects lack the key, if any does."""
@@ -145,6 +153,8 @@ class Digests:
     def _form(self, value: Any, name: str, is_optional: bool) -> object:
         """Returns JSON. Without a `name`, fields stay in it instead of going to their columns."""
         cls: type = type(value)
+        if cls is list or cls is dict:
+            return self._batch([value], name, is_optional)
         if (defaults := _simple_fields(cls)) is not None and self._is_flat(value, defaults, name):
             # A shortcut to the same columns.
             for key, default in defaults.items():
@@ -176,7 +186,7 @@ class Digests:
 
     def _walk(self, values: list[Any], name: str = "", is_optional: bool = False) -> list[object]:
         """The form of the values at one place."""
-        if len(set(map(type, values))) == 1:
+        if values and countOf(map(type, values), type(values[0])) == len(values):
             return self._batch(values, name, is_optional)
         classes = list(map(type, values))
         order = {cls: at for at, cls in enumerate(dict.fromkeys(classes))}
@@ -189,7 +199,7 @@ class Digests:
         if (form := leaves.form(cls)) is not None:
             return form(values)
         ancestors, omitted = self._ancestors.setdefault(cls, []), set()
-        if self._run.loaded is not None or cls is type(self._run.context):
+        if cls is type(self._run.context) or (self._run.loaded is not None and self._residents.may_be_loaded(values)):
             omitted = {id(it) for it in values if it is self._run.context or self._is_loaded(it)}
         if ancestors and (shared := set(map(id, chain(*ancestors))).intersection(map(id, values))):
             # A checkpoint does not keep which objects are shared, but it holds none that contain themselves.
@@ -199,6 +209,8 @@ class Digests:
             return [leaves.numbers(id(it) in omitted for it in values), self._walk(rest, name, is_optional)]
         ancestors.append(values)
         try:
+            if cls is dict or cls is list:
+                return (self._mappings if cls is dict else self._sequences)(values, name, is_optional)
             return self._compounds(cls, values, name, is_optional)
         finally:
             ancestors.pop()
@@ -206,30 +218,32 @@ class Digests:
     def _compounds(self, cls: Any, values: list[Any], name: str, is_optional: bool) -> list[object]:
         if issubclass(cls, Enum):
             return self._walk(list(map(attrgetter("_value_"), values)))
+        codec = custom.find(cls)
+        if codec and not any(map(self._resident_path, values)):
+            return [self._class_name(cls), self._walk(list(map(codec.contents or codec.encode, values)))]
+        if not codec and (defaults := state.declared(cls)) is not None:
+            return self._records(cls, values, defaults, name, is_optional)
+        if not issubclass(cls, _CONTAINERS):
+            if self._is_transparent(cls):
+                return self._objects(cls, values, name, is_optional)
+            return [self._other(value, name, is_optional) for value in values]
         forms: list[object] = []
-        if cls is not dict and cls is not list:
-            codec = custom.find(cls)
-            if codec and not any(map(self._resident_path, values)):
-                return [self._class_name(cls), self._walk(list(map(codec.contents or codec.encode, values)))]
-            if not codec and (defaults := state.declared(cls)) is not None:
-                return self._records(cls, values, defaults, name, is_optional)
-            if not issubclass(cls, _CONTAINERS):
-                if self._is_transparent(cls):
-                    return self._table(cls, list(map(self._attributes, values)), None, name, is_optional)
-                return [self._other(value, name, is_optional) for value in values]
-            if cls.__module__ != "builtins" and source_files.is_own(sys.modules.get(cls.__module__), self._residents.packages):
-                forms.append(self._class_name(cls))
-            if issubclass(cls, Set):
-                forms, values, name = [*forms, "set"], list(map(self._sorted, values)), ""
-        if issubclass(cls, (dict, MappingProxyType)):
-            return forms + self._mappings(values, name, is_optional)
+        if cls.__module__ != "builtins" and source_files.is_own(sys.modules.get(cls.__module__), self._residents.packages):
+            # An attribute dict, such as EasyDict, is its own `__dict__`.
+            has_attributes = any(row and row is not it for it, row in zip(values, map(state.of, values)))
+            forms = self._objects(cls, values, name, is_optional) if has_attributes else [self._class_name(cls)]
+        if issubclass(cls, Set):
+            return [*forms, "set", *self._sequences(list(map(self._sorted, values)), "", is_optional)]
+        return forms + (self._mappings if issubclass(cls, (dict, MappingProxyType)) else self._sequences)(values, name, is_optional)
+
+    def _sequences(self, values: list[Any], name: str, is_optional: bool) -> list[object]:
         if len(values) == 1:
-            return [*forms, len(values[0]), self._walk(list(values[0]), name, is_optional)]
-        return [*forms, leaves.numbers(map(len, values)), self._walk(list(chain.from_iterable(values)), name, is_optional)]
+            return [len(items := list(values[0])), self._walk(items, name, is_optional)]
+        return [leaves.numbers(map(len, values)), self._walk(list(chain.from_iterable(values)), name, is_optional)]
 
     def _mappings(self, rows: list[Any], name: str, is_optional: bool) -> list[object]:
         if (columns := _columns(rows, _MAX_COMMON_KEYS)) is not None:
-            return ["map", len(rows), *([key, self._column(columns[key], name, is_optional)] for key in sorted(columns))]
+            return ["map", len(rows), [(key, gaps, self._walk(items, name, is_optional)) for key, gaps, items in columns]]
         orders = list(map(self._sorted, rows))
         items = [row[key] for row, order in zip(rows, orders) for key in order]
         return ["map", self._walk(orders), self._walk(items, name, is_optional)]
@@ -243,31 +257,40 @@ class Digests:
         rows = [dict(zip(defaults, it)) for it in values] if issubclass(cls, tuple) else list(map(state.reader(cls), values))
         if len(values) <= _MAX_CLIENTS:
             rows = list(map(self._without_later, values, rows, repeat(defaults)))
+        if filled := clients.filled_in_any(values, _MAX_CLIENTS):
+            self.is_opaque, rows = True, [{key: item for key, item in row.items() if key.removesuffix(_UNDECLARED) not in filled} for row in rows]
         return self._table(cls, rows, defaults, name, is_optional)
 
     def _without_later(self, value: Any, row: dict[str, Any], defaults: dict[str, object]) -> dict[str, Any]:
-        """A record that belongs to the process, or holds a connection, counts without what it fills in later."""
+        """A record that belongs to the process, or holds a connection, counts without what it may fill in later."""
         is_holder = self._holds_connection(row)
         is_resident = self._residents.is_variable(value) or (is_holder and self._is_resident(value))
         if is_resident:
             clients.observe(value, row)
             row = {key: item for key, item in row.items() if key in defaults or key == state.EXTRA}
-        if filled := clients.filled(value):
-            self.is_opaque, row = True, {key: item for key, item in row.items() if key not in filled}
-        return _settings(row, lambda key: state.is_unset(defaults.get(key, ...)), True) if is_resident and is_holder else row
+        if is_resident and is_holder:
+            return _settings(row, lambda key: state.is_unset(defaults.get(key, ...)), True)
+        if type(value).__weakrefoffset__ or not clients.filled(value):
+            return row
+        # Nothing has noted whether it has logged in.
+        return _settings(row, lambda key: key.startswith("_") and state.is_unset(defaults.get(key, ...)), True)
 
-    def _attributes(self, value: Any) -> dict[str, Any]:
+    def _objects(self, cls: type, values: list[Any], name: str, is_optional: bool) -> list[object]:
+        filled = clients.filled_in_any(values, _MAX_CLIENTS)
+        return self._table(cls, [self._attributes(value, filled) for value in values], None, name, is_optional)
+
+    def _attributes(self, value: Any, filled: Set[str]) -> dict[str, Any]:
         """Those of an object of a plain class. One of the process, or with a connection, counts by its constructor's constants."""
         row = state.of(value)
         is_holder = self._holds_connection(row)
         if self._name_resident(value, self._resident_path(value)) or self._residents.is_cached(value):
             clients.observe(value, row)
-        elif not (is_holder or clients.filled(value)):
+        elif not (is_holder or filled):
             return row
         self.is_opaque = True
         cls: type = type(value)
         parameters = clients.parameters(cls)
-        constants = {key: item for key, item in row.items() if is_constant(item) and key not in clients.filled(value)}
+        constants = {key: item for key, item in row.items() if is_constant(item) and key not in filled and key not in clients.filled(value)}
         given = {key: item for key, item in constants.items() if key.lstrip("_") in parameters}
         if not given:
             self.code.append([item for _, item in sorted(constants.items()) if type(item) is str and item])
@@ -278,9 +301,9 @@ class Digests:
 
         A plain class has no `defaults`, so any of its attributes may have been added.
         """
-        declared, columns = defaults or {}, _columns(rows, sys.maxsize)
-        if columns is None:
+        if (found := _columns(rows, sys.maxsize)) is None:
             raise TypeError("the name of an attribute is not a string")
+        declared, columns = defaults or {}, {key: _Column(gaps, items) for key, gaps, items in found}
         forms: list[object] = [self._class_name(cls), len(rows)]
         for key in (*filter(columns.__contains__, declared), *sorted(columns.keys() - declared.keys())):
             column = columns[key]
@@ -360,21 +383,20 @@ def _simple_fields(cls: Any) -> dict[str, object] | None:
 custom.on_register.append(_simple_fields.cache_clear)
 
 
-def _columns(rows: list[Any], max_keys: int) -> dict[str, _Column] | None:
-    """None unless the rows have so few keys in all, and those are strings."""
+def _columns(rows: list[Any], max_keys: int) -> list[tuple[str, object, list[Any]]] | None:
+    """The sorted keys, each with its gaps and values. None unless the rows have so few keys in all, and those are strings."""
     first = rows[0]
-    if type(first) is dict and len(first) <= max_keys and sum(map(len, rows)) == len(first) * len(rows):
-        with contextlib.suppress(KeyError):
+    if type(first) is dict and len(first) <= max_keys and countOf(map(len, rows), len(first)) == len(rows):
+        try:
             if leaves.TEXT.issuperset(map(type, first)):
-                return {key: _Column(None, list(map(itemgetter(key), rows))) for key in first}
+                return [(key, None, list(map(itemgetter(key), rows))) for key in sorted(first)]
+        except KeyError:
+            pass
     keys: set[Any] = set().union(*rows)
     if len(keys) > max_keys or not leaves.TEXT.issuperset(map(type, keys)):
         return None
-    columns = {}
-    for key in keys:
-        mask = list(map(contains, rows, repeat(key)))
-        columns[key] = _Column(None if all(mask) else leaves.numbers(mask), list(map(itemgetter(key), compress(rows, mask))))
-    return columns
+    masks = ((key, list(map(contains, rows, repeat(key)))) for key in sorted(keys))
+    return [(key, None if all(mask) else leaves.numbers(mask), list(map(itemgetter(key), compress(rows, mask)))) for key, mask in masks]
 
 
 def _settings(row: dict[str, Any], may_be_filled: Callable[[str], bool], is_holder: bool) -> dict[str, Any]:

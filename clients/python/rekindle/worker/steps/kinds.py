@@ -22,6 +22,7 @@ from ...source_files import is_own, on_install
 from ..released import attributes as released
 
 _NEUTRAL_BASES = ("abc", "collections.abc", "contextlib", "pydantic.main", "types", "typing")
+_MAX_SORTED_DEPTH = 4
 
 
 class Unrepeatable(Exception):
@@ -85,6 +86,35 @@ def flat(value: Mapping[Any, Any]) -> list[Any]:
     return list(chain.from_iterable(value.items()))
 
 
+def in_order(members: Iterable[Any], earlier: Mapping[int, list[Any]]) -> list[Any]:
+    """Sorts a set alike in every process. `earlier` has, by id, the contents by which an object counts."""
+
+    def key(value: Any, depth: int = _MAX_SORTED_DEPTH) -> tuple[str, Any]:
+        if type(value) in SCALARS:
+            return type(value).__name__, hex(value) if type(value) is int else ascii(value)
+        if depth == 0 or (kind := of(value, is_whole=True)) is None:
+            return "", digest([value])
+        items = earlier[id(value)] if id(value) in earlier else kind.read(value)
+        keys = [key(item, depth - 1) for item in items]
+        return f"{type(value).__qualname__}()", sorted(keys) if kind is SET else keys
+
+    members = list(members)
+    return sorted(members) if set(map(type, members)) in ({str}, {int}) else sorted(members, key=key)
+
+
+def _with_attributes(kind: Kind) -> Kind:
+    """For the app's subclass of a container. Its first item leads to its attributes."""
+    read, write = kind.read, kind.write
+
+    def write_both(value: Any, items: list[Any]) -> None:
+        if write is not None:
+            write(value, items[1:])
+        if items[0] is not vars(value):
+            _write_mapping(vars(value), flat(items[0]))
+
+    return Kind(lambda value: [vars(value), *read(value)], write and write_both)
+
+
 def _write_sequence(value: Any, items: list[Any]) -> None:
     value.clear()
     value.extend(items)
@@ -138,7 +168,11 @@ ENCODED = Kind(lambda value: [digest([value])], _write_encoded)
 _RELEASED = Kind(lambda value: flat(state.recorded(value)), lambda value, items: released.assign(value, mapping(items)), True)
 WHOLE = Kind(lambda value: flat(state.of(value)), lambda value, items: state.assign(value, mapping(items)), True)
 CELL = Kind(_read_cell, _write_cell)
-ARRAY = Kind(_read_array, lambda array, items: array.__setitem__(..., items[0]))
+SET = Kind(lambda value: in_order(value, {}), _write_set)
+"""That of a whole watch. The order of a set differs between processes."""
+_ARRAY = Kind(_read_array, lambda array, items: array.__setitem__(..., items[0]))
+_WHOLE_ARRAY = _ARRAY._replace(read=lambda array: list(array.flat) if array.dtype.kind == "O" else _read_array(array))
+ARRAYS = _ARRAY, _WHOLE_ARRAY
 _KINDS: list[tuple[tuple[type, ...], Kind]] = [
     ((list, deque), Kind(list, _write_sequence)),
     ((dict,), Kind(flat, _write_mapping)),
@@ -165,10 +199,11 @@ def of_class(cls: type, is_whole: bool) -> Kind | None:
         return None
     for bases, kind in _KINDS:
         if issubclass(cls, bases):
-            return kind
+            kind = SET if is_whole and issubclass(cls, set) else kind
+            return _with_attributes(kind) if is_whole and cls.__dictoffset__ and is_own(sys.modules.get(cls.__module__)) else kind
     names = lineage(cls)
     if "numpy.ndarray" in names:
-        return None if "numpy.MaskedArray" in names else ARRAY
+        return None if "numpy.MaskedArray" in names else _WHOLE_ARRAY if is_whole else _ARRAY
     is_data = dataclasses.is_dataclass(cls) or "pydantic.BaseModel" in names or cls is SimpleNamespace
     is_followed = is_data or is_own(sys.modules.get(cls.__module__))
     if (codec := custom.find(cls)) and codec.plain and not (is_followed and cls.__dictoffset__):

@@ -19,7 +19,7 @@ Form = Callable[[list[Any]], list[object]]
 TEXT = frozenset({str})
 
 _MAX_SMALL_ITEMS = 64
-_MAX_SMALL_CHARACTERS = 4096
+_MAX_SMALL_CHARACTERS = 2048
 _MAX_HASHED_BYTES = 1024
 _SEPARATOR = "\0\x1e\0"
 _MIN_REMEMBERED_TEXTS = 16
@@ -42,7 +42,7 @@ def are_small(items: Iterable[Any]) -> bool:
             if len(pending) + len(value) > _MAX_SMALL_ITEMS or (cls is dict and not TEXT.issuperset(map(type, value))):
                 return False
             pending += value.values() if cls is dict else value
-        elif not (value is None or cls is bool or cls is float or (cls is int and value.bit_length() <= 64)):
+        elif not ((cls is int and value.bit_length() <= 64) or value is None or cls is bool or cls is float):
             return False
     return characters <= _MAX_SMALL_CHARACTERS
 

@@ -88,7 +88,7 @@ class _Group:
         return not is_same or _common_prefix(self.items, items) < len(items)
 
     def contents(self) -> Iterator[tuple[int, list[Any]]]:
-        """Yields the id of each object, with what `Kind.read` would have returned."""
+        """Yields the id of each object, with what `Kind.read` would have returned. A set is not yet in order."""
         width = 2 if self.keys else 1
         items = chain.from_iterable(zip(self.keys, self.items)) if self.keys else iter(self.items)
         return ((id(it), list(islice(items, width * length))) for it, length in zip(self._objects, self._lengths))
@@ -101,7 +101,7 @@ class _Group:
         if cls is dict:
             # `gc.get_referents` would be faster, but does not keep the order of an object's `__dict__`.
             return list(map(len, rows)), reduce(iadd, rows, []), reduce(iadd, map(dict.values, rows), [])
-        if cls is not list and cls is not tuple:
+        if cls is not list and cls is not tuple and cls is not set:
             rows = list(map(self._kind.read, rows))
         return list(map(len, rows)), [], reduce(iadd, rows, [])
 
@@ -147,7 +147,7 @@ class _Comparison:
         self, roots: tuple[Any, ...], process_state: dict[int, Any], earlier: dict[int, list[Any]], role: object = None
     ) -> None:
         """`earlier` has, by id, the contents that objects had then."""
-        self._process_state, self._role = process_state, role
+        self._process_state, self._earlier, self._role = process_state, earlier, role
         self._paths: dict[int, Path] = {}
         self._objects: list[tuple[Any, Kind, list[Any]]] = []
         self._holders: set[Path] = set()
@@ -159,6 +159,7 @@ class _Comparison:
             if kind is None or id(value) in self._paths or id(value) in process_state:
                 continue
             items = earlier[id(value)] if id(value) in earlier else kind.read(value)
+            items = kinds.in_order(items, earlier) if kind is kinds.SET else items
             if kind.is_object and path not in self._holders and holds_resource(items):
                 if may_be_holder(type(value)):
                     # It comes last, so that an object to which another path leads does not count as its data.
@@ -177,7 +178,7 @@ class _Comparison:
         for value, kind, before in self._objects:
             if kind.write is None or (is_shared and kind is kinds.CELL):
                 continue
-            after = kind.read(value)
+            after = kinds.in_order(value, self._earlier) if kind is kinds.SET else kind.read(value)
             kept = _common_prefix(before, after)
             if kept == len(before) == len(after):
                 continue
@@ -234,7 +235,7 @@ class _Comparison:
 
     def _change(self, value: Any, kind: Kind, before: list[Any], after: list[Any], holder: Path | None, is_exact: bool) -> _Change:
         path, kept = self._paths[id(value)], _common_prefix(before, after)
-        added = [value.copy()] if kind is kinds.ARRAY else [(value,)] if kind is kinds.ENCODED else after[kept:]
+        added = [value.copy()] if kind in kinds.ARRAYS else [(value,)] if kind is kinds.ENCODED else after[kept:]
         moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
         if holder == path and self._role is None:
             # Its connection and its credentials stay out of the record.

@@ -69,10 +69,11 @@ def value(result: Any) -> str:
 
 def _from_repr(items: tuple[Any, ...]) -> str:
     """Returns the text of `_render`, or none if that would escape or omit anything, or show a tuple of one."""
-    text = repr([*items])[1:-1]
+    text = repr(items[0]) if len(items) == 1 else repr([*items])[1:-1]
     if len(text) > _TEXT_CHARACTERS or '"' in text or "\\" in text or ",)" in text:
         return ""
-    return text.replace("'", '"') if text.count("[") + text.count("{") + text.count("(") <= _DEPTH else ""
+    is_shallow = len(text) <= 2 * _DEPTH or text.count("[") + text.count("{") + text.count("(") <= _DEPTH
+    return text.replace("'", '"') if is_shallow else ""
 
 
 def _render(items: Iterable[Any], prefixes: Iterable[str] | None) -> str:

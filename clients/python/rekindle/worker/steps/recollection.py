@@ -49,12 +49,13 @@ class Recollection:
         if kind.is_object:
             own = {name: it for name, it in kinds.mapping(present).items() if name in clients.filled(value) or kinds.is_resource(it)}
             items = kinds.flat(kinds.mapping(items) | own)
+        items = kinds.in_order(items, {}) if kind is kinds.SET else items
         if len(items) == len(present) and all(map(is_, items, present)):
             return value
         if type(value) is tuple:
             return tuple(items)
         # The copy of a client would close their common connection.
-        if kind.write is None or kind in (kinds.ARRAY, kinds.ENCODED, kinds.CELL) or hasattr(type(value), "__del__"):
+        if kind.write is None or kind in (*kinds.ARRAYS, kinds.ENCODED, kinds.CELL) or hasattr(type(value), "__del__"):
             return value
         kind.write(duplicate := copy.copy(value), items)
         return duplicate

@@ -54,7 +54,11 @@ class Residents:
 
     def is_loaded(self, value: object) -> bool:
         """Whether it is `ctx.loaded`, or a member of that."""
-        return self._run.loaded is not None and (self.path(value) or ())[1:2] == ("loaded",)
+        return self._run.loaded is not None and id(value) in self._loaded and (self.path(value) or ())[1:2] == ("loaded",)
+
+    def may_be_loaded(self, values: Iterable[object]) -> bool:
+        """A faster test than `is_loaded`, for any of the values."""
+        return not self._loaded.isdisjoint(map(id, values))
 
     def is_cached(self, value: object) -> bool:
         """Whether it is a client that a global function with `functools.cache` returns."""
@@ -63,6 +67,10 @@ class Residents:
     def _scopes(self) -> Iterable[str]:
         modules: tuple[Any, ...] = getattr(self._run.role.function, "__module__", None), getattr(self._function, "__module__", None)
         return dict.fromkeys([_CONTEXT, _CLOSURE, *filter(sys.modules.__contains__, modules)])
+
+    @cached_property
+    def _loaded(self) -> set[int]:
+        return {id(self._run.loaded), *(id(member) for _, member in _members(self._run.loaded, self.packages))}
 
     @cached_property
     def _cached(self) -> set[int]:

@@ -13,12 +13,12 @@ from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
-from ...codecs.state import is_same
+from ...codecs.state import SCALARS, is_same
 from ...errors import UsageError
 from ..released import digests as released
 from ..replay.run import RoleRun
 from .call import Call
-from .digests import Digests, digest, encoder, held, is_constant
+from .digests import Digests, digest, digest_literal, encoder, held, is_constant
 from .fingerprint import captured, fingerprint
 
 ALL = ("*",)
@@ -41,6 +41,11 @@ class _Parameters(NamedTuple):
     """The name of `*args`."""
     keyword_only: tuple[str, ...]
     defaults: dict[str, Any]
+
+
+class _PlainForm(NamedTuple):
+    names: tuple[str, ...]
+    code: int
 
 
 class OpaqueCall(NamedTuple):
@@ -95,28 +100,31 @@ def of_wait(run: RoleRun, fields: dict[str, Any], duration_ms: int | None, date_
 
 def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
     """`opaque_calls` has the instance's last such call of each name."""
-    function, arguments, keywords = call.function, call.arguments, call.keywords
-    if (plain := _of_plain_step(call)) is not None:
-        return plain
+    function, arguments, run = call.function, call.arguments, call.run
+    is_top_level = type(function) is FunctionType and "<" not in function.__qualname__
+    form = _plain_form(function, len(arguments)) if is_top_level and not (call.keywords or call.varies or call.is_untracked) else None
+    if form is not None and (signature := _of_literals(call, form)) is not None:
+        return signature
+    keywords = call.keywords
     while isinstance(function, partial):
         arguments, keywords = (*function.args, *arguments), function.keywords | keywords
         function = function.func
-    digests = _walk(call.run)(call.run, function, call.varies)
+    digests = _walk(run)(run, function, call.varies)
     digests.skips_objects = call.is_untracked
-    _add_arguments(digests, function, arguments, keywords, "**" in call.varies)
-    for name, value in held(function):
-        digests.add_held(name, value)
-    if not isinstance(function, FunctionType | MethodType | BuiltinFunctionType):
-        digests.add_held("self", function)
+    if form is None:
+        _add_call(digests, function, arguments, keywords, "**" in call.varies)
+    else:
+        for name, value in zip(form.names, arguments):
+            digests.add(name, value)
     if not call.is_declared:
         digests.add_code(function)
-    signature = _signature(call.run, digests)
+    signature = _signature(run, digests)
     if call.varies or digests.skipped:
         signature["varies"] = [*call.varies, *map(_short, digests.skipped)][:_MAX_ENTRIES]
     if call.varies == ALL:
         signature.pop("opaque", None)
         signature.pop("code", None)
-    elif digests.is_opaque and call.run.tasks.is_concurrent:
+    elif digests.is_opaque and run.tasks.is_concurrent:
         signature |= _order(call, opaque_calls)
     return signature
 
@@ -135,36 +143,34 @@ def _walk(run: RoleRun) -> type[Digests]:
     return Digests if run.edition >= 3 else released.Digests
 
 
-def _of_plain_step(call: Call) -> dict[str, Any] | None:
-    """A shortcut to the same signature, for a top-level function that gets JSON by position."""
-    function, arguments, run = call.function, call.arguments, call.run
-    if call.keywords or call.varies or call.is_untracked or run.loaded is not None:
+def _of_literals(call: Call, form: _PlainForm) -> dict[str, Any] | None:
+    """A shortcut to the same signature, if the arguments are their own forms."""
+    arguments, run, entries = call.arguments, call.run, []
+    if run.loaded is not None and not SCALARS.issuperset(map(type, arguments)):
         return None
-    if type(function) is not FunctionType or "<" in function.__qualname__ or (form := _plain_form(function)) is None:
-        return None
-    (names, code), walk = form, _walk(run)
     try:
-        if len(names) != len(arguments) or not (call.has_small_arguments if run.edition >= 3 else walk.is_literal(arguments)):
+        if not (call.has_small_arguments if run.edition >= 3 else released.Digests.is_literal(arguments)):
             return None
-        entries = [[name, digest([value]), False] for name, value in zip(names, arguments)]
+        for at, name in enumerate(form.names):
+            entries.append([name, digest_literal(arguments[at]), False])
     except RuntimeError:
         # It is nested too deeply, or another thread has changed it.
         return None
-    signature: dict[str, Any] = {"version": walk.VERSION, "arguments": entries}
+    signature: dict[str, Any] = {"version": _walk(run).VERSION, "arguments": entries}
     if not call.is_declared:
-        signature["code"] = code
+        signature["code"] = form.code
     if run.pauses_on_change:
         signature["pauses"] = True
     return signature
 
 
 @lru_cache(maxsize=4096)
-def _plain_form(function: FunctionType) -> tuple[tuple[str, ...], int] | None:
-    """The names of the entries and the digest of the code, unless the function has values of its own."""
+def _plain_form(function: FunctionType, count: int) -> _PlainForm | None:
+    """None unless it has so many parameters, and no values of its own."""
     positional, _, _, defaults = _inspect(function)
-    if defaults or function.__closure__ or function.__dict__ or len(positional) > _MAX_ENTRIES:
+    if defaults or function.__closure__ or function.__dict__ or len(positional) != count or count > _MAX_ENTRIES:
         return None
-    return tuple(map(_short, positional)), digest([function.__name__])
+    return _PlainForm(positional, digest([function.__name__])) if positional == tuple(map(_short, positional)) else None
 
 
 def _signature(run: RoleRun, digests: Digests) -> dict[str, Any]:
@@ -189,10 +195,8 @@ def _short(name: str) -> str:
     return encoded.decode() if len(encoded) <= _MAX_NAME_BYTES else f"{encoded[:100].decode(errors='ignore')}…{digest(name):x}"
 
 
-def _add_arguments(
-    digests: Digests, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any], omits_extra: bool
-) -> None:
-    """By parameter, so that it does not matter how they are passed, or whether a default is spelled out."""
+def _add_call(digests: Digests, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any], omits_extra: bool) -> None:
+    """Arguments go by parameter, so that it does not matter how they are passed, or whether a default is spelled out."""
     positional, rest, keyword_only, defaults = _parameters(function)
     given = dict(zip(positional, arguments)) | keywords
     for name in (*positional, *keyword_only):
@@ -206,10 +210,13 @@ def _add_arguments(
         digests.add(rest, arguments[len(positional) :])
     if omits_extra:
         digests.skipped += given
-        return
-    for name in sorted(given):
+    for name in () if omits_extra else sorted(given):
         # The keyword is part of what the function gets.
         digests.add(name, [name, given[name]])
+    for name, value in held(function):
+        digests.add_held(name, value)
+    if not isinstance(function, (FunctionType, MethodType, BuiltinFunctionType)):
+        digests.add_held("self", function)
 
 
 def _parameters(function: Any) -> _Parameters:

@@ -1,5 +1,7 @@
 """The shortcut for plain calls must give the signatures that journals already have."""
 
+import pytest
+
 import rekindle
 from rekindle.worker.steps import signatures
 from tools.cluster import TIMEOUT
@@ -17,15 +19,18 @@ def with_rest(one, *others):
     pass
 
 
-def test_the_shortcut_agrees_with_the_whole_walk(cluster, monkeypatch):
-    app, shortcut, walk, compared = rekindle.App("plain-signatures", edition=2), signatures._of_plain_step, signatures.of_step, []
+@pytest.mark.parametrize("edition", [2, 3])
+def test_the_shortcut_agrees_with_the_whole_walk(cluster, monkeypatch, edition):
+    app, walk, compared = rekindle.App(f"plain-signatures-{edition}", edition=edition), signatures.of_step, []
     values = [None, True, 2, 1.5, "é", {"b": [1], "a": {}}, [0] * 5000, 1 << 80, (1, 2), {1: 2}, {3}, b"x"]
 
     def sign(call, opaque_calls):
-        compared.append((shortcut(call), walk(call, opaque_calls)))
-        return compared[-1][1]
+        short = walk(call, opaque_calls)
+        with monkeypatch.context() as patch:
+            patch.setattr(signatures, "_plain_form", lambda *_: None)
+            compared.append((short, walk(call, opaque_calls)))
+        return short
 
-    monkeypatch.setattr(signatures, "_of_plain_step", lambda call: None)
     monkeypatch.setattr(signatures, "of_step", sign)
 
     @app.workflow
@@ -37,6 +42,5 @@ def test_the_shortcut_agrees_with_the_whole_walk(cluster, monkeypatch):
 
     with app.serve(endpoints=cluster.endpoints) as client:
         client.start(flow).result(TIMEOUT, or_paused=True)
-    taken = [(short, whole) for short, whole in compared if short is not None]
-    assert len(taken) >= 12
-    assert [short for short, _ in taken] == [whole for _, whole in taken]
+    assert signatures._plain_form(pair, 2) is not None and len(compared) == 6 * (len(values) + 1)
+    assert [short for short, _ in compared] == [whole for _, whole in compared]

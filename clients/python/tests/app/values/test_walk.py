@@ -1,8 +1,10 @@
 """The signature of edition 3, the codec and the watch for changes see the same state."""
 
+import contextlib
 import copy
 import dataclasses
 import enum
+import sqlite3
 import threading
 import uuid
 from collections.abc import Callable
@@ -59,6 +61,28 @@ class Plain:
 
     def add(self) -> None:
         self.__cents += 1
+
+
+class Basket(list[str]):
+    def __init__(self, cents: int) -> None:
+        self.cents = cents
+
+
+@dataclasses.dataclass(frozen=True)
+class Seat:
+    number: int
+
+
+@dataclasses.dataclass(slots=True)
+class Store:
+    cents: int
+    connection: sqlite3.Connection | None = None
+    _token: str | None = None
+
+
+class Lazy:
+    def __init__(self, first: int) -> None:
+        self.first, self.second, self.calls = first, None, 0
 
 
 class Client:
@@ -160,6 +184,76 @@ def test_the_watch_sees_the_slots_of_a_plain_class() -> None:
     value.add()
     assert mutations.repeat((pay, None, fresh), watch.changes(False), False, {})
     assert sign(fresh) == sign(Plain(2))
+
+
+def repeated(value: Any, fresh: Any, change: Callable[[Any], object]) -> Any:
+    """Returns `fresh` after the replay of a step that has changed `value`."""
+    watch = mutations.watch((pay, None, value), [], sign)
+    change(value)
+    record = codecs.join(mutations.wrap(exact.encode(None), watch.changes(False), False))[1]
+    mutations.repeat((pay, None, fresh), mutations.unwrap(record)[2], False, {})
+    return fresh
+
+
+@pytest.mark.parametrize("member", [int, Decimal, lambda number: Pair(number, 0), Seat])
+def test_a_change_to_a_set_is_repeated_whatever_its_order(member: Callable[[int], Any]) -> None:
+    members, removed = list(map(member, range(0, 2048, 8))), member(64)
+    value, fresh = set(members), set(reversed(members))
+    assert list(value) != list(fresh)
+    assert repeated(value, fresh, lambda it: it.symmetric_difference_update([removed, member(1)])) == value
+
+
+def test_a_change_to_the_members_of_a_set_reaches_the_same_members() -> None:
+    def change(members: set[Plain]) -> None:
+        for member in members:
+            if sign(member) in (sign(Plain(3)), sign(Plain(9))):
+                member.add()
+
+    value = set(map(Plain, range(20)))
+    assert sign(repeated(value, set(map(Plain, reversed(range(20)))), change)) == sign(value)
+
+
+def test_the_attributes_of_a_container_count() -> None:
+    assert differences(Basket(1), Basket(2)) == ["order.cents"]
+    fresh = repeated(Basket(1), Basket(1), lambda it: (it.append("tea"), setattr(it, "cents", 2)))
+    assert (fresh, fresh.cents) == (["tea"], 2)
+
+
+def test_a_change_to_an_array_of_objects_is_found_in_the_first_run() -> None:
+    numpy = pytest.importorskip("numpy")
+    array = numpy.array([1, "a"], dtype=object)
+    watch = mutations.watch((pay, None, array), [], sign)
+    assert watch.changes(False) == []
+    array[0] = 2
+    with pytest.raises(mutations.Unrepeatable):
+        mutations.check(watch.changes(False))
+
+
+@pytest.mark.parametrize("slots", [True, False])
+def test_the_hash_that_attrs_has_cached_does_not_count(slots: bool) -> None:
+    attrs = pytest.importorskip("attrs")
+
+    @attrs.frozen(cache_hash=True, slots=slots)
+    class Sku:
+        name: str
+
+    hash(used := Sku("tea"))
+    assert sign(used) == sign(Sku("tea")) != sign(Sku("milk"))
+
+
+def test_a_client_with_slots_counts_without_its_connection() -> None:
+    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+        assert differences(Store(5, connection), Store(6, connection)) == ["order.cents"]
+        assert sign(Store(5, connection, "secret"))["order._token (undeclared)"]
+        assert sign(Store(5, connection)).items() < sign(Store(5)).items()
+
+
+@pytest.mark.parametrize("count", [2, 20])
+@pytest.mark.parametrize("cls", [Record, Lazy])
+def test_clients_at_one_place_count_alike_if_only_some_have_connected(cls: Any, count: int) -> None:
+    used, fresh = ([cls(number) for number in range(count)] for _ in range(2))
+    repeated(used, fresh, lambda it: setattr(it[0], "second", threading.Lock()))
+    assert sign(used).items() < sign(fresh).items() and "order.first" in sign(used)
 
 
 def test_the_digest_of_a_growing_chat_does_not_depend_on_earlier_calls() -> None:
