@@ -112,7 +112,7 @@ def request(
     # No key may look like another one with a suffix.
     name = name.replace("~", "~~") + suffix
     header: dict[str, Any] = {"type": "call", "key": unique, "name": name, "app": app, "timeout_ms": timeout_ms}
-    header |= signatures.of_value(run, "input", input)
+    header |= signatures.of_value(run, "input", input) | signatures.place(run)
     if run.tasks.note_effect() and run.edition >= 3:
         header["protected"] = True
     if sizes:

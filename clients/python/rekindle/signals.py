@@ -380,7 +380,7 @@ class Signals:
             if is_saved and run.has_ledger:
                 fields["saved"] = True
                 is_saved = False
-            fields |= signatures.of_wait(run, signature, left_ms)
+            fields |= signatures.of_wait(run, signature, left_ms) | signatures.place(run)
             if (delivery := await run.inbox.wait(name, label, fields, subject, run.delivered)) is None:
                 return None
             header, body = delivery

@@ -128,6 +128,9 @@ pub enum FromWorker {
         protected: bool,
         #[serde(default, skip_serializing_if = "is_default")]
         signature: Option<Box<Signature>>,
+        /// Its line in the app, for the error if a replay differs.
+        #[serde(default, skip_serializing_if = "is_default")]
+        place: Option<String>,
         content_type: Option<String>,
     },
     Listen {
@@ -148,6 +151,9 @@ pub enum FromWorker {
         saved: bool,
         #[serde(default, skip_serializing_if = "is_default")]
         signature: Option<Box<Signature>>,
+        /// Its line in the app, for the error if a replay differs.
+        #[serde(default, skip_serializing_if = "is_default")]
+        place: Option<String>,
         content_type: Option<String>,
     },
     /// Ends the `listen` with this key as its timeout would, unless it is answered already.

@@ -111,8 +111,9 @@ fn compared(header: &FromWorker) -> FromWorker {
         }
         FromWorker::Send { place, .. } => *place = None,
         FromWorker::Omitted { error: Some(error), .. } => error.clear(),
-        FromWorker::Call { trace, signature, .. } => (*trace, *signature) = (None, None),
-        FromWorker::Listen { signature, .. } | FromWorker::Sleep { signature, .. } => *signature = None,
+        FromWorker::Call { trace, signature, place, .. } => (*trace, *signature, *place) = (None, None, None),
+        FromWorker::Listen { signature, place, .. } => (*signature, *place) = (None, None),
+        FromWorker::Sleep { signature, .. } => *signature = None,
         _ => {}
     }
     header

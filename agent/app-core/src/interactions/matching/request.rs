@@ -99,7 +99,11 @@ impl Request {
 
     /// Its line in the app's code.
     pub(super) fn place(&self) -> Option<String> {
-        self.step()?.place.as_deref().map(|place| excerpt(place, PREVIEW_BYTES))
+        let place = match &self.header {
+            FromWorker::Call { place, .. } | FromWorker::Listen { place, .. } => place,
+            _ => &self.step()?.place,
+        };
+        place.as_deref().map(|place| excerpt(place, PREVIEW_BYTES))
     }
 
     /// Whether it may have waited for a permit, and so have no record although it was made.

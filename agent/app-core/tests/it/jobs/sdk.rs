@@ -135,6 +135,7 @@ impl Ctx {
     pub(super) async fn signal(&self, name: &str, about: Option<u64>, withdraws: bool) -> Option<Value> {
         let (request, key) = self.request();
         let listen = FromWorker::Listen {
+            place: None,
             signature: None,
             saved: false,
             request,
@@ -287,6 +288,7 @@ impl Ctx {
             let content_type = content_type();
             self.emit(
                 FromWorker::Call {
+                    place: None,
                     signature: None,
                     trace: None,
                     flow: <_>::default(),

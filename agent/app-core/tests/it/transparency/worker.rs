@@ -460,6 +460,7 @@ impl Instance {
     /// The holder of a token answers with its own number. Any other wait shows the client in `type_name` what to answer.
     fn listen(&mut self, task: usize, token: Option<String>, argument: usize, holder: Option<usize>) {
         let listen = FromWorker::Listen {
+            place: None,
             signature: None,
             request: self.await_answer(Pending::Signal { task, expected: holder.unwrap_or(argument) }),
             key: self.key(Kind::Question),
@@ -497,6 +498,7 @@ impl Instance {
         if kind == Kind::Child {
             outside.requests.push(call.request.clone());
             let call = FromWorker::Call {
+                place: None,
                 signature: Some(Box::new(signature(&text))),
                 started: None,
                 request: Some(self.await_answer(Pending::Call(call))),

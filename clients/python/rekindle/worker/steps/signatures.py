@@ -16,6 +16,7 @@ from weakref import WeakKeyDictionary
 from ...codecs.state import SCALARS, is_same
 from ...errors import UsageError
 from ..released import digests as released
+from ..replay import places
 from ..replay.run import RoleRun
 from .call import Call
 from .digests import Digests, digest, digest_literal, encoder, held, is_constant
@@ -96,6 +97,11 @@ def of_wait(run: RoleRun, fields: dict[str, Any], duration_ms: int | None, date_
     name, value = (_DURATION, duration_ms) if date_ms is None else (_DATE, date_ms)
     arguments = [*signature["arguments"][:_MAX_ENTRIES], *([] if value is None else [[name, value, True]])]
     return {"signature": signature | {"arguments": arguments, "varies": [_DATE, _DURATION]}}
+
+
+def place(run: RoleRun) -> dict[str, Any]:
+    """The field that lets the agent name the line of a wait or a child whose replay differs."""
+    return {"place": line} if run.signs and (line := places.caller()) else {}
 
 
 def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """After an edit or a restart, a session does what the old or the new code would do, or it stops."""
 
+from pathlib import Path
 from collections.abc import Callable
 from typing import Any
 
@@ -218,6 +219,17 @@ def test_an_ambiguous_draw_stops_the_replay(outcome: Outcome) -> None:
 )
 def test_edited_code_returns_to_what_is_open(outcome: Outcome, changes: dict[str, str], cause: str) -> None:
     assert cause in outcome(WAITS, changes)
+
+
+@pytest.mark.parametrize(
+    ("changes", "line"),
+    [({'"go"': '"proceed"'}, '"proceed"'), ({'"go"': '"go", about=1'}, "about=1")],
+    ids=["a renamed signal", "a new subject"],
+)
+def test_a_refusal_at_a_wait_names_its_line(roll_out: Any, changes: dict[str, str], line: str) -> None:
+    handle, module = roll_out(HEAD + WAITS, changes, edition=3)
+    [number] = [at for at, text in enumerate(Path(module.__file__).read_text().splitlines(), 1) if line in text]
+    assert f"edited.py:{number}" in handle.status().reason
 
 
 def test_a_cancelled_timer_may_be_removed(outcome: Outcome) -> None:
