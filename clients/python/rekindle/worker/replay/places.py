@@ -53,22 +53,33 @@ def name(file: str, line: int) -> str:
     return printable(f"{os.path.basename(file)}:{line}")
 
 
-def site() -> Site:
-    """The app's frames that led to the running call."""
+def site(outermost: FrameType | None = None) -> Site:
+    """The app's frames that led to the running call. The search ends early if it reaches `outermost`."""
     frames = []
     frame: FrameType | None = sys._getframe(2)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
-        if not file.startswith(_RUNTIME):
+        if not _is_runtime(file):
             frames.append((file, frame.f_code.co_name, frame.f_lineno))
+        if frame is outermost:
+            break
         frame = frame.f_back
     return tuple(frames[::-1])
 
 
-def suspended(coroutine: Any) -> Site:
-    """The app's frames in which a coroutine waits. It has none while it runs."""
+def site_in_role(main: Any) -> Site:
+    """Like `site`. A call in another task follows the frames in which the role's coroutine waits."""
+    return site(main.cr_frame) if getattr(main, "cr_running", False) else _suspended(main) + site()
+
+
+@lru_cache(maxsize=4096)
+def _is_runtime(file: str) -> bool:
+    return file.startswith(_RUNTIME)
+
+
+def _suspended(coroutine: Any) -> Site:
     frames = []
     while (frame := getattr(coroutine, "cr_frame", None)) is not None and not coroutine.cr_running:
-        if not (file := frame.f_code.co_filename).startswith(_RUNTIME):
+        if not _is_runtime(file := frame.f_code.co_filename):
             frames.append((file, frame.f_code.co_name, frame.f_lineno))
         coroutine = coroutine.cr_await
     return tuple(frames)

@@ -183,7 +183,7 @@ class Progress:
             self._refuse_repeated_call()
             self._end_resumption()
         elif self._loop_comes_first is None and self.calls <= _FIRST_CALLS:
-            self._first_calls.running[places.suspended(self.main) + places.site()] = None
+            self._first_calls.running[places.site_in_role(self.main)] = None
 
     @property
     def random(self) -> Random:
@@ -411,7 +411,7 @@ class Progress:
         """The call would take effect again, or take the record of a call in the loop."""
         if self._route is None or self.may_repeat_call or self._start.get("stopping"):
             return
-        site = places.suspended(self.main) + places.site()
+        site = places.site_in_role(self.main)
         if self._route.repeats_call(site, self._first_calls.restored):
             file, _, line = site[-1]
             self._link.stop_replay(
