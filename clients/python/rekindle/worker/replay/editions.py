@@ -23,5 +23,5 @@ def _may_change(run: RoleRun) -> bool:
         run.link.warn_once("`edition=3` acts as edition 2 until all nodes and agents are upgraded")
         return False
     # A stop treats the role's children by the edition that the cluster has stored.
-    is_quiet = all(timer.done() for timer in run.timers.values())
+    is_quiet = not run.timers or all(timer.done() for timer in run.timers.values())
     return is_quiet and not (run.link.is_stopped or run.start.get("stopping")) and run.recorded.is_repeated(run.progress)

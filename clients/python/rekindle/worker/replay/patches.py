@@ -52,7 +52,7 @@ class Recorded:
 
     def is_repeated(self, progress: Progress) -> bool:
         """Whether the role has made every recorded request again."""
-        return max(self.answers, self.outputs, self._sends) <= 0 and all(map(progress.has_passed, self._keys))
+        return self.answers <= 0 and self.outputs <= 0 and self._sends <= 0 and all(map(progress.has_passed, self._keys))
 
 
 def is_patched(name: str, progress: Progress, recorded: Recorded, memos: Memos, is_final: bool) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
+from functools import cached_property
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -55,8 +56,8 @@ class RoleRun:
     __slots__ = (
         "__dict__", "__weakref__", "answer_hooks", "app_edition", "checkpoint", "children", "context", "credit",
         "crossings", "cursor", "delivered", "edition", "has_ledger", "has_unsigned", "inbox", "is_extended", "lineage",
-        "link", "loaded", "loop", "mailbox", "memos", "now_ms", "pauses_on_change", "position", "progress", "reading",
-        "recorded", "resources", "role", "signs", "span", "start", "step_requests", "tasks", "timers", "tokens",
+        "link", "loaded", "loop", "memos", "now_ms", "pauses_on_change", "progress", "reading", "recorded",
+        "resources", "role", "signs", "span", "start", "step_requests", "tasks", "timers", "tokens",
     )
 
     def __init__(self, link: Link, start: Header, loop: asyncio.AbstractEventLoop, resources: Resources) -> None:
@@ -96,10 +97,8 @@ class RoleRun:
         self.progress = Progress(start, link)
         self.crossings = Crossings(self.progress, self.memos)
         self.checkpoint = NextCheckpoint()
-        self.position = Position(start)
         self.cursor = Cursor(start)
         self.lineage = Lineage(start)
-        self.mailbox = Mailbox()
         self.inbox = Inbox(link, self.progress, self.tasks)
         self.timers: dict[int, Answer] = {}
         self.children = ChildCalls(link, self.timers)
@@ -107,6 +106,16 @@ class RoleRun:
         """Are called before the role sees each answer."""
         self.step_requests: Collection[int] = ()
         """A view of the pending requests that the layer above owns."""
+
+    @cached_property
+    def position(self) -> Position:
+        """A workflow without a protocol needs neither this nor the mailbox."""
+        return Position(self.start)
+
+    @cached_property
+    def mailbox(self) -> Mailbox:
+        """The requests for messages."""
+        return Mailbox()
 
     def request(self, kind: str, fields: str, parts: Sequence[Part] = ()) -> int:
         """Sends a request and returns its number. `fields` is empty or starts with a comma."""
@@ -154,8 +163,8 @@ class RoleRun:
 
     def has_requests(self) -> bool:
         """Whether the agent has yet to answer something."""
-        awaits_message = self.mailbox.requests or self.mailbox.batches or self.inbox.listens
-        return bool(self.step_requests or self.timers or awaits_message or self.credit.waiters)
+        awaits_other = self.step_requests or self.timers or self.inbox.listens or self.credit.waiters
+        return bool(awaits_other or self.mailbox.requests or self.mailbox.batches)
 
     def can_checkpoint(self) -> bool:
         """Whether nothing is pending except abandoned timers, which a checkpoint drops."""

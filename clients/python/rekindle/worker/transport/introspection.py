@@ -167,18 +167,9 @@ def waits_for_agent(task: Any, siblings: Collection[Any], is_own_primitive: Call
 
 def is_woken_by_agent(task: Any, siblings: Collection[Any], is_own_primitive: Callable[[object], bool]) -> bool:
     """Like `waits_for_agent`, also for a task whose wait has just ended."""
-
-    def internal(future: Any) -> bool:
-        if isinstance(future, Answer) or future in siblings:
-            return True
-        gathered = getattr(future, "_children", None)
-        if gathered is None and (inner := _shielded_by(future)) is not None:
-            gathered = [inner]
-        return gathered is not None and all(child.done() or internal(child) for child in gathered)
-
     waiter = task._fut_waiter
     # A sibling that has ended is no longer listed.
-    if internal(waiter) or (isinstance(waiter, asyncio.Task) and waiter.done()):
+    if _is_internal(waiter, siblings) or (isinstance(waiter, asyncio.Task) and waiter.done()):
         return True
     frame = None
     for frame in _frames(task):
@@ -188,8 +179,17 @@ def is_woken_by_agent(task: Any, siblings: Collection[Any], is_own_primitive: Ca
         return False
     module = frame.f_globals.get("__name__")
     if module == "asyncio.tasks" and frame.f_code.co_name == "_wait":
-        return all(future.done() or internal(future) for future in frame.f_locals["fs"])
+        return all(future.done() or _is_internal(future, siblings) for future in frame.f_locals["fs"])
     return bool(module == "asyncio.taskgroups")
+
+
+def _is_internal(future: Any, siblings: Collection[Any]) -> bool:
+    if isinstance(future, Answer) or future in siblings:
+        return True
+    gathered = getattr(future, "_children", None)
+    if gathered is None and (inner := _shielded_by(future)) is not None:
+        gathered = [inner]
+    return gathered is not None and all(child.done() or _is_internal(child, siblings) for child in gathered)
 
 
 def _frames(task: Any) -> Iterator[FrameType]:

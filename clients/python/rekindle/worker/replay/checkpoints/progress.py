@@ -61,6 +61,15 @@ Compensations = tuple[list[tuple[Any, ...]], dict[int, tuple[Any, ...]]]
 class Progress:
     """What the SDK knows of a role's position."""
 
+    # Without slots, an object with more than 30 attributes keeps them in a dict of its own, which is slower.
+    __slots__ = (
+        "__dict__", "_directory", "_dispatch_draws", "_first_calls", "_has_draws", "_head_draws", "_link",
+        "_loop_comes_first", "_marks", "_occurrences", "_passed", "_patch_calls", "_random", "_renewals", "_route",
+        "_saved_calls", "_saved_draws", "_saved_record", "_stable_round", "_start", "_tasks", "_uuids", "calls",
+        "checkpoint_calls", "code", "crashed", "dispatching", "has_blank_arguments", "is_restored", "is_source_unchanged",
+        "main", "may_repeat_call", "patches", "refused_patches", "replayed_sends", "saved_by", "source", "taken",
+    )
+
     def __init__(self, start: Header, link: Link) -> None:
         self.calls = 0
         """This incarnation's calls that the agent records."""
