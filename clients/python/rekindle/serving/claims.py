@@ -44,8 +44,9 @@ class Claims:
 
     def receive(self, id: int, header: Header, body: Body) -> None:
         """Handles a frame from the agent."""
-        kind = header["type"]
-        if kind == "recorded":
+        if id and id not in self._claimed:
+            self._host.receive(id, header, body)
+        elif (kind := header["type"]) == "recorded":
             for grant in header["grants"]:
                 self._table.entries.pop(grant, None)
         elif kind == "reclaim":

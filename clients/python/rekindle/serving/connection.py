@@ -102,8 +102,6 @@ class LeasedConnection(Connection):
             pacer = self._pacer
             if pacer is None or pacer.admit(len(header) + sum(map(len, parts)) if parts else len(header)):
                 Connection.write(self, instance, header, parts)
-                if pacer is not None and pacer.needs_renewal:
-                    self.renew()
             else:
                 pacer.add(instance, header.encode(), b"".join(parts))
                 self._pace(pacer)

@@ -35,8 +35,8 @@ class Pacer:
         return self._sent - self._marked >= PART_BYTES
 
     def admit(self, length: int) -> bool:
-        """Counts a frame if it may bypass the queue."""
-        if self._queue or length > PART_BYTES or self._sent >= self._limit:
+        """Counts a frame if it may bypass the queue, and no renewal has to follow it."""
+        if self._queue or self._sent >= self._limit or self._sent + length - self._marked >= PART_BYTES:
             return False
         self._sent += length
         return True
