@@ -108,7 +108,7 @@ class LeasedConnection(Connection):
 
     def _flush(self) -> None:
         with self._lock:
-            super()._flush()
+            Connection._flush(self)
 
     def _drain(self) -> None:
         with self._lock:
@@ -161,7 +161,7 @@ class LeasedConnection(Connection):
         with self._lock:
             try:
                 while self.is_open:
-                    super()._read()
+                    Connection._read(self)
                     if self._tls is None or not self._tls.pending():
                         return True
             except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):

@@ -206,7 +206,9 @@ class Connection:
             try:
                 run_ready_callbacks(loop)
             finally:
-                self._flush()
+                self._flush_scheduled = False
+                if self._batch:
+                    self._flush()
             timeout = time_until_work(loop)
             if self.closed.done() or (timeout is not None and timeout <= 0):
                 return
@@ -236,8 +238,8 @@ class Connection:
 
     def _read_frames(self) -> None:
         data = self._partial + self._buffer[: self._read_into(self._buffer)]
-        start, available = 0, len(data)
-        while (header_start := start + PREFIX.size) <= available:
+        start, available, prefix_bytes = 0, len(data), PREFIX.size
+        while (header_start := start + prefix_bytes) <= available:
             instance, header_length, body_length = PREFIX.unpack_from(data, start)
             body_start = header_start + header_length
             end = body_start + body_length
