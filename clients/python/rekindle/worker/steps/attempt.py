@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import inspect
 import json
 import logging
@@ -213,10 +212,19 @@ class Attempt:
         call = self.call
         if (mocks := call.run.resources.mocks) is not None:
             function = mocks.replace(call, function)
-        context = self._context.copy()
-        context.run(self._launch, partial(function, *call.arguments, **call.keywords), context)
+        body, context = partial(function, *call.arguments, **call.keywords), self._context.copy()
+        context.run(self._begin)
+        # A partial of a partial is flattened, so `func` is the underlying function.
+        code = getattr(body.func, "__code__", None)
+        if code is not None and code.co_flags & inspect.CO_COROUTINE:
+            context.run(self._start_task, body)
+            return
+        try:
+            call.run.resources.threads.start(partial(context.run, self._call_in_thread, body))
+        except RuntimeError as error:
+            context.run(self._finish, None, error)
 
-    def _launch(self, body: partial[Any], context: contextvars.Context) -> None:
+    def _begin(self) -> None:
         run = self.call.run
         current_run.set(None)
         current_attempt.set(self)
@@ -229,15 +237,6 @@ class Attempt:
             self._set_timer(self.call.timeout, self._time_out)
         if self.call.grace is not None:
             self.interrupt_after(self.call.grace)
-        # A partial of a partial is flattened, so `func` is the underlying function.
-        code = getattr(body.func, "__code__", None)
-        if code is not None and code.co_flags & inspect.CO_COROUTINE:
-            self._start_task(body)
-            return
-        try:
-            run.resources.threads.start(partial(context.copy().run, self._call_in_thread, body))
-        except RuntimeError as error:
-            self._finish(None, error)
 
     def _call_in_thread(self, body: Callable[[], Any]) -> None:
         run = self.call.run
@@ -246,12 +245,12 @@ class Attempt:
             fence = self.grant or run.resources.lease
             value = body() if fence is None else fence.call(body)
         except BaseException as error:
-            report(run.loop, partial(self._finish, None, error))
+            report(run.loop, self._finish, None, error)
             return
         if hasattr(type(value), "__await__"):
-            report(run.loop, partial(self._start_task, lambda: value))
+            report(run.loop, self._start_task, lambda: value)
         else:
-            report(run.loop, partial(self._finish, value, None))
+            report(run.loop, self._end, value, None)
 
     def _start_task(self, body: Callable[[], Awaitable[Any]]) -> None:
         if self._phase == "running":

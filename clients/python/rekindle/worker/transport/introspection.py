@@ -28,10 +28,10 @@ def call_soon(loop: Any, callback: Callable[..., object], *args: Any, context: C
     return handle
 
 
-def queue_callback(loop: Any, callback: Callable[[], object]) -> None:
+def queue_callback(loop: Any, callback: Callable[..., object], args: tuple[Any, ...]) -> None:
     """The first half of `call_soon_threadsafe`. A loop that waits runs the callback only after `wake`."""
     if not loop._closed:
-        loop._ready.append(asyncio.Handle(callback, (), loop, None))
+        loop._ready.append(asyncio.Handle(callback, args, loop, None))
 
 
 def wake(loop: Any) -> None:

@@ -57,9 +57,9 @@ class DaemonThreads(Executor):
             if not self._arriving:
                 self._wake(1)
 
-    def report(self, loop: AbstractEventLoop, callback: Work) -> None:
+    def report(self, loop: AbstractEventLoop, callback: Callable[..., None], *args: Any) -> None:
         """Schedules the callback with which a call ends. While more calls wait, the next thread to arrive wakes the loop."""
-        introspection.queue_callback(loop, callback)
+        introspection.queue_callback(loop, callback, args)
         with self._lock:
             if self._waiting and self._arriving:
                 self._unwoken.add(loop)
