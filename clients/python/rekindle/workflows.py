@@ -59,7 +59,7 @@ class Protocol:
 
 def definition(target: object) -> App | None:
     """The app that a workflow's function, or an app, stands for. None for anything else."""
-    if type(target) is FunctionType:
+    if type(target) in (FunctionType, str):
         return getattr(target, _DEFINITION, None)
     from .app import App
 

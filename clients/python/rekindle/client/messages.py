@@ -306,6 +306,6 @@ def _text(value: object, what: str) -> str:
     """protobuf's own errors do not name the argument."""
     if not isinstance(value, str):
         raise InvalidRequest(f"{what} must be a string, but has the type `{type(value).__name__}`")
-    if printable(value) != value:
+    if not value.isascii() and printable(value) != value:
         raise InvalidRequest(f"{what} is not valid Unicode: {value!a}")
     return value
