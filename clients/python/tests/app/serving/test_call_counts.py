@@ -1,4 +1,4 @@
-"""The cost of a step, in calls of the SDK's functions. Unlike time, their number does not depend on the machine."""
+"""The cost of a step and a session, in calls of the SDK's functions. Unlike time, their number does not depend on the machine."""
 
 import itertools
 import threading
@@ -11,6 +11,7 @@ from tools.cluster import TIMEOUT
 
 PACKAGE = str(Path(rekindle.__file__).parent)
 STEPS = 20
+SESSIONS = 10
 
 
 @rekindle.step(idempotent=True)
@@ -39,7 +40,12 @@ def calls():
     threading.setprofile(earlier)
 
 
-@pytest.mark.parametrize(("step", "limit"), [(in_thread, 185), (on_loop, 180)], ids=["def", "async"])
+def cheapest(calls, marks):
+    """Timers and confirmations add calls between some marks, and more on a slow machine."""
+    return min((calls[start:end] for start, end in itertools.pairwise(marks)), key=len)
+
+
+@pytest.mark.parametrize(("step", "limit"), [(in_thread, 175), (on_loop, 175)], ids=["def", "async"])
 def test_a_step_stays_within_its_calls(cluster, calls, step, limit):
     app, marks = rekindle.App(f"calls-{step.__name__}", edition=3), []
 
@@ -51,6 +57,20 @@ def test_a_step_stays_within_its_calls(cluster, calls, step, limit):
 
     with app.serve(endpoints=cluster.endpoints) as client:
         client.start(fulfil, {"number": 1, "items": ["book"]}).result(TIMEOUT, or_paused=True)
-    # Timers and confirmations add calls to some steps, and more on a slow machine.
-    cheapest = min((calls[start:end] for start, end in itertools.pairwise(marks)), key=len)
-    assert limit / 2 < len(cheapest) <= limit, cheapest
+    least = cheapest(calls, marks)
+    assert limit / 2 < len(least) <= limit, least
+
+
+def test_a_session_stays_within_its_calls(cluster, calls):
+    app, marks, limit = rekindle.App("calls-session", edition=3), [], 105
+
+    @app.workflow
+    async def accept(ctx, order):
+        marks.append(len(calls))
+        return order
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        for number in range(SESSIONS):
+            client.start(accept, {"number": number}).result(TIMEOUT, or_paused=True)
+    least = cheapest(calls, marks)
+    assert limit / 2 < len(least) <= limit, least
