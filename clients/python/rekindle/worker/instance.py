@@ -483,7 +483,7 @@ class Instance:
         if self.link.holdback is not None:
             self.link.holdback.flush()
         self.link.is_closed = self.link.is_gone = True
-        self.link.on_divergence = self.link.on_crash = self.link.on_result = None
+        self.link.on_divergence = self.link.on_crash = self.link.on_result = self.link.on_request = None
         self._answers.clear()
         self._host.remove(self, failure)
 

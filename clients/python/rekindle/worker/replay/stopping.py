@@ -19,6 +19,7 @@ class Stop:
         self._run = run
         self.reason = reason
         self._tasks = list(run.tasks.running)
+        run.tasks.are_ending = True
         for task in self._tasks:
             task.was_cancelled = False
         if main is not None:
@@ -54,6 +55,7 @@ class Stop:
 async def end_tasks(run: RoleRun, reason: str | None) -> None:
     """Waits for the tasks that outlive the role's function. Each is cancelled once, unless it is a shielded cleanup."""
     tasks, told = run.tasks, set[RoleTask]()
+    tasks.are_ending = True
     while tasks.running:
         others = (it for it in tasks.running - told if not (_is_cleaning_up(it) or _is_cleaning_up(it.creator)))
         unwanted = [it for it in others if not _is_protected(run, it)]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -105,6 +106,8 @@ class Tasks:
         """The role's next effect waits for its abandoned calls, as in edition 3."""
         self.has_new_cancellation = False
         """A cancelled task may not have run since, so its step may not know that it is abandoned."""
+        self.are_ending = False
+        """The role's function has ended, or a stop has reached it."""
         self._link = link
         self._changed: introspection.Answer | None = None
 
@@ -162,6 +165,13 @@ class Tasks:
         if self.settles_calls and not (self._link.is_closed or self._link.is_aborted):
             self.has_new_cancellation = True
             self._link.hold_effects().note_cancellation(self._link.last_request)
+            self._link.on_request = self._note_recovery
+
+    def _note_recovery(self) -> None:
+        """A task that makes a call outside its handlers has survived its cancellation, so the role's end cancels it again."""
+        task = asyncio.current_task() if self.running and not self.are_ending else None
+        if isinstance(task, RoleTask) and sys.exc_info()[1] is None:
+            task.was_cancelled = False
 
     def _on_task_done(self, task: RoleTask) -> None:
         self.running.discard(task)

@@ -50,6 +50,8 @@ class Link:
         """Restarts the role for an error that its code must not catch. Is set while the instance runs."""
         self.on_result: Callable[[Header, Body], None] | None = None
         """Takes a `result` that the agent does not send. Is set while the instance may get answers."""
+        self.on_request: Callable[[], None] | None = None
+        """Is called by the task that is about to send a request. Is set once the role has cancelled a task."""
         self._start = start
         self._write = write
         self._watch = watch
@@ -95,6 +97,8 @@ class Link:
     def next_request(self) -> int:
         """Returns the number of a request that the caller is about to send."""
         self.last_request += 1
+        if self.on_request is not None:
+            self.on_request()
         if not self.is_active:
             self.note_activity()
         return self.last_request

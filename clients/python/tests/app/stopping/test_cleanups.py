@@ -1,6 +1,7 @@
 """A stop arrives at the calls that a role awaits, and the role cleans up as under asyncio."""
 
 import asyncio
+import contextlib
 import threading
 
 import pytest
@@ -404,3 +405,41 @@ def test_a_task_whose_timeout_expires_as_its_role_returns_is_still_cancelled(pro
         until(lambda: seen)
         provider.release("tidy")
         assert (*provider.end(handle), provider.effects) == ("completed", [], ["tidy"])
+
+
+def test_a_task_that_has_recovered_from_a_cancellation_ends_with_its_role(provider):
+    async def reminder(ctx, restarts):
+        while True:
+            try:
+                await ctx.sleep("1d")
+            except asyncio.CancelledError:
+                if not restarts:
+                    raise
+                restarts.pop()
+
+    @provider.app.workflow
+    async def flow(ctx):
+        task = asyncio.ensure_future(reminder(ctx, [True]))
+        await provider.do("first")
+        task.cancel()
+        await provider.do("second")
+
+    with provider.serve() as client:
+        assert provider.end(client.start(flow)) == ("completed", [])
+
+
+def test_the_end_of_a_role_spares_a_cleanup_that_follows_its_handler(provider):
+    async def flusher(ctx):
+        with contextlib.suppress(asyncio.CancelledError):
+            await ctx.sleep("1d")
+        await provider.do("flush")
+        await provider.do("close")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        task = asyncio.ensure_future(flusher(ctx))
+        await provider.do("work")
+        task.cancel()
+
+    with provider.serve() as client:
+        assert (*provider.end(client.start(flow)), provider.effects) == ("completed", [], ["work", "flush", "close"])
