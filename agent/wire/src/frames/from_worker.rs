@@ -379,6 +379,9 @@ pub struct CallInfo {
     /// A replay may make this call under another key.
     #[serde(skip_serializing_if = "is_default")]
     pub unordered: bool,
+    /// The step is opaque, and the role had no other task at the previous call of its name, so the two cannot have changed places.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ordered: bool,
     /// The role uses sets whose order differs between processes, so a replay must repeat the recorded `digest`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hashed: bool,

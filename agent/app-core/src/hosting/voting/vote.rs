@@ -106,7 +106,7 @@ fn compared(header: &FromWorker) -> FromWorker {
             *preview = None;
             if let Some(call) = call {
                 (call.intent, call.request, call.signature) = (String::new(), None, None);
-                (call.hidden, call.place) = (None, None);
+                (call.hidden, call.place, call.ordered) = (None, None, false);
             }
         }
         FromWorker::Send { place, .. } => *place = None,

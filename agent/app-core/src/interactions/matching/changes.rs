@@ -88,7 +88,7 @@ impl Change {
     }
 
     /// `None` if no argument differs.
-    pub(super) fn of_arguments(record: &Record, request: &Request, reporter: &Reporter) -> Option<Self> {
+    pub(super) fn of_arguments(record: &Record, request: &Request, edition: u32, reporter: &Reporter) -> Option<Self> {
         let (recorded, requested) = (record.signature()?, request.signature()?);
         let names: Vec<String> = recorded.differences(requested)?.iter().map(|it| it.0.clone()).collect();
         let first = names.first()?;
@@ -118,13 +118,17 @@ impl Change {
         let remembered = || (Signature { reported: deviations.clone(), ..recorded.clone() }, before.clone());
         let renewal = is_renewed.then(|| (requested.clone(), now)).or_else(|| is_edit.then(remembered));
         let is_declared = names.iter().any(|name| !name.ends_with(UNDECLARED_SUFFIX));
+        // The outcome of the earlier request would be recorded with the new arguments, which its compensation would then get.
+        let is_in_doubt = record.state == State::Open || record.call.is_unknown();
+        let misleads_undo = edition >= 3 && is_edit && is_in_doubt && record.call.has_compensation();
+        let is_strict = (pauses || is_hashed || misleads_undo) && is_declared && !is_accepted;
         Some(Change {
             arguments: names,
             place: request.place(),
             edit,
             has_accepted_values: is_accepted,
             renewal,
-            ..Change::new(record, deviations, (text, summary), (pauses || is_hashed) && is_declared && !is_accepted)
+            ..Change::new(record, deviations, (text, summary), is_strict)
         })
     }
 

@@ -50,6 +50,8 @@ pub(crate) struct Matcher {
     pub(crate) needs_places: bool,
     /// Whether the recorded run ends with an open timer or wait.
     was_waiting: bool,
+    /// That of the recorded run.
+    edition: u32,
     /// What a message says about the latest request of a replay.
     latest: Option<Box<Latest>>,
 }
@@ -71,6 +73,7 @@ impl Matcher {
             return matcher;
         }
         matcher.was_waiting = !waits.is_empty();
+        matcher.edition = calls.state.edition_of(track.role);
         let memos = calls.state.replays_of(track.role).map(|it| &it.memos);
         let is_cancelled = |key: &str| memos.is_some_and(|it| it.contains_key(&format!("{CANCELLED_MEMO}{key}")));
         for record in records::collect(track, calls.state.effects_of(track.role), reruns, waits) {
@@ -268,8 +271,8 @@ impl Matcher {
         if has_arguments && (!is_compared || fit.has_other_code) && self.unchecked.is_none() {
             self.unchecked = Some(record.describe(""));
         }
-        if let Some(change) =
-            Change::of_arguments(record, &request, reporter).filter(|_| !Mutant::MatchesByCount.is_injected())
+        if let Some(change) = Change::of_arguments(record, &request, self.edition, reporter)
+            .filter(|_| !Mutant::MatchesByCount.is_injected())
         {
             self.changes.push(change);
         } else if let Some(subject) = record.subject.as_ref().filter(|_| is_compared) {
@@ -340,7 +343,8 @@ impl Matcher {
         let Some((signature, group)) = signature.zip(self.groups.get(request.group())) else { return };
         let Some(sibling) = group.last_taken.map(|it| &group.records[&it]) else { return };
         let recorded = count.and_then(|count| group.records[&count].signature()?.order);
-        let has_raced = [signature.order, recorded].contains(&Some(Concurrency::Raced));
+        let is_ordered = request.step().is_some_and(|it| it.ordered);
+        let has_raced = [signature.order, recorded].contains(&Some(Concurrency::Raced)) && !is_ordered;
         // The recorded run made all calls of a batch before any of them ended.
         let is_added = count.is_none() && signature.order.is_some() && !sibling.is_open() && !request.is_limited();
         // A call that was waiting for a place has no record either.

@@ -55,6 +55,10 @@ class OpaqueCall(NamedTuple):
     delivered: int
     racers: frozenset[object]
     """The tasks that were waiting for a thread, a timer or I/O."""
+    is_alone: bool
+    """The role had no other task."""
+    is_ordered: bool
+    """The previous call of its name was alone, so no replay makes this one before it."""
 
 
 def check_varies(names: Any, function: Callable[..., Any]) -> tuple[str, ...]:
@@ -263,7 +267,9 @@ def _order(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, str]:
     run = call.run
     racers = frozenset(filter(run.tasks.waits_for_process, islice(run.tasks.running, _MAX_EXAMINED_TASKS)))
     last = opaque_calls.pop(call.name, None)
-    opaque_calls[call.name] = OpaqueCall(run.delivered, racers)
+    # Calls are noted only once the role is concurrent, and dropped only from a full table.
+    is_ordered = len(opaque_calls) < _MAX_ENTRIES if last is None else last.is_alone
+    opaque_calls[call.name] = OpaqueCall(run.delivered, racers, not run.tasks.running, is_ordered)
     if len(opaque_calls) > _MAX_ENTRIES:
         del opaque_calls[next(iter(opaque_calls))]
     if last is not None and asyncio.current_task(run.loop) in last.racers:

@@ -129,6 +129,8 @@ class Step:
         call.has_small_arguments = leaves.are_small(call.arguments)
         signature = self._signed = signatures.of_step(call, table.opaque_calls) if call.run.signs and call.place is not None else None
         self._signature = f',"signature":{signatures.dump(signature)},"ahead":true' if signature else ""
+        if signature and "opaque" in signature and (noted := table.opaque_calls.get(call.name)) and noted.is_ordered:
+            self._signature += ',"ordered":true'
         self._created = time.monotonic()
         self._state: State = "requested"
         self._request = 0

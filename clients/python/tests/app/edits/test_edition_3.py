@@ -66,6 +66,26 @@ async def job(ctx):
     await ctx.signal("go")
     return await do("refund")
 """
+RACE = """
+ORDER = [1, 2]
+def pay(hidden, amount):
+    for barrier in hidden:
+        barrier.wait()
+    return amount
+@app.workflow
+async def job(ctx):
+    turns = {amount: threading.Event() for amount in (1, 2)}
+    both = threading.Barrier(2)
+    async def racer(amount):
+        await asyncio.to_thread(turns[amount].wait)
+        turns[ORDER[1]].set()
+        return await ctx.step("pay", pay, iter([both]), amount)
+    await ctx.step("pay", pay, iter([]), 2)
+    turns[ORDER[0]].set()
+    paid = await asyncio.gather(racer(1), racer(2))
+    await ctx.signal("go")
+    return paid
+"""
 CLIENT = """
 class Bill:
     def __init__(self):
@@ -230,6 +250,12 @@ def test_a_refusal_at_a_wait_names_its_line(roll_out: Any, changes: dict[str, st
     handle, module = roll_out(HEAD + WAITS, changes, edition=3)
     [number] = [at for at, text in enumerate(Path(module.__file__).read_text().splitlines(), 1) if line in text]
     assert f"edited.py:{number}" in handle.status().reason
+
+
+def test_an_opaque_call_in_a_race_is_not_confused_with_an_equal_one_before_the_race(outcome: Outcome) -> None:
+    assert outcome(RACE, {"ORDER = [1, 2]": "ORDER = [2, 1]"}) == [1, 2]
+    twins = edit(RACE, {"iter([both]), amount)": "iter([both]), 2)"})
+    assert "cannot be told apart" in outcome(twins, {"ORDER = [1, 2]": "ORDER = [2, 1]"})
 
 
 def test_a_cancelled_timer_may_be_removed(outcome: Outcome) -> None:

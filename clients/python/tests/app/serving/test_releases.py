@@ -197,6 +197,23 @@ def test_an_inserted_lambda_does_not_claim_the_record_of_another(shop):
     assert shop.charges() == ["goods", "fee"]
 
 
+def test_a_changed_step_in_doubt_stops_before_its_compensation_could_get_the_new_arguments(shop):
+    def pay(amount):
+        shop.pay(amount)
+        raise rekindle.OutcomeUnknown("no answer")
+
+    def bill(ctx, amount):
+        retry = rekindle.Retry(initial="1h")
+        charge = ctx.step("charge", pay, amount, idempotent=True, retry=retry, compensate=lambda receipt, amount: None)
+        return asyncio.gather(charge, ctx.signal("end"))
+
+    with shop.release(lambda ctx: bill(ctx, 10), edition=3, on_change="report"):
+        until(lambda: shop.charges() and shop.session.status().status == "waiting")
+    release = shop.release(lambda ctx: bill(ctx, 20), edition=3, on_change="report")
+    with release, pytest.raises(rekindle.SessionPaused, match="`amount` changed"):
+        shop.finish()
+
+
 def pay_opaquely(shop, ctx, names):
     async def pay(hidden):
         await asyncio.sleep(0.02)
