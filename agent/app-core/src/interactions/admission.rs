@@ -66,7 +66,7 @@ impl CallLog {
             );
         }
         let call = describe::step(track, step, self.execution(role));
-        let Some((request, ruling)) = self.hear((track, contests), key, call, env) else {
+        let Some((request, ruling)) = self.hear((track, contests), key, (call, step.has_waited), env) else {
             if let Some(Turn::Rank(rank)) = contests.get(key).and_then(|it| it.turn) {
                 step.queued_at = Some(rank);
             }
@@ -91,6 +91,7 @@ impl CallLog {
             );
         }
         if !acquire(step, reporter) {
+            step.has_waited = request.has_waited;
             return Admission::Later;
         }
         let request = if matches!(ruling, Ruling::New) { self.keep_key(request) } else { request };
@@ -119,11 +120,11 @@ impl CallLog {
         &mut self,
         (track, contests): (&Track, &mut Contests),
         key: &str,
-        mut call: Call,
+        (mut call, has_waited): (Call, bool),
         env: &Env,
     ) -> Option<(Request, Ruling)> {
         let earlier = contests.remove(key);
-        let has_waited = earlier.as_ref().is_some_and(|it| it.request.has_waited);
+        let has_waited = has_waited || earlier.as_ref().is_some_and(|it| it.request.has_waited);
         let (sent, received) = (track.progress.sent.sum(), track.progress.received.sum());
         if call.is_effect() && track.is_exposed {
             // A member of a pool gets its work in any order, so its messages give a call no place.

@@ -161,5 +161,6 @@ pub(crate) fn restore_step(instance: &mut Instance, grant: &StepGrant, call: Opt
         interest: <_>::default(),
         is_preempted: false,
         follows_abandoned: false,
+        has_waited: false,
     });
 }

@@ -292,6 +292,8 @@ pub(crate) struct Step {
     pub(crate) is_preempted: bool,
     /// It was requested while abandoned calls were settling. It must not overtake them, even if it is abandoned too.
     pub(crate) follows_abandoned: bool,
+    /// Its wait for other claims has ended. It must not begin again while the step waits for its permit or place.
+    pub(super) has_waited: bool,
 }
 
 impl Step {

@@ -174,6 +174,7 @@ fn queue(
                 interest: <_>::default(),
                 is_preempted: false,
                 follows_abandoned: instance.has_abandoned_calls(),
+                has_waited: false,
             });
         }
         FromWorker::Call {

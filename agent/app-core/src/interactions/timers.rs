@@ -71,7 +71,7 @@ pub(crate) fn admit(
                     if calls.was_cut(role) {
                         call.execution = calls.execution(role);
                     }
-                    if let Some((request, ruling)) = calls.hear((track, contests), &sleep.call, call, env) {
+                    if let Some((request, ruling)) = calls.hear((track, contests), &sleep.call, (call, false), env) {
                         if let Some(timer) = elapsed(&ruling, calls) {
                             sleep.cause = None;
                             inbox.fired.push_back((role, timer));

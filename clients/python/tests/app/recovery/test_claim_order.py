@@ -1,6 +1,7 @@
 """After a rollback, claims are answered in the order of the lost execution."""
 
 import asyncio
+import uuid
 
 import pytest
 
@@ -102,3 +103,24 @@ def test_concurrent_calls_may_be_claimed_one_after_the_other(cluster):
 
     play(cluster, serial_claims)
     assert world == ["bob", "mail"]
+
+
+def test_a_limited_read_that_has_waited_for_claims_does_not_wait_again_for_its_permit(cluster):
+    app = rekindle.App(f"reads-{uuid.uuid4().hex}", edition=3, claim_timeout="50ms", on_orphan="report")
+    app.limit("slot", concurrent=1)
+
+    @app.workflow(deterministic=False)
+    async def flow(ctx):
+        if ctx.incarnation == 1:
+            await ctx.step("mail", str, "first")
+        else:
+            # This task might still repeat the mail, so the read waits for it.
+            asyncio.ensure_future(ctx.signal("never")).add_done_callback(world.append)
+        await rekindle.step(name="read", readonly=True, limit="slot")(lambda: "price")()
+        if ctx.incarnation == 1:
+            await ctx.step("mail", str, "second")
+            raise ConnectionError("once")
+        return "done"
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        assert client.start(flow).result(TIMEOUT) == "done"
