@@ -20,6 +20,7 @@ from .sessions import Session
 _POLL_INTERVAL = 0.5
 _EVICTION_WAIT = 1
 _OWN_PAUSE = "the oracle's client"
+_RESUME_WARNING = "may have taken effect, and a resume runs it again"
 _FORK_PREFIX = "fork-"
 _FIRST_CALL = re.compile(r"rolled back across step `([^`]*)`()")
 _AFFECTED_CALL = re.compile(r"step `([^`]*)` \[(\S+)\]")
@@ -53,11 +54,12 @@ class Operator:
             await self._handle.resume(**options)
 
     async def _follow_hint(self, reason: str) -> str:
-        """Another failure than that of the plan's step needs only a resume, and so does any once the session is stopping."""
+        """Another failure than that of the plan's step needs only a resume, unless its hint warns of that."""
         self._session.read()
         has_failed = any(event.id == self._plan.repaired for event in self._evidence.of(*FAILURES))
-        if not has_failed or self._evidence.of("supplied", "cancel", "ending"):
-            return "resume"
+        is_stopping = self._evidence.of("cancel", "ending")
+        if is_stopping or not has_failed or self._evidence.of("supplied"):
+            return "cancel" if _RESUME_WARNING in reason and not is_stopping else "resume"
         await self._session.wait_for_late_steps(self._outages.killer)
         return await Repairer(self._session, self._plan, self._random).follow_hint(reason)
 
