@@ -93,6 +93,19 @@ def test_another_branch_makes_no_call_after_the_stop(stops, scenario, effects, f
 
 
 @only_rust
+def test_a_wait_that_a_crash_has_dropped_stays_open(stops):
+    handle = stops.start("crashed_wait", "exception")
+    until(lambda: "waiting" in stops.effects())
+    handle.send("crash")
+    # The running step delays the report of the crash.
+    until((stops.directory / "crash-beside").exists)
+    stops.open()
+    until(lambda: handle.status().recoveries)
+    handle.send("drop")
+    assert stops.ending(handle) == ("completed", "waiting pay", [])
+
+
+@only_rust
 def test_a_cleanup_that_the_stop_drops_finishes_its_step_and_is_listed(stops):
     handle = stops.cancel("dropped_cleanup")
     until(lambda: handle.status().orphaned_steps)

@@ -264,6 +264,7 @@ impl Instance {
                 Dropped::Child { request, is_by_cleanup, .. } => {
                     state.children.lose_caller(request, is_by_cleanup, rules, state.steps.grace_ms());
                 }
+                Dropped::Wait { key } => self.port.write(ToAgent::Withdraw { key }),
                 // Edited code need not return to it.
                 Dropped::Timer { key } => state.memos.put(&format!("cancelled/{key}"), String::new(), false),
                 Dropped::Cleanup(location) => {
@@ -613,6 +614,9 @@ pub(crate) enum Dropped {
     },
     /// It has a signature, and has not fired.
     Timer {
+        key: String,
+    },
+    Wait {
         key: String,
     },
     Cleanup(&'static Location<'static>),

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join, try_join};
+use futures::future::{BoxFuture, join, try_join, try_join3};
 use rekindle_sdk::{App, BoxError, Context, Error, Result, Retry, RoleSettings, Step};
 
 use crate::job::Job;
@@ -193,6 +193,14 @@ impl Role<'_> {
                 };
                 let child = async { self.child("pay").await.map_err(BoxError::from) };
                 try_join(child, crash).await?;
+            }
+            "crashed_wait" => {
+                let answer = async { Ok::<_, BoxError>(ctx.signal("drop").receive::<()>().await?) };
+                let crash = async {
+                    ctx.signal("crash").receive::<()>().await?;
+                    job.crash_point("beside")
+                };
+                try_join3(answer, async { Ok(self.pay().await?) }, crash).await?;
             }
             "pay" => self.pay().await?,
             "second_wait" => {

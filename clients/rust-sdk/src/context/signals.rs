@@ -15,7 +15,7 @@ use crate::frames::ToAgent;
 use crate::instance::inbox::Received;
 use crate::instance::matching::decodings::{self, Source};
 use crate::instance::matching::signatures::WaitEnd;
-use crate::instance::{Instance, State, progress};
+use crate::instance::{Dropped, Instance, State, progress};
 use crate::payload::{Decode, Encode, Payload, milliseconds};
 
 const VALUE_BYTES: usize = 512 << 10;
@@ -318,7 +318,10 @@ impl Drop for Listening<'_> {
         let (port, mut state) = (&self.instance.port, self.instance.state());
         match (self.answer.try_recv(), self.name.take()) {
             (Ok(Some(Some(received))), Some(name)) => state.inbox.pass_on(port, name, received),
-            _ => state.inbox.withdraw(port, self.request),
+            _ => {
+                let key = state.inbox.lose_caller(self.request);
+                state.dropped.extend(key.map(|key| Dropped::Wait { key }));
+            }
         }
     }
 }

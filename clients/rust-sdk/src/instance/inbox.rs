@@ -103,10 +103,10 @@ impl Inbox {
         self.waits.contains_key(&request)
     }
 
-    pub(crate) fn withdraw(&mut self, port: &Port, request: u64) {
-        if let Some(wait) = self.waits.get_mut(&request) {
-            wait.withdraw(port);
-        }
+    /// Notes that a call was dropped. Returns its key if its request has yet to be withdrawn.
+    pub(crate) fn lose_caller(&mut self, request: u64) -> Option<String> {
+        let wait = self.waits.get_mut(&request)?;
+        wait.answer.take().map(|_| wait.key.clone())
     }
 
     pub(crate) fn deliver(&mut self, port: &Port, request: u64, received: Option<Received>) {

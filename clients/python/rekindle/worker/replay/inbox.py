@@ -131,7 +131,7 @@ class Inbox:
     def _withdraw(self, listen: _Listen) -> None:
         if listen.withdrawal is None:
             listen.withdrawal = Answer()
-            self._link.write(json.dumps({"type": "withdraw", "key": listen.key}))
+            self._link.write_unless_crashing(json.dumps({"type": "withdraw", "key": listen.key}))
 
     def _pass_on(self, abandoned: _Listen, delivery: Delivery, at: int) -> None:
         if abandoned.name is None:

@@ -78,6 +78,15 @@ class Link:
         else:
             self.holdback.add(self.last_request, header, parts)
 
+    def write_unless_crashing(self, header: str) -> None:
+        """Sends a frame that the agent records, and that a replay would not repeat if a crash had caused it."""
+        if self.is_closed:
+            return
+        if self.holdback is None:
+            self.write(header)
+        elif not (self.is_aborted or self.is_gone):
+            self.holdback.add(0, header, ())
+
     def note_abandoned(self, request: int, key: str, attempt: int, grace_ms: int | None) -> None:
         """Reports that the caller of a step or child has stopped waiting, unless a restart is about to take that back."""
         if not self.has_stops or self.is_closed or self.is_cancelled:

@@ -443,3 +443,34 @@ def test_the_end_of_a_role_spares_a_cleanup_that_follows_its_handler(provider):
 
     with provider.serve() as client:
         assert (*provider.end(client.start(flow)), provider.effects) == ("completed", [], ["work", "flush", "close"])
+
+
+@pytest.mark.parametrize("cancels_its_wait", [False, True])
+def test_a_wait_that_a_crash_has_cancelled_does_not_time_out_in_the_replay(provider, cancels_its_wait):
+    async def linger():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            # The agent gets the earlier frames before it learns of the crash.
+            await asyncio.sleep(0.2 * bool(crashes))
+            crashes.clear()
+
+    @provider.app.workflow
+    async def flow(ctx):
+        answer, _ = asyncio.ensure_future(ctx.signal("go")), asyncio.ensure_future(linger())
+        try:
+            await provider.do("work")
+            if crashes:
+                raise ConnectionError("once")
+            await provider.do("again")
+            return await answer
+        finally:
+            if cancels_its_wait:
+                answer.cancel()
+
+    crashes = [True]
+    with provider.serve() as client:
+        handle = client.start(flow)
+        provider.reach("again")
+        handle.send("go", "approved")
+        assert handle.result(TIMEOUT) == "approved"
