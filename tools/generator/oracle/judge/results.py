@@ -56,6 +56,8 @@ def _check_order(case: Case, run: ClaimedRun) -> None:
                 is_reported = case.is_named(earlier, reports) or case.is_named(later, reports)
                 # A rewind keeps the children that have completed, and the UUIDs of the effects that stay.
                 is_reported |= (action.kind == "child" or action.drawn) and case.is_named(later, rewound)
+                # It also keeps the key of a step that was running, so the provider answers with the earlier effect.
+                is_reported |= case.is_named(later, (it for it in rewound if it.fate == "retried"))
                 detail = f"{action.kind} {later} follows {earlier}, but happened before it"
                 case.require(is_reported, "stale read" if action.kind == "read" else "order", detail)
 
