@@ -10,9 +10,10 @@ use crate::deployment::effect::Order;
 use crate::deployment::index::SharedSet;
 use crate::deployment::rules::directives;
 use crate::deployment::session::Session;
-use crate::ids::{AgentId, EntryTime, ProtocolId, SessionId, TokenName};
+use crate::ids::{AgentId, EntryTime, ProtocolId, RequestId, SessionId, TokenName};
 use crate::machine::state::State;
 use crate::machine::view::View;
+use crate::reply::Reply;
 use crate::shared::SharedMap;
 
 impl StateMachine {
@@ -29,6 +30,11 @@ impl StateMachine {
     /// The greatest entry time so far.
     pub fn time(&self) -> EntryTime {
         self.state.time
+    }
+
+    /// Whether an app command with this id has been applied recently, and not rejected.
+    pub fn has_accepted(&self, request: RequestId) -> bool {
+        matches!(self.state.clients.answer(request, self.state.time), Some(Reply::App(_)))
     }
 
     /// Every registered protocol, by id.

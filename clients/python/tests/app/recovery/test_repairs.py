@@ -1,5 +1,6 @@
 """What a rewind lists, which keys it keeps, what its hints say, and the results that operators supply."""
 
+import os
 from concurrent.futures import ThreadPoolExecutor
 
 import httpx
@@ -7,6 +8,8 @@ import pytest
 from helpers import APPS
 
 from rekindle import InvalidRequest
+from rekindle.client import apps_pb2, sync
+from rekindle.client.routing import Attempts
 from tools.cluster import TIMEOUT, Cluster, until
 
 pytestmark = pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
@@ -219,6 +222,16 @@ def test_a_refused_repair_changes_nothing(case, workflow, options, refusal):
         handle.rewind(**options)
     case.finish()
     assert (case.effects(), handle.status().rollbacks) == (effects, [])
+
+
+def test_a_rewind_whose_reply_was_lost_is_not_refused_when_the_client_retries(case, cluster):
+    handle = case.start("repairs.bill")
+    case.asks()
+    request = apps_pb2.AppRewindRequest(request_id=os.urandom(16), id=handle.id, step="rate", confirm=["charge"], result='{"percent": 9}')
+    sync._call(Attempts(cluster.admin._router), "Rewind", request)
+    assert (case.asks(), case.finish()) == (109, 109)
+    plan = sync._call(Attempts(cluster.admin._router), "Rewind", request).plan
+    assert (fates(plan), len(handle.status().rollbacks)) == ({"rate": "supplied", "charge": "uncompensated"}, 1)
 
 
 def test_a_result_is_supplied_over_http(case):

@@ -76,7 +76,11 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
     let (id, name) = (SessionId(request.id), callback_name(&request.token));
     let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
     // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
-    let info = inspect(cluster, &id, &request.token).await?;
+    let info = match inspect(cluster, &id, &request.token).await {
+        // A rollback may have withdrawn the callback since an attempt whose reply was lost.
+        Err(_) if cluster.replica.state().has_accepted(request_id) => return Ok(v1::AppSignalReply::default()),
+        info => info?,
+    };
     if info.used {
         return Ok(DUPLICATE);
     }

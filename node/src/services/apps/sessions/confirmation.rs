@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rekindle_proto::convert::{apps, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::rollback::{Origin, Rollback};
@@ -11,6 +12,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::follow::Follower;
 use super::lookup::Found;
+use crate::services::cluster::ClusterService;
+
+const MOVED_ON: &str = "it has moved on since the plan\nhint: pause it, and repeat the rewind";
 
 pub(super) enum Confirmation {
     /// The session has gone back, or has not run since the plan and will go back first.
@@ -39,8 +43,7 @@ pub(super) async fn await_cut(
     let mut was_pending = false;
     // A client would retry after an error of the follower, and plan a second rewind.
     while let Ok(found) = follower.look().await {
-        let is_pending = |session: &&AppSession| session.rollbacks.as_ref().is_some_and(|it| it.request.is_some());
-        let Some(session) = found.unfinished().filter(is_pending) else {
+        let Some(session) = found.unfinished().filter(|it| has_pending_rewind(it)) else {
             return match refusal(planned, &found, was_pending) {
                 Some(why) => Err(RequestError::invalid(format!("session `{}` was not rewound: {why}", planned.id))),
                 None => Ok(Confirmation::Certain),
@@ -58,6 +61,29 @@ pub(super) async fn await_cut(
     Ok(Confirmation::Unanswered)
 }
 
+/// Answers a request whose earlier attempt was committed, if the agent has decided. A second plan would start from the rewound session.
+pub(super) fn of_retry(
+    cluster: &ClusterService,
+    found: &Found,
+    request: &v1::AppRewindRequest,
+) -> Option<Result<v1::AppRewindReply, RequestError>> {
+    let id = request::request_id(&request.request_id).ok().filter(|_| !request.dry_run)?;
+    if !cluster.replica.state().has_accepted(id) || found.unfinished().is_some_and(|it| has_pending_rewind(it)) {
+        return None;
+    }
+    let rollbacks = apps::session(found.summary(), found.details()).rollbacks;
+    let Some(plan) = rollbacks.into_iter().rfind(|it| it.origin == "rewind") else {
+        return Some(Err(RequestError::invalid(format!("session `{}` was not rewound: {MOVED_ON}", request.id))));
+    };
+    let warning =
+        "had accepted this request before; the plan is that of its latest rewind: check its timeline".to_owned();
+    Some(Ok(v1::AppRewindReply { plan: Some(plan), warning, ..Default::default() }))
+}
+
+fn has_pending_rewind(session: &AppSession) -> bool {
+    session.rollbacks.as_ref().is_some_and(|it| it.request.is_some())
+}
+
 /// Why a session without a pending rewind has not gone back since the plan.
 fn refusal(planned: &AppSession, found: &Found, was_pending: bool) -> Option<String> {
     let latest = last_rewind(&found.details().rollbacks);
@@ -71,7 +97,7 @@ fn refusal(planned: &AppSession, found: &Found, was_pending: bool) -> Option<Str
             Some("it has finished meanwhile\nhint: `rekindle session fork` continues it under a new id".to_owned())
         }
         // Otherwise the request was a retry of one that had succeeded before the plan.
-        None => was_pending.then(|| "it has moved on since the plan\nhint: pause it, and repeat the rewind".to_owned()),
+        None => was_pending.then(|| MOVED_ON.to_owned()),
     }
 }
 

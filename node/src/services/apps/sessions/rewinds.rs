@@ -54,6 +54,9 @@ pub(crate) async fn rewind(
     if !request.fork_as.is_empty() {
         return fork(service, caller, &found, &request).await;
     }
+    if let Some(reply) = confirmation::of_retry(cluster, &found, &request) {
+        return reply;
+    }
     let Some(session) = found.unfinished() else {
         return Err(RequestError::invalid(format!(
             "session `{id}` has finished, so it cannot be rewound\nhint: `rekindle session fork` continues it under a new id"
