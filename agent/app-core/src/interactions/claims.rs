@@ -290,6 +290,10 @@ impl CallLog {
     /// Whether the role has postponed the call until after an exchange of messages, and another role has had a newer effect.
     pub(super) fn is_overtaken(&self, request: &Request, leftover: &Displaced) -> bool {
         let Some((now, then)) = request.call.moment.zip(leftover.call.moment) else { return false };
+        // A pause rolls the claim back. If it counted again, two such calls would pause the session in turn, forever.
+        if leftover.call.is_reported && self.state.edition_of(request.role) >= 3 {
+            return false;
+        }
         let others = self.state.effects.pairs().filter(|(role, _)| **role != request.role);
         let mut effects = others.flat_map(|(_, it)| it.calls.values()).filter_map(|call| call.moment);
         now.sent > then.sent && now.received > then.received && effects.any(|it| it.cuts > then.cuts)

@@ -6,7 +6,7 @@ import uuid
 import pytest
 
 import rekindle
-from tools.cluster import TIMEOUT
+from tools.cluster import TIMEOUT, until
 
 world = []
 runs = []
@@ -124,3 +124,31 @@ def test_a_limited_read_that_has_waited_for_claims_does_not_wait_again_for_its_p
 
     with app.serve(endpoints=cluster.endpoints) as client:
         assert client.start(flow).result(TIMEOUT) == "done"
+
+
+def test_concurrent_calls_that_were_postponed_pause_once_each(cluster):
+    protocol = "global protocol Ask(role main, role helper) { work() from main to helper; done() from helper to main; }"
+    app = rekindle.App(f"late-{uuid.uuid4().hex}", rekindle.Protocol(protocol), edition=3, claim_timeout="50ms")
+
+    @app.role("main", deterministic=False)
+    async def main(ctx):
+        if ctx.incarnation > 1:
+            await ctx.send("helper", "work")
+            await ctx.receive("helper")
+        await asyncio.gather(act("a"), act("b"))
+        if ctx.incarnation == 1:
+            raise ConnectionError("once")
+
+    @app.role("helper")
+    async def helper(ctx):
+        await ctx.receive("main")
+        await act("help")
+        await ctx.send("main", "done")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(app.name)
+        pauses = 0
+        while until(lambda: (status := handle.status().status) in ("paused", "completed") and status) == "paused":
+            assert (pauses := pauses + 1) <= 2
+            handle.resume()
+        assert sorted(world) == ["a", "b", "help"]
