@@ -59,6 +59,8 @@ function become(old, next) {
 /** Asks before something is done that cannot be taken back. */
 export function sure(question, act) {
   const dialog = document.getElementById("question");
+  // A plan can arrive while another question is open, and one answer must not confirm both.
+  if (dialog.open) return Promise.resolve(false);
   const end = (answer) => () => dialog.close(answer);
   show(
     dialog,

@@ -41,12 +41,12 @@ export function card({ name, workflows, limits, active, queued, max_concurrent, 
   const app = name;
   const link = (/** @type {string} */ text, /** @type {import("./api.js").Query} */ query = {}) =>
     html("a", { href: searchUrl({ app: name, ...query }) }, text);
+  const hasProtocol = revisions.some(({ protocol }) => protocol);
   const revisionRows = revisions.map(({ number, deployed_ms, sessions, protocol, roles, version }, at) => [
     [number, version && `, version ${version}`, at === revisions.length - 1 && !deleted && " (latest)"],
     age(deployed_ms),
     sessions,
-    protocol,
-    foldNames(roles).join(", "),
+    ...(hasProtocol ? [protocol, foldNames(roles).join(", ")] : []),
   ]);
   const scheduleRows = schedules.map(({ name, cron, timezone, next_ms, paused, blocked_by }) => [
     link(name, { label: `schedule=${name}` }),
@@ -77,7 +77,7 @@ export function card({ name, workflows, limits, active, queued, max_concurrent, 
     ),
     workflows.length > 0 && table(["Workflow", "Unfinished sessions", "At once", "Actions"], workflows.map(workflowRow)),
     limits.length > 0 && table(["Limit of steps", "Allows", "Running", "Waiting"], limits.map(limitRow)),
-    table(["Revision", "Deployed", "Unfinished sessions", "Protocol", "Roles"], revisionRows.reverse(), "No revisions."),
+    table(["Revision", "Deployed", "Unfinished sessions", ...(hasProtocol ? ["Protocol", "Roles"] : [])], revisionRows.reverse(), "No revisions."),
     schedules.length > 0 && table(["Schedule", "Times", "Time zone", "Next start", "Actions"], scheduleRows),
   );
 }

@@ -50,7 +50,8 @@ export const date = (ms) => new Date(ms).toISOString().slice(0, 16).replace("T",
  * @param {number} ms
  */
 export function future(ms) {
-  const wait = Math.max(0, ms - Date.now());
+  const wait = ms - Date.now();
+  if (wait <= 0) return "now";
   return `in ${lasting(wait)}${wait >= DAY_MS ? `, on ${date(ms)} UTC` : ""}`;
 }
 
@@ -134,6 +135,12 @@ export const workflowName = ({ app, workflow }) => (workflow ? `${app}.${workflo
 
 /** @param {string} workflow */
 export const startUrl = (workflow) => `#/start/${encodeURIComponent(workflow)}`;
+
+/**
+ * Lets a line break after the punctuation in a name or a URL, rather than within a word.
+ * @param {string} text
+ */
+export const breakable = (text) => text.split(/(?<=[._/:])(?=[a-z])/i).map((part, at) => [at > 0 && html("wbr", {}), part]);
 
 /**
  * Shows the parts of a message that are between backticks as code.

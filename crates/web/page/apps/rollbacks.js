@@ -1,10 +1,10 @@
 // Explains rollbacks, and starts those that an operator asks for: rewinds and forks.
 
-import { call, may } from "../calls.js";
+import { Problem, call, may } from "../calls.js";
 import { html, sure } from "../elements.js";
 import { count } from "../words.js";
 import { fold, foldNames } from "./families.js";
-import { appSessionUrl, button } from "./parts.js";
+import { appSessionUrl, button, withCode } from "./parts.js";
 
 /** @typedef {import("./api.js").Rollback} Rollback */
 
@@ -56,7 +56,7 @@ const distance = ({ from_position, to_position }) => `goes back ${count(from_pos
 export function fates({ restarted, unaffected }, rollback) {
   const cuts = rollback?.cuts ?? [];
   const item = (/** @type {string} */ kind, /** @type {string} */ name, /** @type {string} */ text, why = "") =>
-    html("li", { class: kind }, html("b", {}, name), html("span", {}, text), why !== "" && html("small", {}, why));
+    html("li", { class: kind }, html("b", {}, name), html("span", {}, text), why !== "" && html("small", {}, withCode(why)));
   const groups = fold(cuts, (cut) => cut.role, (cut) => [distance(cut), cut.reason]);
   const replayed = restarted.filter((role) => !cuts.some((cut) => cut.role === role));
   return html(
@@ -112,7 +112,7 @@ async function askForResult({ name, result }) {
   shown.value = result && isJson(result) ? result : "";
   shown.placeholder = result ? `It was ${result}. An object is written as {"field": value}.` : "";
   if (!(await answer)) return undefined;
-  if (!isJson(shown.value)) throw new Error('The result is not JSON. A string needs quotes, as in "yes".');
+  if (!isJson(shown.value)) throw new Problem(400, 'the result is not JSON. A string needs quotes, as in "yes".');
   return shown.value;
 }
 
@@ -143,7 +143,10 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     return (await call(["v1", "sessions", id, verb], { method: "POST", body })).json();
   };
   /** @type {(question: string, plan: Rollback, fates: string[], act: string) => Promise<boolean>} */
-  const confirm = (question, plan, fates, act) => sure([question, ...plan.cuts.map((cut) => `${cut.role} ${distance(cut)}.`), ...fates].join("\n"), act);
+  const confirm = (question, { cuts, unaffected }, fates, act) => {
+    const spared = unaffected.length > 0 ? [`Not affected: ${foldNames(unaffected).join(", ")}.`] : [];
+    return sure([question, ...cuts.map((cut) => `${cut.role} ${distance(cut)}.`), ...spared, ...fates].join("\n"), act);
+  };
   const rewind = async () => {
     const { plan } = await post("rewind", { dry_run: true });
     if (!(await confirm(`Rewind ${id} to before step ${name}?`, plan, rewindPlan(plan), "Rewind the session"))) return "";
@@ -156,7 +159,7 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     const { plan } = await post("rewind", { dry_run: true }, result);
     const lasting = plan.steps.filter(({ fate }) => LASTING.includes(fate)).map((step) => `${step.role}:${step.key || step.name}`);
     const act = lasting.length > 0 ? "Accept these effects and set the result" : "Set the result";
-    if (!(await confirm(`Give step ${name} of ${id} this result?`, plan, rewindPlan(plan), act))) return "";
+    if (!(await confirm(`Give step ${name} of ${id} this result?\n${result}\n`, plan, rewindPlan(plan), act))) return "";
     await post("rewind", { confirm: lasting }, result);
     return "Result supplied.";
   };

@@ -5,7 +5,7 @@ import { html } from "../elements.js";
 import { lasting, table } from "../words.js";
 import { find, get, listApps } from "./api.js";
 import { Selection } from "./bulk.js";
-import { DAY_MS, age, appSessionUrl, badge, button, field, labelLinks, note, options, searchUrl, startUrl, valueOf, versionName, workflowName } from "./parts.js";
+import { DAY_MS, age, appSessionUrl, badge, breakable, button, field, labelLinks, note, options, searchUrl, startUrl, valueOf, versionName, workflowName } from "./parts.js";
 import { explanation, statusBadge } from "./status.js";
 
 /**
@@ -232,9 +232,9 @@ function appRow(session, checkbox) {
   const { id, status, started_ms, finished_ms, labels, orphaned_step_count, held_by, stranded } = session;
   const orphans = orphaned_step_count > 0 && html("div", { class: "failure" }, `orphaned steps: ${orphaned_step_count}`);
   const cells = [
-    [checkbox, html("a", { href: appSessionUrl(id) }, id)],
+    [checkbox, html("a", { href: appSessionUrl(id) }, breakable(id))],
     [statusBadge(session), stranded && html("div", {}, html("a", { class: "failure", href: searchUrl({ status: STRANDED }) }, STRANDED))],
-    [workflowName(session).split(/(?<=[._])/).map((part) => [part, html("wbr", {})]), " ", html("small", {}, versionName(session, "rev.").replace(" ", "\u00a0"))],
+    [breakable(workflowName(session)), " ", html("small", {}, versionName(session, "rev.").replace(" ", "\u00a0"))],
     age(started_ms),
     finished_ms === null ? "" : lasting(finished_ms - started_ms),
     [orphans, html("span", { class: held_by.length === 0 && !stranded && "brief" }, explanation(session)), labelLinks(labels)],

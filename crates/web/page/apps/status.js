@@ -5,6 +5,10 @@ import { count, lasting } from "../words.js";
 import { appSessionUrl, badge, future, withCode } from "./parts.js";
 
 const AFTER_FAILURE = "If the cause was temporary, Resume tries again. If it is a bug, deploy the fix, then Upgrade and Resume. Cancel gives up and compensates.";
+const AFTER_FAILED_CLEANUP = "Fix the cause, and Resume retries the cleanup. If it is a bug, deploy the fix and Upgrade first. Terminate gives up, and undoes nothing more.";
+const HINT = /\nhint: (.*)/s;
+/** In the reason of a session that was already stopping when it paused. */
+const UNFINISHED_CLEANUP = "its cleanup is unfinished";
 
 /** @param {{step: string, error: string}} retry */
 const retryText = ({ step, error }) => `Retrying ${step}: ${error}`;
@@ -38,7 +42,7 @@ export function retryDiagnosis({ retrying, wakes_ms, reason }) {
  */
 export function explanation({ status, reason, waiting_for, wakes_ms, held_by, stranded, retrying }) {
   if (retrying) return [retryText(retrying), reason !== "" && withCode(`; ${reason}`)];
-  if (waiting_for.length === 0 || stranded) return reason ? [reason] : [];
+  if (waiting_for.length === 0 || stranded) return reason ? withCode(reason.replace(HINT, "; $1")) : [];
   return [
     withCode(`waits for ${waiting_for.join(" and ")}`),
     held_by.map((id, at) => [at === 0 ? ", held by " : ", ", html("a", { href: appSessionUrl(id) }, id)]),
@@ -53,12 +57,13 @@ export function explanation({ status, reason, waiting_for, wakes_ms, held_by, st
  * @param {import("./api.js").LogLine | undefined} error The last error in its log.
  */
 export function diagnosis({ status, reason, recoveries }, error) {
-  const [cause, hint] = reason.split(/\nhint: (.*)/s);
+  const [cause, hint] = reason.split(HINT);
   const lastFailure = recoveries.at(-1)?.cause.slice(0, 60);
   // The log may hold an error from which the session has long recovered.
   const isFailure = status === "failed" || (lastFailure !== undefined && reason.includes(lastFailure));
   const heading = status === "failed" ? "Failed" : cause.includes("was rolled back across") ? "Paused at a discrepancy" : "Paused";
-  const next = status === "failed" ? "Fork it from a step in the timeline to try again." : isFailure ? AFTER_FAILURE : "Resume continues the session.";
+  const afterFailure = cause.includes(UNFINISHED_CLEANUP) ? AFTER_FAILED_CLEANUP : AFTER_FAILURE;
+  const next = status === "failed" ? "Fork it from a step in the timeline to try again." : isFailure ? afterFailure : "Resume continues the session.";
   return html(
     "article",
     { id: "diagnosis" },

@@ -4,7 +4,7 @@ import { html, svg } from "../elements.js";
 import { count, lasting, table } from "../words.js";
 import { foldNames } from "./families.js";
 import { tokens } from "./models.js";
-import { DAY_MS, appSessionUrl, badge, button, date, future, note } from "./parts.js";
+import { DAY_MS, appSessionUrl, badge, breakable, button, date, future, note } from "./parts.js";
 import { rewindButtons } from "./rollbacks.js";
 
 /**
@@ -32,7 +32,7 @@ export class TimelineTable {
   draw({ entries, omitted, operations = [] }, session, act, perform) {
     if (entries.length + operations.length === 0) return undefined;
     const hidden = this.#showsAll ? [] : entries.slice(0, Math.max(endOfEarlierRounds(entries), entries.length - SHOWN));
-    const shown = withOperations(entries.slice(hidden.length), operations);
+    const shown = foldRestarts(withOperations(entries.slice(hidden.length), operations));
     const from = shown.find((entry) => !entry.borrowed)?.time_ms ?? 0;
     const hasDates = (session.finished_ms ?? Date.now()) - session.started_ms >= DAY_MS;
     const when = (/** @type {Entry} */ { borrowed, time_ms }) =>
@@ -105,6 +105,23 @@ function withOperations(entries, operations) {
 }
 
 /**
+ * Equal recoveries in a row become the first of them, with their number.
+ * @param {Entry[]} entries
+ */
+function foldRestarts(entries) {
+  const isRestart = (/** @type {Entry} */ { kind, name }) => kind === "recovery" && !name;
+  /** @type {(Entry & {times: number})[]} */
+  const folded = [];
+  for (const entry of entries) {
+    const last = folded.at(-1);
+    const isRepeat = last && isRestart(last) && isRestart(entry) && last.error === entry.error && `${last.restarted}` === `${entry.restarted}`;
+    if (isRepeat) last.times += 1;
+    else folded.push({ ...entry, times: 1 });
+  }
+  return folded;
+}
+
+/**
  * What has become of an entry that a rollback has passed.
  * @param {Entry} entry
  */
@@ -114,13 +131,15 @@ function afterRollback({ replaced, still_in_effect, outcome }) {
   return outcome === "succeeded" ? "still_in_effect" : "possibly_still_in_effect";
 }
 
-/** @param {Entry} entry */
-function title({ name, to, session, attempts }) {
+/** @param {Entry & {times: number}} entry */
+function title({ name, to, session, attempts, times }) {
   const last = attempts?.at(-1)?.number ?? 1;
+  const text = breakable(name ?? "");
   return [
-    html("b", {}, session ? html("a", { href: appSessionUrl(session), title: session }, name) : name),
+    html("b", {}, session ? html("a", { href: appSessionUrl(session), title: session }, text) : text),
     to && ` to ${foldNames(to).join(", ")}`,
     last > 1 && `, attempt ${last}`,
+    times > 1 && `${times} times`,
   ];
 }
 
@@ -169,7 +188,7 @@ function earlierAttempts({ attempts = [] }) {
  */
 function details(entry, earlier) {
   const pair = (/** @type {string} */ name, /** @type {string | null | undefined} */ text, style = "") =>
-    text ? [html("dt", {}, name), html("dd", { class: style || undefined }, text)] : undefined;
+    text ? [html("dt", {}, name), html("dd", { class: style || undefined }, breakable(text))] : undefined;
   const failure = (/** @type {string} */ name, /** @type {string | null | undefined} */ error, outcome = "") => {
     const reference = error ? earlier(name, error) : undefined;
     return pair(name, [outcome, reference ?? error].filter(Boolean).join(": "), reference ? "repeat" : "failure");

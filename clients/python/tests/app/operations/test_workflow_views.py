@@ -224,11 +224,14 @@ def test_the_prompt_and_the_tokens_of_an_agent_are_readable(dev, page):
 def test_a_step_gets_another_result(dev, page):
     page.open(session := dev.admin.start("counter.invoice"))
     page.reads("190", "#signals")
-    for result, reply in (('"nine"', "cannot take the supplied result"), (9, "charge")):
+    for result, reply in (("nine", "is not JSON"), ('"nine"', "cannot take the supplied result"), (9, "charge")):
         page.click("Set result")
         page.fill("The result of step rate", result)
         page.click("Show the plan")
         page.reads(reply, "dialog[open]" if result == 9 else "body")
+    page.reads("this result?\n9\n", "dialog[open]")
+    late_question = "import('/elements.js').then(({ sure }) => sure('Another question?', 'Yes'))"
+    assert page.browser.evaluate(late_question) is False
     page.check("result")
     page.click("Accept these effects and set the result")
     page.reads("109", "#signals")
@@ -269,6 +272,7 @@ def test_a_repeated_error_is_not_drawn_for_each_restart(newsroom, page):
     # The timeline has it for the step and for the recovery.
     for selector, times in {"#timeline": 2, ".recoveries": 1}.items():
         assert page.visible_text(selector).count("the press is down") == times, selector
+    assert page.browser.evaluate("document.querySelectorAll('#timeline [data-kind=recovery]').length") == 1
     assert page.browser.evaluate("document.querySelector('#sequence, #outputs, #result')") is None
     assert "Upgrade" not in page.visible_text(".title") and "Role" not in page.visible_text("#timeline thead")
     assert page.visible_text("#log").count("raise ConnectionError") == 1
