@@ -39,8 +39,9 @@ fn hint(retry: &Retry, slots: &[Slot], env: &Env, stores: &Stores) -> Option<Str
         stores.calls.call(track.role, it.attempt.step()).is_some_and(|call| call.is_unknown() && !call.is_idempotent())
     };
     let name = &failures.find(|it| retry.steps.contains(&it.order) && may_act_twice(it))?.attempt.name;
+    let repair = if env.rules.stops { ". If it has, give it its result with `session rewind --result`" } else { "" };
     Some(format!(
-        "step `{name}` may have taken effect, and a resume runs it again; check that first, or cancel the session"
+        "step `{name}` may have taken effect, and a resume runs it again; check that first, or cancel the session{repair}"
     ))
 }
 

@@ -54,7 +54,7 @@ impl Left {
             (
                 &self.descendants,
                 "finished descendants",
-                "--descendants deletes them with their parent; `session delete ID` deletes one",
+                "--descendants includes them while their parent exists; `session delete ID` deletes one",
             ),
         ];
         for (ids, kind, hint) in groups.into_iter().filter(|(ids, ..)| !ids.is_empty()) {

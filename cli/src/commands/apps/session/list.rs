@@ -108,7 +108,9 @@ pub(crate) async fn matches(
 }
 
 fn details(session: &v1::AppSession) -> String {
-    let reason = format!("{}{}", if session.stranded { "stranded: " } else { "" }, session.reason);
+    // `session show` has the hints.
+    let cause = session.reason.split("\nhint: ").next().unwrap_or_default();
+    let reason = format!("{}{cause}", if session.stranded { "stranded: " } else { "" });
     let parts = session.retrying.iter().map(text::retry).chain(Some(reason).filter(|reason| !reason.is_empty()));
     let reason = parts.collect::<Vec<_>>().join("; ");
     match (session.orphaned_step_count, reason.as_str()) {

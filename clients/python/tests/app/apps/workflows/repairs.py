@@ -181,3 +181,8 @@ async def commute(ctx: rekindle.Context, directory: str) -> None:
             await book(directory)
     await ctx.checkpoint("booked")
     await ctx.signal("go", about="booked")
+
+
+@app.workflow
+async def unkeyed(ctx: rekindle.Context, directory: str) -> None:
+    await ctx.step("pay", act, directory, "pay")
