@@ -154,10 +154,9 @@ fn queue(
             limit,
         } => {
             let limited = limit.map(|limit| Limited::new(*limit, &env.spec)).transpose()?;
-            let attempt = Attempt { key, name, number: attempt };
             instance.steps.push(Step {
                 request,
-                attempt,
+                attempt: Attempt { key, name, number: attempt },
                 assigned,
                 begin,
                 compensates,

@@ -316,12 +316,10 @@ struct Listening<'a> {
 impl Drop for Listening<'_> {
     fn drop(&mut self) {
         let (port, mut state) = (&self.instance.port, self.instance.state());
-        match (self.answer.try_recv(), self.name.take()) {
-            (Ok(Some(Some(received))), Some(name)) => state.inbox.pass_on(port, name, received),
-            _ => {
-                let key = state.inbox.lose_caller(self.request);
-                state.dropped.extend(key.map(|key| Dropped::Wait { key }));
-            }
+        if let (Ok(Some(Some(received))), Some(name)) = (self.answer.try_recv(), self.name.take()) {
+            state.inbox.pass_on(port, name, received);
+        } else if let Some(key) = state.inbox.lose_caller(self.request) {
+            state.dropped.push(Dropped::Wait { key });
         }
     }
 }
