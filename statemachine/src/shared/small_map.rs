@@ -108,9 +108,10 @@ mod tests {
         ) {
             let (mut map, mut known) = (SmallMap::default(), BTreeMap::new());
             for (key, value) in changes {
-                match value {
-                    Some(value) => prop_assert_eq!(map.get_or_insert_with(key, || value), known.entry(key).or_insert(value)),
-                    None => prop_assert_eq!(map.remove(&key), known.remove(&key)),
+                if let Some(value) = value {
+                    prop_assert_eq!(map.get_or_insert_with(key, || value), known.entry(key).or_insert(value));
+                } else {
+                    prop_assert_eq!(map.remove(&key), known.remove(&key));
                 }
                 prop_assert_eq!(map.get(&key), known.get(&key));
             }

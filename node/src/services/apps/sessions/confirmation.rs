@@ -68,7 +68,7 @@ pub(super) fn of_retry(
     request: &v1::AppRewindRequest,
 ) -> Option<Result<v1::AppRewindReply, RequestError>> {
     let id = request::request_id(&request.request_id).ok().filter(|_| !request.dry_run)?;
-    if !cluster.replica.state().has_accepted(id) || found.unfinished().is_some_and(|it| has_pending_rewind(it)) {
+    if !cluster.replica.state().has_accepted(id) || found.unfinished().is_some_and(has_pending_rewind) {
         return None;
     }
     let rollbacks = apps::session(found.summary(), found.details()).rollbacks;
