@@ -85,8 +85,13 @@ impl<T: Listed> Listing<T> {
 
     /// The items with this tag, oldest first.
     pub fn tagged(&self, tag: T::Tag) -> impl Iterator<Item = (Place, &T)> {
+        let mut indexed = self.index.as_ref().map(|index| index.tags.range((tag, 0)..=(tag, usize::MAX)));
         let mut cursor = Place::default();
-        std::iter::from_fn(move || self.next_tagged(tag, &mut cursor).map(|at| (at, &self[at])))
+        let places = std::iter::from_fn(move || match &mut indexed {
+            Some(indexed) => indexed.next().map(|(_, at)| Place(*at)),
+            None => self.next_tagged(tag, &mut cursor),
+        });
+        places.map(|at| (at, &self[at]))
     }
 
     /// The oldest item with this tag.

@@ -15,6 +15,9 @@ use super::instance::{Cause, SleepTag};
 use super::{CallLog, Inbox, Instance, Interest, Sleep, abandonment, describe};
 use crate::journal::{Env, Reporter, Track};
 
+/// Each notice repeats the timers and children whose delivery is not reported yet. From this many on, a report is cheaper.
+const MAX_REPEATED_TIMERS: usize = 32;
+
 /// The name of a leftover that stands for a fired timer or a timed-out wait. Its `arguments` are the time of that event.
 pub(crate) const ELAPSED: &str = "elapsed";
 
@@ -261,5 +264,8 @@ pub(crate) fn deliver(
     }
     // Without its record, another answer or a stop could take its place.
     reporter.mark_choice();
+    if inbox.fired.len() >= MAX_REPEATED_TIMERS {
+        reporter.flush();
+    }
     true
 }

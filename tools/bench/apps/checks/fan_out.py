@@ -29,14 +29,15 @@ async def main(options: argparse.Namespace) -> bool:
     is_exact = True
     for kind in options.kinds:
         costs = []
-        # The first run starts the workers.
-        for count in (10, options.items // 10, options.items):
+        # The first run starts the workers. The others have equally many items, so both include snapshots and flushes.
+        for count, sessions in ((10, 1), (options.items // 10, 10), (options.items, 1)):
             before = processes.cpu_seconds()
-            handle = await client.start("fan-out.gather", (kind, count))
-            if kind == "signals":
-                await send_signals(handle, count)
-            is_exact &= await handle.result(or_paused=True) == sum(range(count))
-            costs.append(processes.growth(before, processes.cpu_seconds(), 1000 / count))
+            for _ in range(sessions):
+                handle = await client.start("fan-out.gather", (kind, count))
+                if kind == "signals":
+                    await send_signals(handle, count)
+                is_exact &= await handle.result(or_paused=True) == sum(range(count))
+            costs.append(processes.growth(before, processes.cpu_seconds(), 1000 / count / sessions))
         _, small, large = costs
         print(f"{kind}, per item of {options.items // 10:,}: {processes.describe(small, 'ms')}")
         print(f"{kind}, per item of {options.items:,}: {processes.describe(large, 'ms')}")
