@@ -9,11 +9,12 @@ use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppCommand, AppEffect, Host, Start};
-use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
 use rekindle_statemachine::apps::session::Phase;
+use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
 use rekindle_statemachine::command::{Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
@@ -29,8 +30,8 @@ const EVICT_AFTER_MS: u64 = 10;
 /// The average for decoding and applying a report that leaves its session running.
 const ALLOCATIONS_PER_REPORT: u64 = 50;
 /// Keep the sizing table in `docs/tutorials/production.md` in line with these two.
-const BYTES_PER_WAITING_SESSION: u64 = 3_584;
-const BYTES_PER_STEP: u64 = 1_280;
+const BYTES_PER_WAITING_SESSION: u64 = 2_048;
+const BYTES_PER_STEP: u64 = 640;
 
 fn spec() -> RevisionSpec {
     let common = RevisionSpec {
@@ -209,4 +210,19 @@ fn a_waiting_session_stays_within_the_sizing_table() {
         println!("{counts}");
         assert!(session <= BYTES_PER_WAITING_SESSION && step <= BYTES_PER_STEP, "{counts}");
     }
+}
+
+#[test]
+fn neither_a_restart_nor_a_listing_enlarges_waiting_sessions() {
+    let restored = StateMachine::restore(&World::run(Level::HIGHEST, SESSIONS, STEPS).machine.snapshot());
+    let machine = restored.expect("its own snapshot");
+    let apps = machine.apps();
+    for session in apps.sessions_from(Generation(u64::MAX)) {
+        let revision = apps.revision(session.revision).and_then(|it| it.seen_by(session)).expect("its revision");
+        drop((Summary::of(session, &revision), Details::of(session, &revision), Assignment::from(session)));
+    }
+    assert_eq!(apps.references().count(), 0);
+    drop(machine.snapshot());
+    let session = measure(|| drop(machine)).bytes_current.unsigned_abs() / SESSIONS;
+    assert!(session <= BYTES_PER_WAITING_SESSION + STEPS * BYTES_PER_STEP, "{session} bytes per session");
 }

@@ -26,6 +26,7 @@ impl ApplyContext<'_> {
     pub(crate) fn apply(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
         let outcome = self.dispatch(command);
         self.index.buckets.refresh(self.state, self.effects.contains(&AppEffect::RevisionsChanged));
+        self.pack_waiting();
         outcome
     }
 

@@ -81,7 +81,7 @@ impl<'a, E: Default + PartialEq> Head<&'a str, &'a E> {
 impl<E: Serialize> Serialize for Head<&str, E> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Some(extension) = &self.1 else { return to.serialize_str(self.0) };
-        to.serialize_bytes(&named::write(vec![MARKER], &(self.0, extension)).map_err(ser::Error::custom)?)
+        to.serialize_bytes(&named::write(&[MARKER], &(self.0, extension)).map_err(ser::Error::custom)?)
     }
 }
 

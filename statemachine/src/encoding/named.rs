@@ -11,14 +11,16 @@ pub(crate) use self::reader::read;
 /// Holds the record of a typical call.
 const SCRATCH_BYTES: usize = 1 << 10;
 
-/// Appends the value to `bytes`.
-pub(crate) fn write<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
+/// Encodes the value after `prefix`. The result has spare capacity, so it should not be kept.
+pub(crate) fn write<T: Serialize>(prefix: &[u8], value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
+    let mut bytes = Vec::with_capacity(SCRATCH_BYTES);
+    bytes.extend_from_slice(prefix);
     rmp_serde::encode::write_named(&mut bytes, value)?;
     Ok(bytes)
 }
 
 pub(crate) fn serialize<T: Serialize, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_bytes(&write(Vec::with_capacity(SCRATCH_BYTES), value).map_err(S::Error::custom)?)
+    to.serialize_bytes(&write(&[], value).map_err(S::Error::custom)?)
 }
 
 pub(crate) fn deserialize<'de, T: DeserializeOwned, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {

@@ -116,7 +116,7 @@ mod tests {
                 prop_assert_eq!(map.get(&key), known.get(&key));
             }
             prop_assert!(map.pairs().eq(known.iter()));
-            prop_assert_eq!(named::write(Vec::new(), &map).ok(), named::write(Vec::new(), &known).ok());
+            prop_assert_eq!(named::write(&[], &map).ok(), named::write(&[], &known).ok());
             prop_assert_eq!(bytes::encode(&map), bytes::encode(&known));
             prop_assert_eq!(bytes::decode::<SmallMap<u16, u32>>(&bytes::encode(&known)), Ok(map));
         }

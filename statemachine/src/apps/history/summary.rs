@@ -85,7 +85,7 @@ impl Summary {
             agent: session.host().map(|host| host.agent.clone()),
             workflow: session.workflow.clone(),
             flow: session.flow.options(),
-            orphans: session.rollbacks.as_ref().map_or(0, |it| it.orphaned().count() as u64),
+            orphans: session.peek_rollbacks().map_or(0, |it| it.orphaned().count() as u64),
         }
     }
 }
@@ -154,6 +154,7 @@ impl Details {
             outputs: role.outputs.clone(),
             agents: std::mem::take(&mut agents[id.index()]),
         });
+        let ledger = session.peek_rollbacks();
         Details {
             input: session.input.clone(),
             result: None,
@@ -163,8 +164,8 @@ impl Details {
             branches: session.activity.branches.clone(),
             recoveries: session.activity.recoveries.clone(),
             log: session.activity.log.clone(),
-            rollbacks: session.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
-            orphaned: session.rollbacks.iter().flat_map(|it| it.orphaned()).collect(),
+            rollbacks: ledger.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
+            orphaned: ledger.iter().flat_map(|it| it.orphaned()).collect(),
             published: session.signals.inbox().map(|inbox| inbox.published.clone()).unwrap_or_default(),
             waits: session.open_waits().into_iter().cloned().collect(),
             exchanges: Vec::new(),

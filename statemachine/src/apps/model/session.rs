@@ -4,18 +4,21 @@ pub(crate) mod activity;
 pub(crate) mod binding;
 pub(crate) mod flow;
 pub(crate) mod lifecycle;
+mod packing;
 pub(crate) mod placement;
 pub(crate) mod rule_set;
 pub(crate) mod steps;
 pub mod timeline;
 pub mod trace;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use self::packing::PackedRollbacks;
 use self::placement::seats;
 use super::{
     Activity, AppEffect, Binding, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine,
@@ -59,7 +62,7 @@ pub struct AppSession {
     pub roles: Vec<RoleState>,
     /// The number of step outcomes so far.
     pub(crate) steps: u64,
-    pub rollbacks: Option<Box<Rollbacks>>,
+    pub rollbacks: Option<PackedRollbacks>,
     /// See [`RevisionSpec::kept_checkpoints`]. Oldest first.
     pub(crate) earlier: Vec<EarlierCopy>,
     pub(crate) timers: Timers,
@@ -186,7 +189,7 @@ impl AppSession {
 
     /// The rollback state for an assignment or a saved copy. Omits staged checkpoints, which are void once their assignment has ended.
     pub fn rollbacks(&self) -> Option<Box<Rollbacks>> {
-        let mut rollbacks = self.rollbacks.clone();
+        let mut rollbacks = self.peek_rollbacks().map(|rollbacks| Box::new(rollbacks.into_owned()));
         if let Some(rollbacks) = &mut rollbacks {
             (rollbacks.staged, rollbacks.is_staging) = (Vec::new(), false);
         }
@@ -194,6 +197,11 @@ impl AppSession {
             rollbacks.get_or_insert_default().unrecorded = self.steps;
         }
         rollbacks
+    }
+
+    /// See [`PackedRollbacks::peek`].
+    pub fn peek_rollbacks(&self) -> Option<Cow<'_, Rollbacks>> {
+        self.rollbacks.as_ref().map(PackedRollbacks::peek)
     }
 
     pub(crate) fn rollbacks_mut(&mut self) -> &mut Rollbacks {

@@ -58,6 +58,19 @@ impl ApplyContext<'_> {
         }
         Ok(result)
     }
+
+    /// Packs the ledgers of the changed sessions that no agent runs. It follows all rules, since reading a ledger unpacks it.
+    pub(super) fn pack_waiting(&mut self) {
+        for effect in &*self.effects {
+            if let AppEffect::Changed(generation) = effect
+                && self.state.session(*generation).is_some_and(|it| it.rollbacks.is_some() && it.host().is_none())
+                && let Some(session) = self.state.sessions.get_mut(&Reverse(*generation))
+                && let Some(rollbacks) = &mut session.to_mut().rollbacks
+            {
+                rollbacks.pack();
+            }
+        }
+    }
 }
 
 pub(crate) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> Result<&'a AppSession, Refusal> {

@@ -134,6 +134,6 @@ pub(crate) fn assign(session: &mut AppSession, host: &Host, level: Level) {
     (session.lifecycle.phase, session.placement.sequence) = (Phase::Running(host.clone()), 0);
     session.placement.relocations = None;
     if level.has(Feature::Extensions) {
-        (session.rollbacks, session.placement.level) = (session.rollbacks(), level);
+        (session.rollbacks, session.placement.level) = (session.rollbacks().map(Into::into), level);
     }
 }

@@ -111,7 +111,7 @@ impl Source {
 
 /// Records what the session borrows, and gives the further attempts of its failed steps keys of their own.
 fn separate(session: &mut AppSession, original: &Relative, execution: String, now: EntryTime) {
-    let rollbacks = session.rollbacks.get_or_insert_default();
+    let rollbacks = &mut **session.rollbacks.get_or_insert_default();
     let mut callbacks = BTreeSet::new();
     for (role, state) in (0..).map(RoleId).zip(&session.roles) {
         let Some(effects) = rollbacks.effects.get_mut(&role) else { continue };

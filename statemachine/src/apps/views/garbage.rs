@@ -87,5 +87,7 @@ fn references(session: &AppSession) -> impl Iterator<Item = Reference> {
     let values = [&session.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
     let values = values.chain(session.signals.successor.iter().flat_map(|successor| successor.values()));
     let values = values.chain(session.earlier.iter().flat_map(|copy| &copy.blobs));
-    values.chain(session.rollbacks.iter().flat_map(|it| it.values())).filter_map(Reference::of)
+    let ledger = session.peek_rollbacks();
+    let in_ledger: Vec<_> = ledger.iter().flat_map(|it| it.values()).filter_map(Reference::of).collect();
+    values.filter_map(Reference::of).chain(in_ledger)
 }

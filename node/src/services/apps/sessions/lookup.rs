@@ -200,7 +200,8 @@ impl Found {
             Found::Unfinished(session, revision) => {
                 let network = session.network(&revision.spec);
                 let roles: Vec<_> = shown.roles.iter().map(|role| (role.name.as_str(), false)).collect();
-                let unresolved = session.rollbacks.iter().flat_map(|it| it.unresolved());
+                let ledger = session.peek_rollbacks();
+                let unresolved = ledger.iter().flat_map(|it| it.unresolved());
                 standing.extend(unresolved.map(|it| rekindle_proto::convert::rollbacks::step(&it, &roles)));
                 let graphs = graph::graphs(network, &cursors(session, network));
                 let steps = borrowed::of_session(session);
@@ -214,13 +215,13 @@ impl Found {
         };
         let roles: BTreeMap<&str, RoleId> =
             shown.roles.iter().map(|it| it.name.as_str()).zip((0..).map(RoleId)).collect();
-        let ledger = if let Found::Unfinished(session, _) = self { session.rollbacks.as_ref() } else { None };
+        let ledger = if let Found::Unfinished(session, _) = self { session.peek_rollbacks() } else { None };
         for step in timeline.entries.iter_mut().filter(|entry| !entry.key.is_empty()) {
             let Some(&role) = roles.get(step.role.as_str()) else { continue };
             step.refuses_rewind = !reach.allows_rewind(role, &step.key);
             let has_succeeded = step.outcome() == v1::AppOutcome::Succeeded;
             step.refuses_result = step.refuses_rewind
-                || ledger.is_some_and(|it| it.result_refusal(role, &step.key, has_succeeded).is_some());
+                || ledger.as_ref().is_some_and(|it| it.result_refusal(role, &step.key, has_succeeded).is_some());
             step.refuses_fork = !reach.allows_fork(role, &step.key);
         }
         timeline::mark_standing(&mut timeline, standing);

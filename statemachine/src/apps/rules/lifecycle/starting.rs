@@ -75,7 +75,7 @@ impl Saved {
         (session.signals.count, session.steps, session.version) = (self.signalled, self.steps, self.version);
         session.lifecycle.not_before = self.started.min(now);
         if self.rollbacks.is_some() {
-            session.rollbacks.clone_from(&self.rollbacks);
+            session.rollbacks = self.rollbacks.clone().map(Into::into);
             session.placement.level = Feature::Extensions.since();
             separate_from_original(session);
         }

@@ -160,6 +160,9 @@ fn listen(session: &mut AppSession, role: RoleId, listener: &Listener, timeout_m
     session.timers.set(role, &listener.key, due.unwrap_or(NEVER));
     change_inbox(session, |inbox| {
         inbox.asked += 1;
+        if inbox.waits.is_empty() {
+            inbox.waits.reserve_exact(1);
+        }
         inbox.waits.push(Wait { number: inbox.asked, role, listener: listener.clone(), due });
     });
 }

@@ -42,7 +42,7 @@ fn values() -> impl Strategy<Value = Value> {
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
-    crate::encoding::named::write(Vec::new(), value).expect("any value has bytes")
+    crate::encoding::named::write(&[], value).expect("any value has bytes")
 }
 
 proptest! {

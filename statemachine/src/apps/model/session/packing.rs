@@ -1,0 +1,106 @@
+//! Keeps the ledger of a waiting session in its stored encoding, which takes about a quarter of the memory.
+//!
+//! Invariant: packing changes no result. Two nodes may hold the same ledger in different forms.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::apps::model::Rollbacks;
+use crate::encoding::named;
+
+/// A larger ledger is not packed, because each entry for its session would decode all of it.
+const MAX_CALLS: usize = 64;
+const MAX_BYTES: usize = 32 << 10;
+
+/// Dereferencing it unpacks the ledger until its session changes. Code that reads many sessions uses [`PackedRollbacks::peek`].
+#[derive(Clone)]
+pub struct PackedRollbacks {
+    decoded: OnceLock<Box<Rollbacks>>,
+    /// Empty if `decoded` has changed since it was packed.
+    encoded: Box<[u8]>,
+}
+
+impl PackedRollbacks {
+    /// Reads the ledger, and leaves it packed.
+    pub fn peek(&self) -> Cow<'_, Rollbacks> {
+        self.decoded.get().map_or_else(|| Cow::Owned(self.decode()), |decoded| Cow::Borrowed(&**decoded))
+    }
+
+    pub(crate) fn pack(&mut self) {
+        if self.encoded.is_empty() {
+            if !self.history.is_empty() || self.calls().nth(MAX_CALLS).is_some() || self.bytes() > MAX_BYTES {
+                return;
+            }
+            let Ok(encoded) = named::write(&[], &**self) else { return };
+            self.encoded = encoded.as_slice().into();
+            debug_assert_eq!(self.decode(), **self);
+        }
+        self.decoded.take();
+    }
+
+    fn decode(&self) -> Rollbacks {
+        named::read(&self.encoded).expect("a ledger decodes from its own encoding")
+    }
+}
+
+impl From<Box<Rollbacks>> for PackedRollbacks {
+    fn from(rollbacks: Box<Rollbacks>) -> Self {
+        PackedRollbacks { decoded: rollbacks.into(), encoded: Box::default() }
+    }
+}
+
+impl Default for PackedRollbacks {
+    fn default() -> Self {
+        Box::<Rollbacks>::default().into()
+    }
+}
+
+impl Deref for PackedRollbacks {
+    type Target = Rollbacks;
+
+    fn deref(&self) -> &Rollbacks {
+        self.decoded.get_or_init(|| Box::new(self.decode()))
+    }
+}
+
+impl DerefMut for PackedRollbacks {
+    fn deref_mut(&mut self) -> &mut Rollbacks {
+        if !self.encoded.is_empty() {
+            *self = self.decoded.take().unwrap_or_else(|| Box::new(self.decode())).into();
+        }
+        self.decoded.get_mut().expect("a ledger has one of its forms")
+    }
+}
+
+impl PartialEq for PackedRollbacks {
+    fn eq(&self, other: &Self) -> bool {
+        self.peek() == other.peek()
+    }
+}
+
+impl Eq for PackedRollbacks {}
+
+impl fmt::Debug for PackedRollbacks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.peek().fmt(f)
+    }
+}
+
+impl Serialize for PackedRollbacks {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.peek().serialize(to)
+    }
+}
+
+/// Packs at once, so that a node needs no more memory to load a snapshot than to hold it.
+impl<'de> Deserialize<'de> for PackedRollbacks {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut rollbacks = Self::from(Box::<Rollbacks>::deserialize(from)?);
+        rollbacks.pack();
+        Ok(rollbacks)
+    }
+}
