@@ -281,7 +281,9 @@ impl Peer {
         let sent = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&sent);
         let pace = Pace::default();
-        let requests = pace.apply(input.boxed()).map(move |request| {
+        let log = self.log.clone();
+        let committed = move || log.log_status().committed.map(|id| id.index);
+        let requests = pace.apply(input.boxed(), committed).map(move |request| {
             counter.fetch_add(1, Ordering::Relaxed);
             message(&request)
         });

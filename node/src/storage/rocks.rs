@@ -20,6 +20,7 @@ use rocksdb::{
 
 use super::free_space::Limits;
 use super::sync_mark::Mark;
+use super::writer::size;
 use super::{Disk, Durability, FrozenTable, Op, Table, Visit};
 
 /// The number of `RocksDB` info log files that are kept.
@@ -37,6 +38,8 @@ const HISTORY_BUFFER_BYTES: u64 = 16 << 20;
 /// Records of sessions resemble their neighbours, so larger blocks compress better. A lookup decompresses one.
 const HISTORY_BLOCK_BYTES: usize = 16 << 10;
 const FILTER_BITS_PER_KEY: f64 = 10.0;
+/// At least what a write batch adds to a key and its value.
+const OP_OVERHEAD_BYTES: usize = 24;
 
 /// Why a database could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -248,7 +251,7 @@ fn io_error(error: rocksdb::Error) -> io::Error {
 
 impl Disk for RocksDisk {
     fn write(&self, ops: &[Op], durability: Durability) -> io::Result<()> {
-        let mut batch = WriteBatch::default();
+        let mut batch = WriteBatch::with_capacity_bytes(size(ops) + ops.len() * OP_OVERHEAD_BYTES);
         for op in ops {
             match op {
                 Op::Put { table, key, value } => batch.put_cf(self.family(*table)?, key, value),

@@ -227,7 +227,8 @@ pub(crate) fn or_exit<T>(written: io::Result<T>) -> T {
     })
 }
 
-fn size(ops: &[Op]) -> usize {
+/// The bytes of the keys and values.
+pub(super) fn size(ops: &[Op]) -> usize {
     ops.iter()
         .map(|op| match op {
             Op::Put { key, value, .. } => key.len() + value.len(),

@@ -22,8 +22,9 @@ use crate::raft::types::Raft;
 
 /// Maximum number of requests in a group; further ones wait.
 pub(crate) const MAX_GROUP_SIZE: usize = 4_096;
-/// The longest that a group waits for the previous one. With long round trips, several groups are in flight.
-const LINGER: Duration = Duration::from_millis(2);
+/// The longest that a group waits for the previous one. It exceeds a commit on a busy node, whose groups then grow with the load.
+/// With long round trips, several groups are in flight.
+const LINGER: Duration = Duration::from_millis(10);
 /// How many times to yield to other tasks before closing a group.
 const MAX_YIELDS: usize = 4;
 

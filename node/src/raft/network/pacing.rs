@@ -6,25 +6,26 @@
 //! * a *spare* follower is one whose last entries were committed before it acknowledged them. It gets its entries in batches, until a
 //!   commit depends on it again.
 //!
-//! Invariant: if the other followers stall, a commit is delayed by at most [`MAX_DELAY`].
+//! Invariant: if the other followers stall, a commit is delayed by at most twice [`DELAY`].
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::raft::types::{LogEntry, TypeConfig};
 
-/// How long a commit notification waits for entries, and a spare follower for its next batch.
-const MAX_DELAY: Duration = Duration::from_millis(10);
+/// How long a commit notification waits for entries, and a spare follower for a commit without it.
+const DELAY: Duration = Duration::from_millis(10);
+/// A spare follower gets a batch after this many delays, even if commits continue.
+const MAX_DELAYS: usize = 5;
 /// A request of this size gains nothing from a delay. A follower that catches up gets only such requests.
-const FULL_BATCH_ENTRIES: usize = 64;
-const FULL_BATCH_BYTES: usize = 64 << 10;
+const FULL_BATCH_ENTRIES: usize = 256;
+const FULL_BATCH_BYTES: usize = 256 << 10;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
@@ -33,7 +34,7 @@ type Request = AppendEntriesRequest<TypeConfig>;
 pub(super) struct Pace {
     /// The index of the last acknowledged entry.
     matched: Option<u64>,
-    is_spare: Arc<AtomicBool>,
+    is_spare: watch::Sender<bool>,
 }
 
 impl Pace {
@@ -42,26 +43,51 @@ impl Pace {
         // The response to an empty request does not show whether the follower is needed.
         if matched > self.matched {
             self.matched = matched;
-            self.is_spare.store(committed >= matched, Ordering::Relaxed);
+            let is_spare = committed >= matched;
+            self.is_spare.send_if_modified(|known| std::mem::replace(known, is_spare) != is_spare);
         }
     }
 
     /// Paces `requests`. openraft reads the log when the stream is polled, so a delay makes the next request larger.
-    pub(super) fn apply(&self, requests: BoxStream<'static, Request>) -> impl Stream<Item = Request> + Send + use<> {
+    ///
+    /// `committed` returns the leader's commit index.
+    pub(super) fn apply<C>(
+        &self,
+        requests: BoxStream<'static, Request>,
+        committed: C,
+    ) -> impl Stream<Item = Request> + Send + use<C>
+    where
+        C: Fn() -> Option<u64> + Send + Sync + 'static,
+    {
         // `was_full` is `None` before the first request, which probes where the logs match and is therefore kept.
-        let start = (requests.fuse(), None, Arc::clone(&self.is_spare));
-        stream::unfold(start, async |(mut requests, was_full, is_spare)| {
-            if was_full == Some(false) && is_spare.load(Ordering::Relaxed) {
-                sleep(MAX_DELAY).await;
+        let start = (requests.fuse(), None, self.is_spare.subscribe(), committed);
+        stream::unfold(start, |(mut requests, was_full, mut is_spare, committed)| async move {
+            if was_full == Some(false) && *is_spare.borrow_and_update() {
+                // The last request is not acknowledged yet. If its acknowledgement comes first, the other follower becomes spare.
+                tokio::select! {
+                    biased;
+                    _ = is_spare.changed() => {}
+                    () = wait_while_committing(&committed) => {}
+                }
             }
             let mut request = requests.next().await?;
             while request.entries.is_empty() && was_full.is_some() {
-                let Ok(Some(next)) = timeout(MAX_DELAY, requests.next()).await else { break };
+                let Ok(Some(next)) = timeout(DELAY, requests.next()).await else { break };
                 request = next;
             }
             let was_full = Some(is_full(&request.entries));
-            Some((request, (requests, was_full, is_spare)))
+            Some((request, (requests, was_full, is_spare, committed)))
         })
+    }
+}
+
+async fn wait_while_committing(committed: impl Fn() -> Option<u64>) {
+    for _ in 0..MAX_DELAYS {
+        let before = committed();
+        sleep(DELAY).await;
+        if committed() == before {
+            return;
+        }
     }
 }
 
@@ -89,7 +115,7 @@ mod tests {
     /// Whether a request follows `first` at once, after these acknowledgements of (matched, committed).
     fn is_prompt(first: Request, acknowledgements: &[(u64, u64)]) -> bool {
         let mut pace = Pace::default();
-        let mut requests = pace.apply(stream::iter([first, request(1, 1)]).boxed()).boxed();
+        let mut requests = pace.apply(stream::iter([first, request(1, 1)]).boxed(), || None).boxed();
         assert!(requests.next().now_or_never().is_some());
         for (matched, committed) in acknowledgements {
             pace.acknowledge(Some(*matched), Some(*committed));
@@ -106,6 +132,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_follower_stops_waiting_once_a_commit_has_needed_it() {
+        let mut pace = Pace::default();
+        let mut requests = pace.apply(stream::iter([request(1, 1), request(1, 1)]).boxed(), || None).boxed();
+        pace.acknowledge(Some(5), Some(5));
+        assert!(requests.next().now_or_never().is_some());
+        assert!(requests.next().now_or_never().is_none());
+        pace.acknowledge(Some(6), Some(5));
+        assert!(requests.next().now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_spare_follower_waits_only_while_the_others_commit() {
+        for (commits, delays) in [(0, 1), (2, 3), (u64::MAX, MAX_DELAYS as u64)] {
+            // Each delay lies between two readings.
+            let readings = std::cell::Cell::new(0_u64);
+            wait_while_committing(|| Some(readings.replace(readings.get() + 1).div_ceil(2).min(commits))).await;
+            assert_eq!(readings.get() / 2, delays);
+        }
+    }
+
+    #[tokio::test]
     async fn a_follower_that_catches_up_does_not_wait() {
         assert!(is_prompt(request(FULL_BATCH_ENTRIES, 1), &[(5, 900)]));
         assert!(is_prompt(request(1, FULL_BATCH_BYTES), &[(5, 900)]));
@@ -114,7 +161,8 @@ mod tests {
     #[tokio::test]
     async fn a_commit_notification_is_dropped_only_if_a_request_follows() {
         let requests = stream::iter([0, 0, 2, 0].map(|entries| request(entries, 1))).boxed();
-        let sent: Vec<_> = Pace::default().apply(requests).map(|request| request.entries.len()).collect().await;
+        let sent: Vec<_> =
+            Pace::default().apply(requests, || None).map(|request| request.entries.len()).collect().await;
         assert_eq!(sent, [0, 2, 0]);
     }
 }
