@@ -53,10 +53,13 @@ def name(file: str, line: int) -> str:
     return printable(f"{os.path.basename(file)}:{line}")
 
 
-def site(outermost: FrameType | None = None) -> Site:
-    """The app's frames that led to the running call. The search ends early if it reaches `outermost`."""
+def site(outermost: FrameType | None = None, own_frames: int = 1) -> Site:
+    """The app's frames that led to the running call. The search ends early if it reaches `outermost`.
+
+    At least `own_frames` callers are in this package. They are skipped, because Python builds an object for each frame that is read.
+    """
     frames = []
-    frame: FrameType | None = sys._getframe(2)
+    frame: FrameType | None = sys._getframe(own_frames + 1)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
         if not _is_runtime(file):
             frames.append((file, frame.f_code.co_name, frame.f_lineno))
@@ -66,9 +69,9 @@ def site(outermost: FrameType | None = None) -> Site:
     return tuple(frames[::-1])
 
 
-def site_in_role(main: Any) -> Site:
+def site_in_role(main: Any, own_frames: int = 0) -> Site:
     """Like `site`. A call in another task follows the frames in which the role's coroutine waits."""
-    return site(main.cr_frame) if getattr(main, "cr_running", False) else _suspended(main) + site()
+    return site(main.cr_frame, own_frames + 1) if getattr(main, "cr_running", False) else _suspended(main) + site()
 
 
 @lru_cache(maxsize=4096)

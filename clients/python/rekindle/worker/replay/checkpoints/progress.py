@@ -185,14 +185,14 @@ class Progress:
             self._has_draws = True
             self._uuids = max(self._uuids, taken << 32)
 
-    def note_call(self) -> None:
-        """Notes a call that the agent records."""
+    def note_call(self, own_frames: int = 0) -> None:
+        """Notes a call that the agent records. See `places.site` for `own_frames`."""
         self.calls += 1
         if self._saved_draws is not None:
             self._refuse_repeated_call()
             self._end_resumption()
         elif self._loop_comes_first is None and self.calls <= _FIRST_CALLS:
-            self._first_calls.running[places.site_in_role(self.main)] = None
+            self._first_calls.running[places.site_in_role(self.main, own_frames + 1)] = None
 
     @property
     def random(self) -> Random:
