@@ -81,6 +81,16 @@ class Fence:
             self.end()
             raise
 
+    def start_on(self, loop: asyncio.AbstractEventLoop, body: Callable[[], Awaitable[Any]], on_end: loops.OnEnd) -> loops.Guest:
+        """Like `wait` for a step on another loop, without a task on this one."""
+
+        def finish(value: Any, error: BaseException | None) -> None:
+            if isinstance(error, loops.Interrupted):
+                self.end()
+            on_end(value, error)
+
+        return loops.Guest(loop, partial(self._guard, body), finish)
+
     async def _guard(self, body: Callable[[], Awaitable[T]]) -> T:
         task = asyncio.current_task()
         assert task is not None
