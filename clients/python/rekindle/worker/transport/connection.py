@@ -20,7 +20,7 @@ from functools import partial
 from ...codecs.envelope import Body, Part, scan
 from . import Header
 from .buffers import BufferPool
-from .introspection import has_ready_callbacks, run_ready_callbacks, time_until_work
+from .introspection import has_ready_callbacks, run_ready_callbacks, time_until_iteration
 from .loans import Loans
 
 WaitForInput = Callable[[int, float | None], str | None]
@@ -209,10 +209,10 @@ class Connection:
                 self._flush_scheduled = False
                 if self._batch:
                     self._flush()
-            timeout = time_until_work(loop)
+            timeout = time_until_iteration(loop)
             if self.closed.done() or (timeout is not None and timeout <= 0):
                 return
-            event = self._wait_for_input(descriptor, timeout)
+            event = self._wait_for_input(descriptor, 0 if has_ready_callbacks(loop) else timeout)
 
     def _take_frames(self) -> None:
         try:

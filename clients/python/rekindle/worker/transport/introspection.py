@@ -58,9 +58,9 @@ def run_ready_callbacks(loop: Any) -> None:
             handle._run()
 
 
-def time_until_work(loop: Any) -> float | None:
-    """How long the loop would wait for I/O in its next iteration. None stands for no limit."""
-    if loop._ready or loop._stopping:
+def time_until_iteration(loop: Any) -> float | None:
+    """How long `run_ready_callbacks` can stand in for the loop, until that has a timer or stops. None stands for no limit."""
+    if loop._stopping:
         return 0
     timers = loop._scheduled
     return timers[0]._when - time.monotonic() if timers else None
