@@ -146,6 +146,8 @@ pub enum Mutant {
     OmissionIgnored,
     /// A step runs under `on_change="pause"` before its request is durable.
     EffectOutrunsRequest,
+    /// A stop is recorded ahead of an early result that the role has seen first.
+    StopOvertakesResult,
     /// Exempt arguments are compared.
     VariesIgnored,
     /// An argument that the record lacks is a difference, although it has its default.

@@ -11,6 +11,8 @@ pub(crate) enum Arrival {
     #[default]
     Behind,
     Live,
+    /// A live instance was sent the stop, but may have continued with an early result before that. Its next frames show the order.
+    Unrecorded,
     /// The requests that arrive until the worker confirms have crossed the stop.
     Sent {
         /// That of the event.
@@ -24,7 +26,7 @@ pub(crate) enum Arrival {
 
 impl Arrival {
     pub(crate) fn is_sent(self) -> bool {
-        matches!(self, Arrival::Sent { .. } | Arrival::Confirmed)
+        matches!(self, Arrival::Unrecorded | Arrival::Sent { .. } | Arrival::Confirmed)
     }
 
     /// When an instance that is behind gets the stop, wherever it is.

@@ -55,6 +55,8 @@ pub(crate) struct Instance {
     /// The bytes that an attached worker has sent since `actions` was last empty, or credit was returned.
     pub(crate) backlog_bytes: usize,
     pub(crate) checkpoint_requested: bool,
+    /// The request of its last `run`, if that allows an early result.
+    pub(crate) early_request: Option<u64>,
     pub(crate) stop: Arrival,
     pub(crate) cancel: Cancel,
     /// Since when its session has been stopping.

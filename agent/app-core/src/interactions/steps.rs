@@ -306,6 +306,8 @@ impl StepLog {
         step.granted = Some(Grant { unknown, time: env.now });
         let timed_out = supplied.is_some() || self.timed_out.contains(&step.attempt.key);
         let is_on_trial = supplied.as_ref().is_some_and(|it| it.cut.is_none());
+        let allows_early = is_alone && supplied.is_none() && pipelining::needs_no_result(track, &step, env, reporter);
+        instance.early_request = allows_early.then_some(step.request);
         let run = ToWorker::Run {
             request: step.request,
             unknown,
@@ -315,8 +317,7 @@ impl StepLog {
             key,
             assigned: step.assigned.clone(),
             tenure: None,
-            early: (is_alone && supplied.is_none() && pipelining::needs_no_result(track, &step, env, reporter))
-                .then(|| env.real_time().0),
+            early: allows_early.then(|| env.real_time().0),
             supplied: supplied.map(|it| it.json),
         };
         if is_on_trial {

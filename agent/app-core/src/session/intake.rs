@@ -45,6 +45,7 @@ pub(super) fn accept(
     header: FromWorker,
     data: Bytes,
 ) -> Result<(), Violation> {
+    stopping::record_before(&header, role, track, reporter);
     let instance = &mut role.instance;
     // The copies of a replicated role send their memos at any time, so one must not end its idleness.
     if matches!(header, FromWorker::Memo { .. }) && env.rules.matching && role.lifecycle == Lifecycle::Running {

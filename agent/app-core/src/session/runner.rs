@@ -101,7 +101,7 @@ impl Runner<'_> {
                     && !self.postpones_cancel()
                     && stopping::is_due(self.instance, self.steps, self.env) =>
                 {
-                    stopping::record(self.track, self.instance, self.env, &mut self.stores.reporter);
+                    stopping::begin(self.track, self.instance, self.env, &mut self.stores.reporter);
                     true
                 }
                 Some(_) => self.act(network)?,

@@ -3,14 +3,15 @@
 //! The stop is an event among the role's answers, and ends no request. The SDK abandons the calls that it affects. Once the role has
 //! returned from its cleanup, `cancel` starts its compensations.
 
+use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{Event, Record, StopNote, StopPoint};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::shared::Place;
-use rekindle_wire::frames::ToWorker;
+use rekindle_wire::frames::{FromWorker, ToWorker};
 
 use crate::interactions::{Action, Arrival, CallLog, Cancel, Instance, Interest, Sleep, StepLog, StepTag};
 use crate::journal::{Env, Reporter, Track};
-use crate::recovery::Role;
+use crate::recovery::{Lifecycle, Role};
 
 /// How long a stop waits for an instance that has started, and has sent nothing yet.
 const EDITION_TIMEOUT_MS: u64 = 2_000;
@@ -43,9 +44,37 @@ pub(super) fn is_due(instance: &Instance, steps: &StepLog, env: &Env) -> bool {
 }
 
 /// Stops a live instance.
-pub(super) fn record(track: &mut Track, instance: &mut Instance, env: &Env, reporter: &mut Reporter) {
+pub(super) fn begin(track: &mut Track, instance: &mut Instance, env: &Env, reporter: &mut Reporter) {
+    let was_live = instance.stop == Arrival::Live;
+    send(instance, track.progress.position, instance.outbox.queued(), env);
+    let may_have_continued = instance.early_request.is_some_and(|request| instance.step(request).is_some());
+    if was_live && may_have_continued && !Mutant::StopOvertakesResult.is_injected() {
+        instance.stop = Arrival::Unrecorded;
+    } else {
+        record(track, instance, was_live, reporter);
+    }
+}
+
+/// Records a stop that is [`Arrival::Unrecorded`], ahead of the first frame after which no early result can come.
+///
+/// If the instance ends without such a frame, the next one gets the stop as after any crash that precedes it.
+pub(super) fn record_before(frame: &FromWorker, role: &mut Role, track: &mut Track, reporter: &mut Reporter) {
+    if role.instance.stop != Arrival::Unrecorded || role.instance.is_rolled_back {
+        return;
+    }
+    let is_due = match frame {
+        FromWorker::Complete { request, early, .. } => early.is_none() && role.instance.step(*request).is_some(),
+        FromWorker::Step { .. } | FromWorker::Done { .. } | FromWorker::Stopped => role.lifecycle == Lifecycle::Running,
+        _ => false,
+    };
+    if is_due {
+        record(track, &mut role.instance, true, reporter);
+    }
+}
+
+fn record(track: &mut Track, instance: &mut Instance, was_live: bool, reporter: &mut Reporter) {
     let requests = count(instance.pending());
-    send(instance, (track.progress.position, Some(requests)), instance.outbox.queued(), env);
+    instance.stop = Arrival::Sent { position: track.progress.position, requests: Some(requests), was_live };
     reporter.record(track, Event::Stopped(StopPoint { requests, is_early: false }));
     reporter.mark_choice();
 }
@@ -54,7 +83,7 @@ pub(super) fn record(track: &mut Track, instance: &mut Instance, env: &Env, repo
 pub(super) fn repeat(track: &Track, instance: &mut Instance, point: StopPoint, env: &Env) -> bool {
     let has_ended = instance.is_idle() || instance.actions.iter().any(|it| matches!(it, Action::Done { .. }));
     if !instance.stop.is_sent() && (has_ended || point.is_early || count(instance.pending()) >= point.requests) {
-        send(instance, (track.progress.position, None), instance.outbox.queued(), env);
+        send(instance, track.progress.position, instance.outbox.queued(), env);
     }
     instance.stop.is_sent()
 }
@@ -63,16 +92,16 @@ pub(super) fn repeat(track: &Track, instance: &mut Instance, point: StopPoint, e
 pub(super) fn overtake(track: &Track, instance: &mut Instance, queued: usize, env: &Env) {
     let is_early = matches!(track.recorded(), Some(Event::Stopped(point)) if point.is_early);
     if is_early && !instance.stop.is_sent() {
-        send(instance, (track.progress.position, None), queued, env);
+        send(instance, track.progress.position, queued, env);
     }
 }
 
-fn send(instance: &mut Instance, (position, requests): (u64, Option<u32>), queued: usize, env: &Env) {
+fn send(instance: &mut Instance, position: u64, queued: usize, env: &Env) {
     // The other roles are stopping too, and a replay could not tell which sends had credit.
     instance
         .actions
         .retain(|it| !matches!(it, Action::Send { .. } | Action::Checkpoint { .. } | Action::LocalCheckpoint(_)));
-    instance.stop = Arrival::Sent { position, requests, was_live: instance.stop == Arrival::Live };
+    instance.stop = Arrival::Sent { position, requests: None, was_live: instance.stop == Arrival::Live };
     instance.outbox.write_ahead(queued, ToWorker::Stop { reason: env.stop.clone().unwrap_or_default() });
 }
 

@@ -135,6 +135,17 @@ fn a_stopped_role_cleans_up_despite_a_crash() {
 }
 
 #[test]
+fn a_stop_keeps_its_place_among_early_results() {
+    let mut search = Search::default();
+    for other in by_tier(vec![Book], vec![Book, Mail, Charge, Kind::Read, Kind::Child, Kind::Timer, Question]) {
+        search.stop(search::Shape::Pipelined, (Mail, other));
+    }
+    search.findings.assert_none();
+    mutants::with(Mutant::StopOvertakesResult, || search.stop(search::Shape::Pipelined, (Mail, Book)));
+    assert!(search.findings.classes().contains(&"a replay moves the stop"), "{:?}", search.findings.classes());
+}
+
+#[test]
 fn the_promise_holds_for_random_programs() {
     let (templates, mut findings) = (random::templates(), Findings::default());
     for seed in seeds(100, 1_000) {

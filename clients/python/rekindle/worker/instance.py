@@ -97,6 +97,7 @@ class Instance:
         if kind in _CONTROL_FRAMES:
             self._control(kind, header, body)
         elif self._answers or kind in ("stop", "cancel") or (kind != "run" and (self.run.tasks.is_concurrent or self.run.tasks.has_set_timer)):
+            self.steps.attempts.is_stopping |= kind == "stop"
             self._answers.append((kind, header, body))
             self._host.deliver_when_blocked(self)
         else:
@@ -528,7 +529,7 @@ class Instance:
         confirmation = self._confirm_abort(is_abandoned, failure)
         self._aborting = self._host.context.copy().run(asyncio.Task, confirmation, loop=self.run.loop)
 
-    def _cancel_tasks(self) -> list[asyncio.Task[Any]]:
+    def _cancel_tasks(self) -> list[asyncio.Future[Any]]:
         steps = (attempt.task for attempt in self.steps.attempts.open if attempt.task is not None)
         return [task for task in (self._main, *self.run.tasks.running, *steps) if task.cancel()]
 

@@ -292,7 +292,6 @@ impl<'a> Run<'a> {
             self.plan.check_names(&player.name, &player.spec, &frame.header)?;
             player.note_sent(&frame.header, self.plan.options.counts_notices);
             if !player.is_edition_3 {
-                // An early result would end a step outside the order of turns.
                 frame.header.forbid_running_ahead();
             }
             if matches!(frame.header, FromWorker::Checkpoint { .. }) {
@@ -536,7 +535,11 @@ struct Recorder<'a> {
 }
 
 impl Observer for Recorder<'_> {
-    fn frame(&mut self, frame: Frame<ToWorker>) {
+    fn frame(&mut self, mut frame: Frame<ToWorker>) {
+        if let ToWorker::Run { early, .. } = &mut frame.header {
+            // An early result would end a step outside the order of turns.
+            *early = None;
+        }
         match frame.header {
             ToWorker::Stopping { .. } | ToWorker::Undo { .. } => self.link.send(&frame),
             _ => self.outcome.players.queue_incoming(frame, self.plan, self.link),

@@ -91,6 +91,8 @@ pub(super) struct Outside {
     pub(super) ends: BTreeMap<usize, usize>,
     /// The effects whose outcomes a role had when it began its cleanup.
     pub(super) known_to_cleanup: BTreeSet<usize>,
+    /// The number of outcomes that each role had at its last stop.
+    pub(super) seen_before_stop: BTreeMap<usize, usize>,
     /// The roles that have reached the end of their scripts.
     pub(super) completed: BTreeSet<usize>,
     pub(super) executions: BTreeMap<usize, usize>,

@@ -281,7 +281,9 @@ impl<'a> Run<'a> {
             }
             Move::Wake => self.wake(),
             Move::Perform(id, at) => {
-                self.agent.workers.0.get_mut(&id).expect("a seat").instance.perform(at, &mut self.outside);
+                let mut seat = self.agent.workers.0.remove(&id).expect("a seat");
+                seat.instance.perform(at, &mut self.context());
+                self.agent.workers.0.insert(id, seat);
                 self.trace(|| format!("#{} performs a step", id.0));
             }
             Move::Wait => return self.wait(),
@@ -289,19 +291,22 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    fn context(&mut self) -> Context<'_> {
+        Context {
+            program: self.program,
+            variations: &self.scenario.variations,
+            is_edition_3: self.scenario.is_edition_3,
+            outside: &mut self.outside,
+            now: self.cluster.now.0,
+        }
+    }
+
     fn read(&mut self, id: InstanceId) {
         let mut seat = self.agent.workers.0.remove(&id).expect("a seat");
         for Frame { header, body, .. } in seat.inbox.drain(..) {
             self.trace(|| format!("#{} < {} {body:?}", id.0, serde_json::json!(header)));
             self.frames += 1;
-            let mut context = Context {
-                program: self.program,
-                variations: &self.scenario.variations,
-                is_edition_3: self.scenario.is_edition_3,
-                outside: &mut self.outside,
-                now: self.cluster.now.0,
-            };
-            seat.instance.take(header, &body, &mut context);
+            seat.instance.take(header, &body, &mut self.context());
         }
         self.agent.workers.0.insert(id, seat);
     }

@@ -2,7 +2,7 @@
 //!
 //! The engine cannot be copied, so each branch of the search runs from the start. Equal states on different branches are not merged.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use super::findings::Findings;
 use super::program::Stage::{Act, Checkpoint, Choose, Early, Late, Receive, Send, Share};
@@ -21,6 +21,8 @@ pub(super) enum Shape {
     Tasks,
     /// As [`Shape::Tasks`], in a deterministic role.
     Replayed,
+    /// One task of a deterministic role has all three, and continues with early results.
+    Pipelined,
     /// A nondeterministic role has the first, and sends a message. Its receiver has the other two, and replies.
     Roles,
     /// The role chooses and checkpoints after the first.
@@ -46,6 +48,11 @@ impl Shape {
                 vec![vec![vec![first, second], vec![third]]],
             ),
             Shape::Replayed => return Program { specs: REPLAYED_ROLE.clone(), ..Shape::Tasks.program(one, other) },
+            Shape::Pipelined => {
+                let mut program = Shape::Replayed.program(one, other);
+                program.specs.iter_mut().for_each(|spec| Arc::make_mut(spec).is_pipelined = true);
+                return Program { blocks: vec![vec![vec![first, second, third]]], ..program };
+            }
             Shape::Saved => {
                 (&*ONE_ROLE, vec![vec![Checkpoint, Act(0), Choose, Checkpoint, Act(1), Send("log", "stop")]], split)
             }

@@ -65,6 +65,7 @@ pub(super) struct Running {
     is_in_doubt: bool,
     execution: String,
     key: Option<String>,
+    early: Option<u64>,
 }
 
 #[derive(Default)]
@@ -78,6 +79,8 @@ pub(super) struct Instance {
     /// `None` if it does not call the role's function.
     variation: Option<Variation>,
     is_nondeterministic: bool,
+    /// It continues with early results.
+    runs_ahead: bool,
     ledger: LedgerInfo,
     life: Life,
     block: usize,
@@ -138,8 +141,8 @@ impl Instance {
                 self.name.clone_from(&role);
                 self.start(&role, undo, context);
             }
-            ToWorker::Run { request, unknown, execution, key, .. } => {
-                self.running.push(Running { request, is_in_doubt: unknown, execution, key });
+            ToWorker::Run { request, unknown, execution, key, early, .. } => {
+                self.running.push(Running { request, is_in_doubt: unknown, execution, key, early });
             }
             ToWorker::Cancel { .. } if self.expects_stop && !self.has_returned => {
                 context.outside.violations.push("a role of edition 3 is cancelled before its cleanup".to_owned());
@@ -177,20 +180,24 @@ impl Instance {
             | ToWorker::Reclaim { .. }
             | ToWorker::Recorded { .. } => {}
         }
+        self.report_if_idle();
+    }
+
+    fn report_if_idle(&mut self) {
         if !self.is_gone && !self.pending.is_empty() && self.running.is_empty() {
             self.emit(FromWorker::Idle { seen: self.seen }, "");
         }
     }
 
     /// Lets one of the running steps take effect.
-    pub(super) fn perform(&mut self, at: usize, outside: &mut Outside) {
-        let running = self.running.remove(at);
+    pub(super) fn perform(&mut self, at: usize, context: &mut Context<'_>) {
+        let (running, outside) = (self.running.remove(at), &mut *context.outside);
         let request = running.request;
         let call = match &self.pending[&request] {
             Pending::Call(call) => call,
             Pending::Undo(effect) => {
                 outside.undo(*effect);
-                return self.complete(request, None, false, 0);
+                return self.complete(request, None, false, 0, None);
             }
             _ => panic!("request {request} is not a step"),
         };
@@ -215,7 +222,12 @@ impl Instance {
                 content_type: content_type(true),
                 ..LateSuccess::default()
             });
-        self.complete(request, failure, action.kind == Kind::Book, effect);
+        let early = running.early.filter(|_| failure.is_none() && !self.is_stopped && self.requests == request);
+        self.complete(request, failure, action.kind == Kind::Book, effect, early);
+        if early.is_some() {
+            self.answer(request, 0, effect.to_string().as_bytes(), context);
+            self.report_if_idle();
+        }
         if let Some(late) = late {
             self.emit(FromWorker::Late(Box::new(late)), &effect);
         }
@@ -252,7 +264,7 @@ impl Instance {
         (effect, failure)
     }
 
-    fn complete(&mut self, request: u64, failure: Option<Miss>, has_undo: bool, effect: usize) {
+    fn complete(&mut self, request: u64, failure: Option<Miss>, has_undo: bool, effect: usize, early: Option<u64>) {
         let outcome = if failure.is_none() { Verdict::Ok } else { Verdict::Error };
         let content_type = Some(content_type(has_undo && failure.is_none()));
         self.emit(
@@ -264,7 +276,7 @@ impl Instance {
                 preview: None,
                 failure,
                 unkeyed: false,
-                early: None,
+                early,
             },
             &effect,
         );
@@ -286,6 +298,7 @@ impl Instance {
         let executions = outside.executions.entry(self.role).or_default();
         self.variation = context.variations.get(*executions).or(context.variations.last()).copied();
         *executions += 1;
+        self.runs_ahead = spec.is_pipelined;
         self.is_nondeterministic = spec.policies.contains_key(role);
         self.play(context);
     }
@@ -529,6 +542,7 @@ impl Instance {
             tokens: token.iter().cloned().collect(),
             signature: Some(Box::new(signature(text))),
             portable: true,
+            ahead: self.runs_ahead,
             ..CallInfo::default()
         };
         outside.requests.push(call.request.clone());

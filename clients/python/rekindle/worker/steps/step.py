@@ -162,8 +162,8 @@ class Step:
             in_doubt = (self._in_doubt or call.was_interrupted) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.grant = grant
-            # An early result could overtake a stop that the journal has before it.
-            if "early" in header and call.run.edition < 3:
+            # In edition 3, the order between an answer and a timer of asyncio is recorded.
+            if "early" in header and not (call.run.edition >= 3 and call.run.tasks.has_set_timer):
                 self.attempt.early = Early(header["early"], self._created, time.monotonic())
             if (loan := call.run.resources.loan) is not None:
                 self.attempt.place = loan.take(call.run.link.id)
@@ -295,7 +295,7 @@ class Step:
         if run.resources.settings.get("record_arguments", True):
             fields += f',"preview":{quote(previews.arguments(call.function, call.arguments, call.keywords, call.has_small_arguments))}'
         arguments = (fingerprint(call.function, call.arguments, call.keywords),) if "replica" in run.start else ()
-        self._enter("requested", run.request("step", fields, arguments))
+        self._enter("requested", run.request("step", fields, arguments, own_frames=2))
         holdback = run.link.holdback
         if holdback is not None and run.has_ledger and not run.tasks.is_unordered:
             holdback.amendments[self._request] = self._describe_again

@@ -42,9 +42,9 @@ def step_frames(frames):
     return {kind: frames[kind] for kind in ("step", "run", "complete", "result", "forecast") if frames[kind]}
 
 
-def run_twice(cluster, body, between=lambda: None, **settings):
+def run_twice(cluster, body, between=lambda: None, edition=2, **settings):
     """Returns what `body` has returned in the first run and in a replay, and the session's last status."""
-    app, returned = rekindle.App(next(names), edition=2, evict_after=TIMEOUT, **settings), []
+    app, returned = rekindle.App(next(names), edition=edition, evict_after=TIMEOUT, **settings), []
 
     @app.workflow
     async def flow(ctx):
@@ -77,7 +77,8 @@ async def read(value):
         ("sync", {"idempotent": True}, "step run complete result"),
     ],
 )
-def test_frames_per_step(cluster, frames, commit, options, kinds):
+@pytest.mark.parametrize("edition", [2, 3])
+def test_frames_per_step(cluster, frames, commit, options, kinds, edition):
     step, live = rekindle.step(name="double", **options)(lambda number: 2 * number), {}
 
     async def body(ctx):
@@ -87,7 +88,7 @@ def test_frames_per_step(cluster, frames, commit, options, kinds):
         live.update(step_frames(frames))
         frames.clear()
 
-    (first, replay), status = run_twice(cluster, body, begin_replay, commit=commit)
+    (first, replay), status = run_twice(cluster, body, begin_replay, edition, commit=commit)
     assert live == dict.fromkeys(kinds.split(), STEPS)
     assert step_frames(frames) == {"step": STEPS, "result": 5, "forecast": 4}
     assert (replay, status.status) == (first, "completed")
@@ -114,7 +115,8 @@ def test_a_changed_argument_within_a_forecast_pauses(cluster):
     assert "read(10)" in status.reason and "999" in status.reason
 
 
-def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster):
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster, edition):
     @rekindle.step(idempotent=True, retry=rekindle.Retry(attempts=2, initial=0))
     def flaky():
         if rekindle.step_attempt() == 1:
@@ -152,7 +154,7 @@ def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster):
             seen.append((await other(), ctx.now()))
         return seen, items
 
-    (first, replay), status = run_twice(cluster, body)
+    (first, replay), status = run_twice(cluster, body, edition=edition)
     assert (replay, status.status, list(status.orphaned_steps)) == (first, "completed", [])
 
 
@@ -186,3 +188,44 @@ def test_the_request_of_a_read_is_stored_while_it_runs(cluster):
         until(lambda: cluster.json("session", "show", handle.id, "--steps")["timeline"]["entries"])
         may_end.set()
         assert handle.result(TIMEOUT)
+
+
+def test_a_replay_gets_a_stop_after_the_early_result_that_has_crossed_it(cluster, monkeypatch):
+    app, cleanups, delayed = rekindle.App(next(names), edition=3, evict_after=0.01), [], []
+    has_begun, has_stop, receive = threading.Event(), threading.Event(), Claims.receive
+
+    def delaying_receive(self, id, header, body):
+        if header["type"] in ("stopping", "stop") and not cleanups:
+            delayed.append(lambda: receive(self, id, header, body))
+            if header["type"] == "stop":
+                has_stop.set()
+        else:
+            receive(self, id, header, body)
+
+    @rekindle.step(idempotent=True)
+    def lock():
+        has_begun.set()
+        return has_stop.wait(TIMEOUT)
+
+    @app.workflow
+    async def flow(ctx):
+        is_locked = False
+        try:
+            is_locked = await lock()
+            while delayed:
+                asyncio.get_running_loop().call_soon(delayed.pop(0))
+            await ctx.signal("never")
+        finally:
+            cleanups.append(is_locked)
+            await ctx.signal("end")
+
+    monkeypatch.setattr(Claims, "receive", delaying_receive)
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(flow)
+        assert has_begun.wait(TIMEOUT)
+        handle.cancel()
+        until(lambda: cleanups and handle.status().status == "waiting")
+        handle.send("end")
+        until(lambda: handle.status().status == "cancelled")
+        assert not handle.status().orphaned_steps
+    assert len(cleanups) > 1 and all(cleanups)

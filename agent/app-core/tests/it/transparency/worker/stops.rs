@@ -26,6 +26,9 @@ impl Instance {
             return;
         }
         self.is_stopped = true;
+        if self.runs_ahead {
+            self.check_place_of_stop(outside);
+        }
         outside.known_to_cleanup.extend(self.life.outcomes.iter().map(|(_, effect)| *effect));
         for (request, pending) in std::mem::take(&mut self.pending) {
             if let Pending::Call(Call { key, attempt, request, .. })
@@ -43,6 +46,16 @@ impl Instance {
         let (text, key) = (format!("Cleanup({})", self.role), format!("{}/cleanup/1", self.life.round));
         let request = Request { role: self.role, action, text, key: key.clone(), token: None, after: Vec::new() };
         self.attempt(Call { task: 0, key, attempt: 1, request }, outside);
+    }
+
+    /// A cleanup depends on what its role has seen, so once it has acted, each replay must get the stop at the same place.
+    fn check_place_of_stop(&self, outside: &mut Outside) {
+        let seen = self.life.outcomes.len();
+        let earlier = outside.seen_before_stop.insert(self.role, seen);
+        let mut own = outside.effects.iter().filter(|it| it.request.role == self.role);
+        if earlier != Some(seen) && own.any(|it| it.request.action.is_cleanup()) {
+            outside.violations.push(format!("a replay moves the stop: from {earlier:?} outcomes to {seen}"));
+        }
     }
 
     /// Handles the answer to a call of a stopped role. A success has its `order` and its effect.
