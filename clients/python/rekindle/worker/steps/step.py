@@ -162,8 +162,7 @@ class Step:
             in_doubt = (self._in_doubt or call.was_interrupted) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.grant = grant
-            # In edition 3, the order between an answer and a timer of asyncio is recorded.
-            if "early" in header and not (call.run.edition >= 3 and call.run.tasks.has_set_timer):
+            if "early" in header:
                 self.attempt.early = Early(header["early"], self._created, time.monotonic())
             if (loan := call.run.resources.loan) is not None:
                 self.attempt.place = loan.take(call.run.link.id)

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import math
 import threading
+import time
 from collections import Counter
 
 import pytest
@@ -15,6 +16,7 @@ from rekindle.worker.steps import ahead
 from tools.cluster import TIMEOUT, until
 
 STEPS = 60
+UNREAD_STOP_SECONDS = ahead._MAX_UNREAD_STOP_SECONDS
 names = (f"ahead-{number}" for number in itertools.count())
 
 
@@ -34,6 +36,7 @@ def frames(monkeypatch):
     monkeypatch.setattr(Claims, "receive", counting_receive)
     monkeypatch.setattr(LeasedConnection, "write", counting_write)
     monkeypatch.setattr(ahead, "_MAX_EARLY_SECONDS", math.inf)
+    monkeypatch.setattr(ahead, "_MAX_UNREAD_STOP_SECONDS", math.inf)
     monkeypatch.setattr(ahead, "_FORECAST_SECONDS", math.inf)
     return counts
 
@@ -229,3 +232,15 @@ def test_a_replay_gets_a_stop_after_the_early_result_that_has_crossed_it(cluster
         until(lambda: handle.status().status == "cancelled")
         assert not handle.status().orphaned_steps
     assert len(cleanups) > 1 and all(cleanups)
+
+
+def test_a_step_that_may_have_kept_a_stop_unread_waits_for_its_result(cluster, frames, monkeypatch):
+    monkeypatch.setattr(ahead, "_MAX_UNREAD_STOP_SECONDS", UNREAD_STOP_SECONDS)
+    live = {}
+
+    @rekindle.step(readonly=True)
+    async def block_the_loop():
+        time.sleep(0.01)
+
+    run_twice(cluster, lambda _ctx: block_the_loop(), lambda: live.update(frames), edition=3)
+    assert live.get("result") == 1
