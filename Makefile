@@ -23,7 +23,7 @@ RUNS ?= 1000000
 .PHONY: run paper crawler build quick test test-slow build-tests test-rust test-python test-docs compat verify lint fmt-check clippy ruff lint-python corpus fix bless
 .PHONY: measure bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
 .PHONY: test-python-versions test-previous test-typescript test-conformance lint-javascript setup-node site docs io-stages slow-io-stages
-.PHONY: compare-previous test-attached previous-programs previous-workers
+.PHONY: compare-previous test-attached previous-programs previous-workers release-binary
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
 # `--workspace` and an example select the same features as `make test`, which then reuses the compilation.
@@ -254,9 +254,17 @@ compose: build venv
 	    tools/scripts/skip.sh "there is no container engine"; \
 	fi
 
-# The release: a wheel, the crates, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
-dist: setup venv $(if $(filter npm,$(or $(PACKAGES),npm)),setup-node)
+# The binary of a release, with profile-guided optimisation unless PGO=0.
+PGO ?= 1
+release-binary: setup venv
+ifeq ($(PGO),0)
 	$(CARGO) build --locked --release -p rekindle --bin rekindle
+else
+	$(IN_VENV) tools/packaging/pgo/build.sh
+endif
+
+# The release: a wheel, the crates, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
+dist: release-binary $(if $(filter npm,$(or $(PACKAGES),npm)),setup-node)
 	$(IN_VENV) tools/packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
 
 # Installs each package, and from git with pip and cargo, and runs the demo and a new project. ROUTES selects some.

@@ -15,7 +15,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
         with:
@@ -27,6 +27,7 @@ jobs:
       - name: Build on Ubuntu 22.04
         run: |
           rustup toolchain install
+          rustup component add llvm-tools
           docker run --rm --volume "$PWD:/src" --workdir /src \
             --volume "$HOME/.cargo:/root/.cargo" --volume "$HOME/.rustup:/root/.rustup" ubuntu:22.04 bash -ec '
               tools/scripts/install-packages.sh build-essential ca-certificates git python3-venv

@@ -1,0 +1,1 @@
+"""Profile-guided optimisation of the release binary."""
