@@ -8,8 +8,8 @@ from tools.bench import evaluation
 ROOT = Path(__file__).parents[2]
 # For each row of the README's table that `make evaluation` does not write, how the lines with its figures begin.
 SOURCES = [
-    ("| W1, 32 orders", "| the same with default steps and pipelined commit |"),
-    ("| W1, one at a time, idempotent", "| the same with pipelined commit |"),
+    ("| W1, 32 orders", "| the same with default steps |"),
+    ("| W1, one at a time, idempotent", "| W1, one at a time, default"),
     ("| W4, from SIGKILL",),
     ("After the leader is killed",),
 ]
