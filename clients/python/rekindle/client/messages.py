@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 import json
 import os
+import uuid
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -61,7 +62,7 @@ def start(
     return pb.AppStartRequest(
         request_id=random[:16],
         app=_app_name(app),
-        id=_uuid4(random[16:]) if id is None else _text(str(id), "the id"),
+        id=str(uuid.UUID(bytes=random[16:], version=4)) if id is None else _text(str(id), "the id"),
         input=_payload(input, "the input"),
         timeout_ms=None if timeout is None else max(1, milliseconds(timeout, "timeout")),
         delay_ms=None if delay is None else milliseconds(max(0, seconds(delay)), "delay"),
@@ -70,12 +71,6 @@ def start(
         traceparent=trace.get("traceparent"),
         tracestate=trace.get("tracestate"),
     )
-
-
-def _uuid4(random: bytes) -> str:
-    """Equals `str(UUID(bytes=random, version=4))`, and is several times faster."""
-    text = random.hex()
-    return f"{text[:8]}-{text[8:12]}-4{text[13:16]}-{'89ab'[random[8] >> 4 & 3]}{text[17:20]}-{text[20:]}"
 
 
 def start_or_signal(request: pb.AppStartRequest, signal: tuple[str, Any] | str | None, reuse: str | None) -> None:
