@@ -130,7 +130,10 @@ class Steps(Base):
             run.progress.may_repeat_call = not run.role.is_deterministic
         elif run.checkpoint.precedes_effects:
             run.note_effect(name)
-        call.place = places.caller() or places.definition(fn) or f"role `{self.role}`"
+        if (caller := places.calling_frame()) is None:
+            call.place = places.definition(fn) or f"role `{self.role}`"
+        else:
+            call.place = places.name(caller.f_code.co_filename, caller.f_lineno)
         if retry:
             call.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
         if timeout is not None:
@@ -150,7 +153,7 @@ class Steps(Base):
         else:
             if abandoned.steps and not readonly:
                 abandoned.interrupt()
-            step = Step(self._steps, call)
+            step = Step(self._steps, call, caller)
         answer = step.call.answer
         try:
             result = await answer

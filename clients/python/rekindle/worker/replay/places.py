@@ -31,12 +31,18 @@ def app_frames() -> Iterator[FrameType]:
 
 
 def caller() -> str | None:
-    """The innermost line of the app, such as `app.py:12`. None if a call of the context is a task of its own."""
+    """The innermost line of the app, such as `app.py:12`."""
+    frame = calling_frame()
+    return None if frame is None else name(frame.f_code.co_filename, frame.f_lineno)
+
+
+def calling_frame() -> FrameType | None:
+    """The innermost frame of the app. None if a call of the context is a task of its own."""
     # Every step comes here, and a loop is faster than `app_frames`. The direct caller is in this package.
     frame: FrameType | None = sys._getframe(2)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
         if not file.startswith((PACKAGE_DIRECTORY, _ASYNCIO)):
-            return name(file, frame.f_lineno)
+            return frame
         frame = frame.f_back
     return None
 
@@ -53,13 +59,13 @@ def name(file: str, line: int) -> str:
     return printable(f"{os.path.basename(file)}:{line}")
 
 
-def site(outermost: FrameType | None = None, own_frames: int = 1) -> Site:
-    """The app's frames that led to the running call. The search ends early if it reaches `outermost`.
+def site(outermost: FrameType | None = None, innermost: FrameType | None = None) -> Site:
+    """The app's frames that led to the running call.
 
-    At least `own_frames` callers are in this package. They are skipped, because Python builds an object for each frame that is read.
+    Known bounds shorten the search, for which Python builds an object per frame.
     """
     frames = []
-    frame: FrameType | None = sys._getframe(own_frames + 1)
+    frame: FrameType | None = innermost or sys._getframe(2)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
         if not _is_runtime(file):
             frames.append((file, frame.f_code.co_name, frame.f_lineno))
@@ -69,9 +75,9 @@ def site(outermost: FrameType | None = None, own_frames: int = 1) -> Site:
     return tuple(frames[::-1])
 
 
-def site_in_role(main: Any, own_frames: int = 0) -> Site:
+def site_in_role(main: Any, innermost: FrameType | None = None) -> Site:
     """Like `site`. A call in another task follows the frames in which the role's coroutine waits."""
-    return site(main.cr_frame, own_frames + 1) if getattr(main, "cr_running", False) else _suspended(main) + site()
+    return site(main.cr_frame, innermost) if getattr(main, "cr_running", False) else _suspended(main) + site()
 
 
 @lru_cache(maxsize=4096)

@@ -6,6 +6,7 @@ import contextlib
 import json
 import time
 from json.encoder import encode_basestring_ascii as quote
+from types import FrameType
 from typing import TYPE_CHECKING, Any, Literal
 
 from ...codecs import Body, exact, failures
@@ -106,7 +107,7 @@ class Step:
     backing off  `fired`   requested, or ended if the caller has stopped waiting
     """
 
-    def __init__(self, table: StepTable, call: Call) -> None:
+    def __init__(self, table: StepTable, call: Call, caller: FrameType | None = None) -> None:
         self.call = call
         self.attempt: Attempt | None = None
         """Is set while the step is running."""
@@ -137,7 +138,7 @@ class Step:
         if not table.has_new_outcome:
             call.follows_crash = "recovery" in call.run.start or call.run.resources.has_injected_crash
         if not (signature and table.forecast is not None and self._follow_forecast(signature)):
-            self._request_attempt()
+            self._request_attempt(caller)
 
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame for the current request.
@@ -270,7 +271,7 @@ class Step:
         link.on_result(*answer)
         return True
 
-    def _request_attempt(self) -> None:
+    def _request_attempt(self, caller: FrameType | None = None) -> None:
         call, run = self.call, self.call.run
         number = self._number = self._number + 1
         begin = "false" if call.idempotent and call.compensation is None else "true"
@@ -294,7 +295,7 @@ class Step:
         if run.resources.settings.get("record_arguments", True):
             fields += f',"preview":{quote(previews.arguments(call.function, call.arguments, call.keywords, call.has_small_arguments))}'
         arguments = (fingerprint(call.function, call.arguments, call.keywords),) if "replica" in run.start else ()
-        self._enter("requested", run.request("step", fields, arguments, own_frames=2))
+        self._enter("requested", run.request("step", fields, arguments, caller))
         holdback = run.link.holdback
         if holdback is not None and run.has_ledger and not run.tasks.is_unordered:
             holdback.amendments[self._request] = self._describe_again

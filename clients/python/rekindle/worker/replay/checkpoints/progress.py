@@ -28,6 +28,7 @@ from .uuids import Uuids
 
 if TYPE_CHECKING:
     from random import Random
+    from types import FrameType
     from uuid import UUID
 
     from .directories import SavedDirectory
@@ -185,14 +186,14 @@ class Progress:
             self._has_draws = True
             self._uuids = max(self._uuids, taken << 32)
 
-    def note_call(self, own_frames: int = 0) -> None:
-        """Notes a call that the agent records. See `places.site` for `own_frames`."""
+    def note_call(self, caller: FrameType | None = None) -> None:
+        """Notes a call that the agent records. `caller` is its `places.calling_frame`, if known."""
         self.calls += 1
         if self._saved_draws is not None:
             self._refuse_repeated_call()
             self._end_resumption()
         elif self._loop_comes_first is None and self.calls <= _FIRST_CALLS:
-            self._first_calls.running[places.site_in_role(self.main, own_frames + 1)] = None
+            self._first_calls.running[places.site_in_role(self.main, caller)] = None
 
     @property
     def random(self) -> Random:
