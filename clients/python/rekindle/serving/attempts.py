@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import secrets
 import weakref
-from typing import NamedTuple
 
 from ..worker.instance import Instance
 from ..worker.transport.grant import Grant
@@ -14,12 +13,8 @@ _MAX_STALE_BYTES = 64 << 20
 _MAX_STALE_ENTRIES = 100_000
 _SWEEP_INTERVAL = 5.0
 
-
-class Entry(NamedTuple):
-    """An attempt, and the instance that began it."""
-
-    grant: Grant
-    instance: weakref.ref[Instance]
+Entry = tuple[Grant, weakref.ref[Instance]]
+"""An attempt, and the instance that began it."""
 
 
 class AttemptTable:
@@ -36,7 +31,7 @@ class AttemptTable:
 
     def add(self, id: str, grant: Grant, instance: Instance) -> None:
         """Must precede the attempt's code."""
-        self.entries[id] = Entry(grant, weakref.ref(instance))
+        self.entries[id] = grant, weakref.ref(instance)
         if now() > self._sweep_at:
             self._sweep_at = now() + _SWEEP_INTERVAL
             self._sweep()

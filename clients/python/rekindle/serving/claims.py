@@ -65,19 +65,20 @@ class Claims:
             if (entry := self._table.entries.get(attempt["grant"])) is None:
                 send(unfinished(attempt["request"], not self._table.is_complete), ())
                 continue
+            grant, reference = entry
             # Its own connection may still look alive.
-            if (instance := entry.instance()) is not None:
+            if (instance := reference()) is not None:
                 instance.park()
             claimed.append(entry)
-            entry.grant.reclaim(self._lease, send, attempt.get("streamed", 0))
+            grant.reclaim(self._lease, send, attempt.get("streamed", 0))
 
     def _owned(self, id: int) -> list[Entry]:
-        return [entry for entry in self._claimed[id] if entry.grant.lease is self._lease]
+        return [(grant, reference) for grant, reference in self._claimed[id] if grant.lease is self._lease]
 
     def _abort(self, id: int, header: Header) -> None:
         entries = self._owned(id)
         del self._claimed[id]
-        for instance in _instances([entry for entry in entries if entry.grant.is_open]):
+        for instance in _instances([(grant, reference) for grant, reference in entries if grant.is_open]):
             instance.receive("abort", header, b"")
         grants = [grant for grant, _ in entries]
         for grant in grants:
@@ -95,4 +96,4 @@ class Claims:
 
 
 def _instances(entries: list[Entry]) -> set[Instance]:
-    return {instance for entry in entries if (instance := entry.instance()) is not None}
+    return {instance for _, reference in entries if (instance := reference()) is not None}

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any, NamedTuple
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from ... import codecs
 from ...codecs import Body, Encoded
@@ -56,7 +57,8 @@ class Forecast:
         return step | {"request": self._after, "outcome": "ok"}, result
 
 
-class Early(NamedTuple):
+@dataclass(slots=True)
+class Early:
     """The permission of a `run` frame to continue with a success."""
 
     now_ms: int

@@ -23,11 +23,31 @@ def unfinished(request: int, has_started: bool) -> str:
     return f'{{"type":"unfinished","request":{request},"started":{"true" if has_started else "false"}}}'
 
 
+class _Stream:
+    """The latest `stream` frames of an attempt."""
+
+    def __init__(self) -> None:
+        self.frames: deque[_Frame] = deque()
+        self.size_bytes = 0
+        self.skipped = 0
+
+    def add(self, header: str, body: bytes) -> None:
+        self.frames.append((header, body))
+        self.size_bytes += len(header) + len(body)
+        self.trim(_MAX_STREAM_BYTES)
+
+    def trim(self, limit_bytes: int) -> None:
+        while self.size_bytes > limit_bytes:
+            header, body = self.frames.popleft()
+            self.size_bytes -= len(header) + len(body)
+            self.skipped += 1
+
+
 class Grant(Fence):
     """Keeps what its attempt has sent, for the agent that reclaims it. Only the methods of `Fence` are for other threads."""
 
     def __init__(self, run: Header, lease: Lease, send: Send) -> None:
-        super().__init__(lease.loop)
+        Fence.__init__(self, lease.loop)
         self.request: int = run["request"]
         self.lease = lease
         """Of the connection that owns the attempt."""
@@ -43,9 +63,7 @@ class Grant(Fence):
         self._leases = [lease]
         self._has_cancelled_task = False
         self._is_repeating = False
-        self._items: deque[_Frame] = deque()
-        self._item_bytes = 0
-        self._skipped = 0
+        self._stream: _Stream | None = None
         self._outcome: _Frame | None = None
         lease.grants.add(self)
 
@@ -65,7 +83,7 @@ class Grant(Fence):
     @property
     def kept_bytes(self) -> int:
         """The size of the stream items and the outcome."""
-        return self._item_bytes + (len(self._outcome[1]) if self._outcome else 0)
+        return (self._stream.size_bytes if self._stream else 0) + (len(self._outcome[1]) if self._outcome else 0)
 
     def end(self) -> None:
         """Cancels the attempt. A thread runs on."""
@@ -83,9 +101,8 @@ class Grant(Fence):
     def stream(self, header: str, parts: Sequence[Part]) -> None:
         """Sends a `stream` frame."""
         body = b"".join(parts)
-        self._items.append((header, body))
-        self._item_bytes += len(header) + len(body)
-        self._trim(_MAX_STREAM_BYTES)
+        self._stream = self._stream or _Stream()
+        self._stream.add(header, body)
         self._send(header, (body,))
 
     def note_repeat(self) -> None:
@@ -104,7 +121,7 @@ class Grant(Fence):
     def release(self) -> None:
         """Notes that the code has ended. Without an outcome by now, the attempt was interrupted."""
         self.is_released = True
-        if self.is_open:
+        if self._outcome is None:
             self.conclude(unfinished(self.request, self.has_started))
         for lease in self._leases:
             lease.grants.discard(self)
@@ -119,20 +136,16 @@ class Grant(Fence):
             self.has_ended = False
         if self._is_repeating:
             self.note_repeat()
-        if streamed < self._skipped:
-            send(f'{{"type":"skipped","request":{self.request},"next":{self._skipped}}}', ())
-        for header, body in list(self._items)[max(0, streamed - self._skipped) :]:
+        stream = self._stream or _Stream()
+        if streamed < stream.skipped:
+            send(f'{{"type":"skipped","request":{self.request},"next":{stream.skipped}}}', ())
+        for header, body in list(stream.frames)[max(0, streamed - stream.skipped) :]:
             send(header, (body,))
         if self._outcome is not None:
             send(self._outcome[0], self._outcome[1:])
 
     def drop_outcome(self) -> None:
         """Frees the memory of an attempt that has ended. It then counts as interrupted."""
-        self._trim(0)
+        if self._stream is not None:
+            self._stream.trim(0)
         self._outcome = (unfinished(self.request, self.has_started), b"")
-
-    def _trim(self, limit_bytes: int) -> None:
-        while self._item_bytes > limit_bytes:
-            header, body = self._items.popleft()
-            self._item_bytes -= len(header) + len(body)
-            self._skipped += 1

@@ -33,8 +33,9 @@ class Fence:
         self.has_ended = False
         self.has_started = False
         self.loop = loop
-        self._threads: set[object] = set()
-        self._tasks: set[asyncio.Task[Any]] = set()
+        # An empty dict is a third of the size of a set, and each attempt has a fence.
+        self._threads: dict[object, None] = {}
+        self._tasks: dict[asyncio.Task[Any], None] = {}
 
     @property
     def deadline(self) -> float:
@@ -61,14 +62,15 @@ class Fence:
 
     def call(self, body: Callable[[], T]) -> T:
         """Runs a synchronous step in the calling thread."""
-        self._threads.add(token := object())
+        token = object()
+        self._threads[token] = None
         try:
             if not self.is_valid():
                 raise Aborted
             self.has_started = True
             return body()
         finally:
-            self._threads.discard(token)
+            del self._threads[token]
 
     async def wait(self, body: Callable[[], Awaitable[T]]) -> T:
         """Runs an async step."""
@@ -94,14 +96,14 @@ class Fence:
     async def _guard(self, body: Callable[[], Awaitable[T]]) -> T:
         task = asyncio.current_task()
         assert task is not None
-        self._tasks.add(task)
+        self._tasks[task] = None
         try:
             if not self.is_valid():
                 raise Aborted
             self.has_started = True
             return await body()
         finally:
-            self._tasks.discard(task)
+            self._tasks.pop(task, None)
 
 
 class Lease(Fence):
