@@ -78,7 +78,9 @@ nav:
       - tutorials/testing.md
       - guides/running/changing-code.md
       - tutorials/production.md
-      - tutorials/first-application.md
+      - guides/roles/write.md
+      - guides/roles/run.md
+      - guides/roles/change.md
       - tutorials/rollback.md
       - tutorials/rust.md
       - tutorials/typescript.md
@@ -98,12 +100,8 @@ nav:
       - guides/map.md
       - guides/writing/ai-agents.md
       - guides/writing/sql.md
-      - guides/writing/from-dbos.md
   - Several roles:
-      - guides/roles/protocols.md
       - guides/roles/families.md
-      - guides/roles/pools.md
-      - guides/roles/deadlines.md
       - guides/roles/ai-agents-guardrail.md
       - guides/roles/replication.md
   - Running apps:

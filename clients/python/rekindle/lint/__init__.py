@@ -1,6 +1,6 @@
 """`rekindle check`: walks the code of each role through its state machine. Only the command line imports this.
 
-`docs/internals/lint.md` explains the method.
+`docs/reference/check.md` explains the method.
 """
 
 from __future__ import annotations
