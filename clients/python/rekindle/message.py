@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
@@ -17,6 +18,11 @@ _UNDECODED = object()
 def member_index(role: str) -> int | None:
     """The 3 of `trainer[3]`."""
     return int(role[role.index("[") + 1 : -1]) if role.endswith("]") else None
+
+
+def names_several(name: str, families: Container[str]) -> bool:
+    """Whether a receiver is a whole family, as `W` or `W[*]`, or a range such as `W[2..5]`."""
+    return name in families or name.endswith("[*]") or ".." in name
 
 
 class Message(Generic[T]):

@@ -7,7 +7,7 @@ from typing import Any, TypeVar, overload
 
 from .. import pools
 from ..errors import UsageError
-from ..message import Message, member_index
+from ..message import Message, member_index, names_several
 from .checkpoints import Checkpoints
 from .messages import Messages, to_message
 
@@ -59,6 +59,20 @@ class Families(Messages, Checkpoints):
         self.size(family)
         messages = [to_message(it, type) for it in await run.receive_batch(family.partition("[")[0], "each")]
         return sorted(messages, key=lambda message: message.index or 0)
+
+    async def ask(self, to: str, label: str, payload: Any = None, type: Any = None) -> Any:
+        """Calls `send`, and then `receive` for the reply, or `gather` if `to` is a family such as `trainer[*]`.
+
+        Args:
+            type: The annotation that decodes a reply's payload, or a dict of annotations by label.
+
+        Returns:
+            The `Message`. For a family, a list of them in the order of the members.
+        """
+        await self.send(to, label, payload)
+        if names_several(to, self._run.start.get("families", ())):
+            return await self.gather(to, type)
+        return await self.receive(to, type)
 
     async def dispatch(
         self,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Mapping
 from datetime import datetime
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
@@ -123,6 +123,22 @@ class Messages(Base):
             return Message(header["from"], header["label"], header.get("content_type", ""), body)
         return to_message((header, body), type)
 
+    @overload
+    def messages(self, from_: str | None, type: type[T], *, until: str | None = None) -> AsyncIterator[Message[T]]: ...
+    @overload
+    def messages(
+        self, from_: str | None = None, type: Any = None, *, until: str | None = None
+    ) -> AsyncIterator[Message[Any]]: ...
+    def messages(
+        self, from_: str | None = None, type: Any = None, *, until: str | None = None
+    ) -> AsyncIterator[Message[Any]]:
+        """Calls `receive(from_, type)` for each round of an `async for` loop.
+
+        Args:
+            until: The label that ends the loop, which does not see that message. An `on demand` role needs none.
+        """
+        return _Incoming(self, from_, type, until)
+
     def _request_message(self, sender: str | None, timer: Answer | None) -> Answer:
         run = self._run
         mailbox = run.mailbox
@@ -134,6 +150,19 @@ class Messages(Base):
             run.tasks.is_concurrent = True
             timer.add_done_callback(partial(_expire, answer, sender))
         return answer
+
+
+class _Incoming(AsyncIterator[Message[Any]]):
+    """Not a generator, because the garbage collector would close one in a task that a replay does not repeat."""
+
+    def __init__(self, context: Messages, sender: str | None, type: Any, until: str | None) -> None:
+        self._context, self._sender, self._type, self._until = context, sender, type, until
+
+    async def __anext__(self) -> Message[Any]:
+        message: Message[Any] = await self._context.receive(self._sender, self._type)
+        if message.label == self._until:
+            raise StopAsyncIteration
+        return message
 
 
 def _expire(answer: Answer, sender: str | None, timer: asyncio.Future[Any]) -> None:

@@ -22,6 +22,7 @@ from .values import (
     CONTEXT,
     MESSAGE_CALLS,
     NONE,
+    STREAM_CALLS,
     UNKNOWN,
     Call,
     Claim,
@@ -160,7 +161,7 @@ def _target(frame: Frame, call: Call) -> Target | None:
 
 def _is_talking_coroutine(frame: Frame, call: Call) -> bool:
     if isinstance(call.function, Method):
-        return call.function.owner is CONTEXT and call.function.name in MESSAGE_CALLS - {"collect"}
+        return call.function.owner is CONTEXT and call.function.name in MESSAGE_CALLS - STREAM_CALLS
     target = _target(frame, call) if call.can_talk() else None
     return target is not None and target.function.is_async and not target.function.is_generator
 

@@ -12,6 +12,7 @@ import typing
 from types import FunctionType
 
 from .. import steps
+from ..message import names_several
 from . import functions, operators, tasks
 from .findings import Place
 from .frames import Frame, Outcomes
@@ -23,6 +24,7 @@ from .values import (
     ENDLESS,
     MESSAGE_CALLS,
     NONE,
+    STREAM_CALLS,
     SUPPRESSOR,
     TASK_GROUP,
     UNKNOWN,
@@ -32,6 +34,7 @@ from .values import (
     Many,
     Method,
     Pending,
+    Prefixed,
     Stream,
     Table,
     Value,
@@ -104,8 +107,10 @@ def model(frame: Frame, place: Place, path: Path, call: Call) -> Outcomes | None
 
 
 def _context(frame: Frame, place: Place, path: Path, call: Call, name: str) -> Outcomes:
-    if name == "collect":
+    if name in STREAM_CALLS:
         return [(path, Stream(call))]
+    if name == "ask":
+        return _ask(frame, place, path, call)
     if name in MESSAGE_CALLS:
         exchange = getattr(Exchange(frame, place, call), name)
         return [(after, Pending(value)) for state in tasks.progress(frame, path) for after, value in exchange(state)]
@@ -123,6 +128,19 @@ def _context(frame: Frame, place: Place, path: Path, call: Call, name: str) -> O
         # The role may be waiting for the runtime to take that branch.
         path = path._replace(may_be_late=True)
     return _wait(frame, path, [call.argument(1, "function")] if name == "step" else [])
+
+
+def _ask(frame: Frame, place: Place, path: Path, call: Call) -> Outcomes:
+    to, families = call.argument(0, "to"), frame.walk.machine.families
+    name = text_of(to)
+    if name is None and families and not isinstance(to, Prefixed):
+        path = frame.walk.doubt(path, place, "the receiver of `ctx.ask` is computed, and may be a family")
+    is_several = names_several(to.prefix if isinstance(to, Prefixed) else name or "", families)
+    reply = Call(call.function, (to, call.argument(3, "type")))
+    sent = _context(frame, place, path, call, "send")
+    return [
+        it for after, _ in sent for it in _context(frame, place, after, reply, "gather" if is_several else "receive")
+    ]
 
 
 def _wait(frame: Frame, path: Path, step_functions: list[Value]) -> Outcomes:

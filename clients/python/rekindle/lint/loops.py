@@ -6,12 +6,30 @@ import ast
 from dataclasses import replace
 
 from . import calls, expressions, tasks
+from .findings import Place
 from .frames import Body, Frame, Outcomes
 from .merging import merge, repeat
 from .messages import Exchange
 from .paths import Path
 from .sources import Comprehension, bound_names
-from .values import ENDLESS, UNKNOWN, Items, Many, Method, Stream, Table, Value, members, sequence, shared
+from .values import (
+    ENDLESS,
+    NONE,
+    UNKNOWN,
+    Call,
+    Items,
+    Known,
+    Many,
+    Method,
+    Received,
+    Stream,
+    Table,
+    Value,
+    members,
+    sequence,
+    shared,
+    text_of,
+)
 
 _MAX_UNROLLED = 8
 
@@ -31,6 +49,8 @@ def iterate(frame: Frame, node: ast.expr, paths: list[Path], body: Body) -> list
 
 def _over(frame: Frame, node: ast.expr, iterable: Value, paths: list[Path], body: Body) -> list[Path]:
     if isinstance(iterable, Stream) and isinstance(iterable.call.function, Method):
+        if iterable.call.function.name == "messages":
+            return _messages(frame, frame.place(node), iterable.call, paths, body)
         exchange = Exchange(frame, frame.place(node), iterable.call)
         return [end for path in paths for end in exchange.collect(path, body)]
     if isinstance(iterable, Stream):
@@ -54,6 +74,28 @@ def _over(frame: Frame, node: ast.expr, iterable: Value, paths: list[Path], body
 
     repeat(frame.walk, paths, iteration)
     return [] if iterable is ENDLESS else finished
+
+
+def _messages(frame: Frame, place: Place, call: Call, paths: list[Path], body: Body) -> list[Path]:
+    """A loop over `ctx.messages`. Returns the paths that have received the label `until`."""
+    exchange, until = Exchange(frame, place, call), call.argument(None, "until")
+    finished: list[Path] = []
+
+    def iteration(heads: list[Path]) -> list[Path]:
+        yielded: Outcomes = []
+        states = (state for head in heads for state in tasks.progress(frame, head))
+        for after, message in (outcome for state in states for outcome in exchange.receive(state)):
+            label = message.label if isinstance(message, Received) else UNKNOWN
+            frame.walk.comparisons.note(place, frame.walk.role, label, [until])
+            is_known = isinstance(until, Known) and isinstance(label, Known)
+            if until != NONE and (not is_known or text_of(label) == text_of(until)):
+                finished.append(after)
+            if not is_known or text_of(label) != text_of(until):
+                yielded.append((after, message))
+        return body(yielded)
+
+    repeat(frame.walk, paths, iteration)
+    return finished
 
 
 def comprehend(frame: Frame, node: Comprehension, path: Path) -> Outcomes:

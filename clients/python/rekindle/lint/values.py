@@ -145,7 +145,8 @@ class Method(Value):
         return self.name in MESSAGE_CALLS if self.owner is CONTEXT else self.owner.can_talk()
 
 
-MESSAGE_CALLS = frozenset({"send", "receive", "gather", "collect", "dispatch"})
+STREAM_CALLS = frozenset({"collect", "messages"})
+MESSAGE_CALLS = STREAM_CALLS | {"send", "receive", "ask", "gather", "dispatch"}
 
 
 @dataclass(frozen=True)
@@ -177,7 +178,7 @@ class Call(Value):
 
 @dataclass(frozen=True)
 class Stream(Value):
-    """The result of `ctx.collect` or of a generator function. It runs when a loop reads it."""
+    """The result of `ctx.collect`, `ctx.messages` or a generator function. It runs when a loop reads it."""
 
     call: Call
 

@@ -131,7 +131,7 @@ def run(
             so they trigger no `on failure` or `crash` branch.
         signals: The messages of external roles, as `Signal`s or `(role, label, payload)` tuples, or a dict from role to
             a label, a `(label, payload)` tuple, or a list of these. For `ctx.signal`, `ctx.request` and callbacks:
-            `Send`s or, if the workflow has no protocol, `(name, payload)` tuples or a dict from name to payload.
+            `Send`s, the other keys of a dict with their payloads or, without a protocol, `(name, payload)` tuples.
         cancel_after: Cancels the session when it waits at this simulated time.
         strict: Also interrupt the steps that have neither `idempotent=True` nor `unknown=`.
         max_crashes: The most points of crashes or cancellations per role or family; a longer run is sampled evenly.
@@ -257,7 +257,7 @@ def prepare(
         state=state,
         sizes=_sizes(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
-        signals=_signals(signals, app.is_plain),
+        signals=_signals(signals, app),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),
         strict=strict,
         session=id,
@@ -357,18 +357,28 @@ def _decoded(findings: Findings, kind: str, roles: list[str]) -> dict[str, list[
     return {role: [codecs.decode(*it) for it in payloads.get(role, ())] for role in dict.fromkeys([*roles, *payloads])}
 
 
-def _signals(signals: Signals, is_plain: bool) -> list[ScriptedSignal]:
-    if is_plain:
+def _signals(signals: Signals, app: App) -> list[ScriptedSignal]:
+    if app.is_plain:
         given = signals.items() if isinstance(signals, Mapping) else signals
         signals = [it if isinstance(it, Signal) else Send(it) if isinstance(it, str) else Send(*it) for it in given]
     elif isinstance(signals, Mapping):
-        entries = [
-            (role, entry)
-            for role, value in signals.items()
-            for entry in (value if isinstance(value, list) else [value])
+        roles = {*app.roles, *app.externals}
+        signals = [
+            signal
+            for key, value in signals.items()
+            for signal in (_messages_of(key, value) if family_of(key) in roles else [Send(key, value)])
         ]
-        signals = [(role, entry) if isinstance(entry, str) else (role, *entry) for role, entry in entries]
     return [
         ScriptedSignal(role, label, codecs.join(codecs.encode(payload)), milliseconds(after, "after"))
         for role, label, payload, after in (Signal("", *it) if isinstance(it, Send) else Signal(*it) for it in signals)
     ]
+
+
+def _messages_of(role: str, value: object) -> list[Signal]:
+    entries: list[Any] = [(it,) if isinstance(it, str) else it for it in (value if isinstance(value, list) else [value])]
+    if not all(isinstance(it, tuple | list) and 1 <= len(it) <= 3 and isinstance(it[0], str) for it in entries):
+        raise UsageError(
+            f"`signals` gives the role `{role}` {value!r}, but it needs a label, a `(label, payload)` tuple, "
+            "or a list of these"
+        )
+    return [Signal(role, *entry) for entry in entries]
