@@ -191,7 +191,7 @@ bench-apps: setup
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# Copies the report of `make paper` into docs/reference/benchmarks.md, and its summary into the README. Run it on an idle machine.
+# Copies the times of `make paper` into docs/reference/benchmarks.md, and its summary into the README. Run it on an idle machine.
 evaluation: paper
 	python3 tools/bench/evaluation.py $(TARGET)/paper/paper.txt
 

@@ -39,7 +39,9 @@ def test_the_paper_runs_and_its_report_reaches_the_manual(rekindle, tmp_path):
         shutil.copy(ROOT / name, tmp_path / name)
     for _ in range(2):
         evaluation.publish(report, tmp_path)
-    assert (tmp_path / evaluation.PAGE).read_text(encoding="utf-8").count(report) == 1
+    page = (tmp_path / evaluation.PAGE).read_text(encoding="utf-8")
+    assert page.count(evaluation.measurements(report)) == 1
+    assert len(re.findall(r"  app  +█* +\d+ ms", page)) == len(cells)
     readme = (tmp_path / "README.md").read_text(encoding="utf-8")
     assert readme.count("| runs that get stuck after crashes | 0 of 1 |") == 1
     assert readme.count("| time to finish") == 2

@@ -110,7 +110,6 @@ nav:
       - guides/running/schedules.md
       - guides/running/rewind.md
       - guides/running/observability.md
-      - guides/running/web-ui.md
       - guides/running/troubleshooting.md
   - Operations:
       - guides/operating/nodes.md
