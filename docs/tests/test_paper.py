@@ -41,7 +41,7 @@ def test_the_paper_runs_and_its_report_reaches_the_manual(rekindle, tmp_path):
         evaluation.publish(report, tmp_path)
     page = (tmp_path / evaluation.PAGE).read_text(encoding="utf-8")
     assert page.count(evaluation.measurements(report)) == 1
-    assert len(re.findall(r"  app  +█* +\d+ ms", page)) == len(cells)
+    assert len(evaluation.times(report)) == 1 + len(cells)
     readme = (tmp_path / "README.md").read_text(encoding="utf-8")
     assert readme.count("| runs that get stuck after crashes | 0 of 1 |") == 1
     assert readme.count("| time to finish") == 2
