@@ -33,7 +33,7 @@ PATCHES = {
     "worker/replay/checkpoints/progress": "getrandbits",
     "worker/replay/primitives": "asyncio.Lock",
     "worker/replay/tasks": "asyncio.as_completed",
-    "worker/steps/timers": "call_at",
+    "worker/stopping/timers": "call_at",
 }
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (

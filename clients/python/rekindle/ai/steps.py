@@ -14,7 +14,8 @@ from ..errors import NotExecuted, UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
 from ..worker.scope import current_instance, role_context
-from ..worker.steps import current_attempt, previews, signatures
+from ..worker.steps import current_attempt, signatures
+from ..worker.values import previews
 from . import state as states
 from .failures import AttemptFailed, RecordedRetry, is_transient
 from .timeline import Preview

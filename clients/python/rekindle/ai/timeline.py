@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from ..worker.scope import current_instance
-from ..worker.steps import previews
+from ..worker.values import previews
 from . import failures
 
 _BYTES = 4096

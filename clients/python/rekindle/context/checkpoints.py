@@ -12,7 +12,8 @@ from ..errors import PayloadError
 from ..roles import Role
 from ..worker.replay import editions
 from ..worker.replay.checkpoints.progress import NO_STATE
-from ..worker.steps import readings, timeouts
+from ..worker.steps import readings
+from ..worker.stopping import timeouts
 from ..worker.transport.introspection import Answer
 from .base import Base
 

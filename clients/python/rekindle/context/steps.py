@@ -13,10 +13,10 @@ from ..errors import UsageError, printable
 from ..retry import Retry
 from ..roles import Reading
 from ..worker.replay import places
-from ..worker.steps import timeouts
 from ..worker.steps.call import Call
 from ..worker.steps.compensations import Compensation, check_reading, needed_keywords
 from ..worker.steps.step import Step
+from ..worker.stopping import timeouts
 from .base import Base
 
 T = TypeVar("T")

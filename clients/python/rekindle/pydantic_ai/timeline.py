@@ -8,7 +8,7 @@ from typing import Any
 from pydantic_ai.durable_exec import ModelRequestParams
 
 from ..ai.timeline import Message, Preview, model_call, text_of
-from ..worker.steps import previews
+from ..worker.values import previews
 
 _ROLES = {"system-prompt": "system", "user-prompt": "user"}
 

@@ -18,7 +18,7 @@ from ..worker.instance import Instance
 from ..worker.loading import Loader
 from ..worker.replay.observation import FAILURE_LOGGER
 from ..worker.replay.scope import current_run
-from ..worker.steps import stragglers
+from ..worker.stopping import stragglers
 from ..worker.transport import Header, introspection, loops
 from ..worker.transport.lease import Lease
 from .cluster import Cluster, Frame

@@ -16,8 +16,7 @@ from .replay import primitives, tasks
 from .replay.resources import Resources
 from .replay.run import RoleRun
 from .replay.scope import current_run
-from .steps import timers
-from .steps import stragglers
+from .stopping import stragglers, timers
 from .transport import Header, introspection
 from .transport.link import Link, Write
 

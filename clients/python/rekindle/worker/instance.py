@@ -20,20 +20,22 @@ from ..roles import Role
 from .diagnostics import mistakes
 from .released import hash_order
 from .replay import decoding, editions, patches
-from .replay.cancellation import Cancellation
 from .replay.lineage import ANSWERS
 from .replay.mailbox import Delivery
 from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
-from .replay.stopping import Stop, end_tasks
 from .scope import current_instance
-from .steps import intents, mutations, packages, stragglers, timers
+from .steps import intents
 from .steps.ahead import Forecast
 from .steps.readings import Readings
 from .steps.step import Step, StepTable
+from .stopping import stragglers, timers
+from .stopping.cancellation import Cancellation
+from .stopping.stop import Stop, end_tasks
 from .transport import Header
 from .transport.introspection import Answer
+from .values import mutations, packages
 
 if TYPE_CHECKING:
     from .host import Host

@@ -10,7 +10,7 @@ import pytest
 
 from rekindle import codecs
 from rekindle.codecs import exact
-from rekindle.worker.steps import leaves
+from rekindle.worker.values import leaves
 from rekindle.worker.transport.subprocesses import ThreadedSubprocessLoop
 
 TIMEOUT = 120

@@ -12,8 +12,8 @@ from typing import Any
 from zlib import crc32
 
 from ...codecs import exact, state
-from ..steps import digests
-from ..steps.digests import has_identity, held, is_constant
+from ..values import digests
+from ..values.digests import has_identity, held, is_constant
 
 Field = tuple[str, Any, bool]
 """A name, its value, and whether that is its default."""

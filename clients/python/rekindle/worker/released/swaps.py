@@ -8,8 +8,8 @@ from ...codecs import exact
 from ...errors import PayloadError
 from ..replay.run import RoleRun
 from ..steps.call import Call
-from ..steps.fingerprint import captured
-from ..steps.residents import Residents
+from ..values.fingerprint import captured
+from ..values.residents import Residents
 
 
 def needs_digest(run: RoleRun) -> bool:

@@ -17,7 +17,8 @@ from .. import undo
 from ..replay import decoding
 from ..replay.run import RoleRun
 from ..transport import Header
-from . import mutations, snapshots
+from ..values import mutations
+from . import snapshots
 from .packing import OMITTED, Packed, fits, pack, pack_storable
 
 _SAVED_FIELDS = 8

@@ -16,7 +16,8 @@ from ...codecs import exact
 from ...codecs.envelope import Substitute
 from ...errors import PayloadError
 from ..replay.run import RoleRun
-from . import residents
+from ..values import residents
+from .residents import find
 
 OMITTED = "\0omitted"
 """Stands for a value that was not stored."""
@@ -60,7 +61,7 @@ def pack(run: RoleRun, function: object, *rest: object) -> Packed:
         if (path := known.path(value)) is None:
             return None
         has_residents = True
-        return partial(residents.find, path, type(value).__qualname__)
+        return partial(find, path, type(value).__qualname__)
 
     content_type, body = codecs.join(exact.encode((function, *rest), substitute=substitute))
     return Packed(content_type, body, has_residents)

@@ -18,11 +18,12 @@ from ...roles import Reading
 from ..replay import decoding
 from ..replay.run import RoleRun
 from ..transport import Header
-from . import mutations, snapshots, variables
+from ..values import mutations
+from ..values.residents import Residents, closure
+from . import snapshots, variables
 from .compensations import Compensation, declared_reading
 from .packing import Packed
 from .recollection import Recollection
-from .residents import Residents, closure
 
 _MEMO = "changed/"
 _MAX_MEMO_BYTES = 4096

@@ -8,7 +8,8 @@ from typing import Any
 
 from ...codecs import state
 from ..replay.run import RoleRun
-from . import clients, kinds, mutations, snapshots, variables
+from ..values import clients, kinds, mutations
+from . import snapshots, variables
 from .compensations import Compensation
 
 

@@ -25,10 +25,10 @@ from ...codecs import custom, exact, functions
 from ...codecs.plain import lineage
 from ...errors import PayloadError
 from ...source_files import is_own
+from ..values.digests import is_own_class
+from ..values.residents import Residents, closure
 from .call import Call
-from .digests import is_own_class
 from .packing import undecorated
-from .residents import Residents, closure
 
 _LITERALS = (bool, int, float, str, type(None))
 _CALLBACK_PATH = re.compile(rb"callbacks(?:/|%2F)[\w.~%:@-]{1,800}?(?:/|%2F)([0-9a-f]{32})")

@@ -18,9 +18,9 @@ from ...errors import UsageError
 from ..released import digests as released
 from ..replay import places
 from ..replay.run import RoleRun
+from ..values.digests import Digests, digest, digest_literal, encoder, held, is_constant
+from ..values.fingerprint import captured, fingerprint
 from .call import Call
-from .digests import Digests, digest, digest_literal, encoder, held, is_constant
-from .fingerprint import captured, fingerprint
 
 ALL = ("*",)
 """As `varies`, exempts all arguments."""

@@ -24,9 +24,9 @@ from ...codecs.fields import FieldLost
 from ...errors import PayloadError
 from ...roles import Reading
 from ..replay.run import RoleRun
-from . import mutations
+from ..values import mutations
+from ..values.residents import closure
 from .packing import OMITTED, Packed, undecorated
-from .residents import closure
 
 _PROCESS = int.from_bytes(os.urandom(4), "big")
 _TRAILER = b"\n\0step "

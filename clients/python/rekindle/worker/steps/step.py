@@ -14,16 +14,17 @@ from ...errors import PayloadError
 from .. import undo
 from ..released import swaps
 from ..replay import decoding
+from ..stopping.abandoned import Abandoned
 from ..transport import Header
 from ..transport.grant import Grant
 from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
-from . import intents, leaves, mutations, previews, readings, signatures
-from .abandoned import Abandoned
+from ..values import leaves, mutations, previews
+from ..values.fingerprint import fingerprint
+from . import intents, readings, signatures
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
-from .fingerprint import fingerprint
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun

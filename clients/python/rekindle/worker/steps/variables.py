@@ -12,7 +12,8 @@ from typing import Any
 from ...codecs import exact
 from ...codecs.state import recorded
 from ...errors import PayloadError
-from . import mutations, snapshots
+from ..values import mutations
+from . import snapshots
 from .compensations import Compensation
 from .packing import OMITTED, undecorated
 

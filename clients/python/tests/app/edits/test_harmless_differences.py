@@ -9,7 +9,7 @@ from helpers.releases import edit
 
 from rekindle import codecs
 from rekindle.codecs import exact
-from rekindle.worker.steps import mutations
+from rekindle.worker.values import mutations
 from tools.cluster import TIMEOUT
 
 Outcome = Callable[..., tuple[Any, list[str]]]

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from rekindle.worker.steps import digests
+from rekindle.worker.values import digests
 
 
 @pytest.mark.parametrize("has_c_encoder", [True, False])

@@ -7,7 +7,7 @@ import pytest
 
 from rekindle import codecs
 from rekindle.codecs import exact
-from rekindle.worker.steps import mutations
+from rekindle.worker.values import mutations
 
 
 def connect():

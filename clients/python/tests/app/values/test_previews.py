@@ -8,7 +8,7 @@ from functools import partial
 import numpy
 import pydantic
 
-from rekindle.worker.steps import leaves, previews
+from rekindle.worker.values import leaves, previews
 
 
 @dataclass

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from rekindle.worker.steps import mutations
+from rekindle.worker.values import mutations
 
 
 @dataclass

@@ -20,7 +20,8 @@ import pytest
 from rekindle import codecs
 from rekindle.codecs import exact
 from rekindle.worker.replay.memos import Memos
-from rekindle.worker.steps import leaves, digests, mutations, signatures
+from rekindle.worker.values import leaves, digests, mutations
+from rekindle.worker.steps import signatures
 
 
 class Colour(enum.Enum):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from .call import Call
+from ..steps.call import Call
 
 if TYPE_CHECKING:
-    from .step import Step
+    from ..steps.step import Step
 
 
 class Abandoned:
@@ -55,7 +55,7 @@ class Abandoned:
 
 def _identity(call: Call) -> str | None:
     """None if it has values that cannot be compared."""
-    from .requests import Request
+    from ..steps.requests import Request
 
     request = Request(call)
     return None if request.is_opaque else request.digest

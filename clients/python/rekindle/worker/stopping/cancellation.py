@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from ..replay.tasks import RoleTask
 from ..transport import introspection
 from ..transport.introspection import Answer
-from .tasks import RoleTask
 
 
 class Cancellation:

@@ -7,9 +7,9 @@ import json
 from typing import Any
 
 from ...errors import leaves, summary
+from ..replay.run import RoleRun
+from ..replay.tasks import RoleTask
 from ..transport import introspection
-from .run import RoleRun
-from .tasks import RoleTask
 
 
 class Stop:

@@ -16,9 +16,9 @@ from typing import Any
 from ..replay import places
 from ..replay.run import RoleRun
 from ..replay.scope import current_run
+from ..steps.call import Call
+from ..steps.step import Step, StepTable
 from ..transport import introspection
-from .call import Call
-from .step import Step, StepTable
 from .timeouts import Timeout
 
 # A task that polls with `asyncio.sleep(0)` never stops reacting.

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 from ... import codecs
 from ...codecs import Encoded, exact
 from ...errors import Aborted, PayloadError, summary
+from ..steps import current_attempt
 from ..transport import Header
 from ..transport.grant import Send
-from . import current_attempt
 
 if TYPE_CHECKING:
-    from .attempt import Attempt
+    from ..steps.attempt import Attempt
 
 _RELEASED_DELAYS = (0, 0.1, 0.5, 2)
 _ANSWER_SECONDS = 600

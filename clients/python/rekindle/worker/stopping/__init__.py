@@ -1,0 +1,1 @@
+"""What ends a call early: a stop of the session, a cancelled caller, a timer of asyncio or the end of the worker."""
