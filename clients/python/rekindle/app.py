@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
-from . import codecs, confinement, flow, replication, source_files, workflows
+from . import codecs, confinement, editions, flow, replication, source_files, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Around, Hook, Hooks, around
@@ -140,8 +140,7 @@ class App:
         durations["claim_timeout"] = claim_timeout
         durations["takeover"] = takeover
         edition = None if edition is _UNNAMED_EDITION else edition
-        if edition is not None and (type(edition) is not int or edition not in (1, 2, 3)):
-            raise AppError(f"`edition` must be 1, 2 or 3, but is {edition!r}")
+        editions.check(edition)
         self.edition: int | None = edition
         """None if the app names none. A workflow then has its app's."""
         for option, value in (("on_orphan", on_orphan), ("on_change", on_change)):
@@ -149,14 +148,13 @@ class App:
                 raise AppError(f'`{option}` must be "pause" or "report", but is {value!r}')
         if compensate_with not in (None, "live", "recorded"):
             raise AppError(f'`compensate_with` must be "live" or "recorded", but is {compensate_with!r}')
-        self.compensate_with: Reading | None = compensate_with or ("recorded" if edition in (2, 3) else None)
-        if edition in (2, 3):
-            on_orphan, on_change, commit = on_orphan or "pause", on_change or "pause", commit or "pipelined"
-        self.on_change: str | None = on_change
+        defaults = editions.defaults(edition)
+        self.compensate_with: Reading | None = compensate_with or defaults.compensate_with
+        self.on_change: str | None = on_change or defaults.on_change
         if commit not in (None, "sync", "pipelined"):
             raise AppError(f'`commit` must be "sync" or "pipelined", but is {commit!r}')
         self.settings: dict[str, Any] = _present(
-            commit=commit,
+            commit=commit or defaults.commit,
             global_protocol=global_protocol,
             max_concurrent=_count("max_concurrent", max_concurrent),
             max_concurrent_per_key=_count("max_concurrent_per_key", max_concurrent_per_key),
@@ -165,7 +163,7 @@ class App:
             durable_messages=durable_messages,
             record_arguments=None if record_arguments else False,
             spread=_spread(spread),
-            on_orphan=on_orphan,
+            on_orphan=on_orphan or defaults.on_orphan,
             keep_checkpoints=_count("keep_checkpoints", keep_checkpoints, least=0),
             # A fixed hash seed makes a set of strings iterate in the same order when another process replays the role.
             environment={"PYTHONHASHSEED": "0", **(environment or {})},

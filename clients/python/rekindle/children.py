@@ -78,7 +78,7 @@ class Requested(NamedTuple):
         run.tasks.note_cancelled_call()
         if self.end is not None:
             self.end.cancel()
-            run.children.abandon(self.request, self.key, grace_ms if run.edition >= 3 else None)
+            run.children.abandon(self.request, self.key, grace_ms if run.rules.settles_calls else None)
 
 
 def request(
@@ -113,7 +113,7 @@ def request(
     name = name.replace("~", "~~") + suffix
     header: dict[str, Any] = {"type": "call", "key": unique, "name": name, "app": app, "timeout_ms": timeout_ms}
     header |= signatures.of_value(run, "input", input) | signatures.place(run)
-    if run.tasks.note_effect() and run.edition >= 3:
+    if run.tasks.note_effect() and run.rules.settles_calls:
         header["protected"] = True
     if sizes:
         header["sizes"] = {str(family): size for family, size in sizes.items()}

@@ -370,7 +370,7 @@ class Signals:
             timeout = timeout.timestamp() - run.now_ms / 1000
         limit_ms = None if timeout is None else min(math.ceil(round(seconds(timeout) * 1000, 3)), _MAX_TIMEOUT_MS)
         began_ms = run.now_ms
-        if run.edition >= 3 and type not in _SCALARS:
+        if run.rules.guards_edits and type not in _SCALARS:
             decoding.expect(run, f"the signal `{label}`", type)
         if run.is_extended and call != "callback" and type not in _SCALARS:
             run.inbox.describe(name, _type_name(type), lambda: callbacks.form(type))

@@ -10,7 +10,7 @@ from typing import Any
 from .. import codecs, hooks
 from ..errors import PayloadError
 from ..roles import Role
-from ..worker.replay import editions
+from ..worker.replay import upgrade
 from ..worker.replay.checkpoints.progress import NO_STATE
 from ..worker.steps import readings
 from ..worker.stopping import timeouts
@@ -79,8 +79,7 @@ class Checkpoints(Base):
         if load is None and type(state) in (tuple, list) and len(state) == 2 and all(map(callable, state)):
             state, load = state
         is_new = progress.pass_checkpoint(state)
-        if run.edition < 3:
-            editions.follow(run)
+        upgrade.follow(run)
         if run.tasks.has_set_timer:
             timeouts.enlist(run, is_new_round=True)
         if load is not None and (restored := progress.take_unloaded_directory()) and not is_new:

@@ -30,7 +30,7 @@ class Clock(Base):
         try:
             await timer
         except asyncio.CancelledError:
-            if run.edition >= 3 and run.signs and not run.link.is_closed:
+            if run.rules.signs_waits and run.signs and not run.link.is_closed:
                 # Edited code need not return to it.
                 run.memos.put(f"cancelled/{key}", "")
             run.tasks.note_cancelled_call()
@@ -60,7 +60,7 @@ class Clock(Base):
 
 
 def _refuse_ambiguity(run: RoleRun) -> None:
-    if run.edition >= 3 and run.progress.has_ambiguous_draw():
+    if run.rules.guards_edits and run.progress.has_ambiguous_draw():
         if run.memos.get(consent := f"draws/{run.progress.code}") is None:
             run.memos.dispute(consent)
             run.link.stop_replay(

@@ -32,7 +32,7 @@ class Patches(Base):
         if not run.memos.is_supported:
             run.link.warn_once(f"patch `{name}`: it takes effect only when all nodes and agents are upgraded")
         progress = run.progress
-        answer = is_patched(name, progress, run.recorded, run.memos, is_final=run.edition >= 3 and not each)
+        answer = is_patched(name, progress, run.recorded, run.memos, is_final=run.rules.keeps_patch_answers and not each)
         if not (answer or each):
             progress.refused_patches = {name: places.caller()} | (progress.refused_patches or {})
         elif not each and (first := (progress.refused_patches or {}).get(name)) and first != (place := places.caller()):

@@ -11,7 +11,7 @@ from functools import partial
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from .. import codecs, hooks, tracing
+from .. import codecs, editions, hooks, tracing
 from ..codecs import Body, Encoded, failures
 from ..codecs.fields import LOSS_PREFIX, ClassChanged, accepted_losses
 from ..context import Context
@@ -19,7 +19,7 @@ from ..errors import Aborted, AppError, PayloadError, TerminalError, child_error
 from ..roles import Role
 from .diagnostics import mistakes
 from .released import hash_order
-from .replay import decoding, editions, patches
+from .replay import decoding, patches, upgrade
 from .replay.lineage import ANSWERS
 from .replay.mailbox import Delivery
 from .replay.observation import Observation, describe, log_failure
@@ -63,8 +63,7 @@ class Instance:
         self.link.on_crash = self._crash
         self.link.on_result = self._take_own_result
         self.run = run
-        run.app_edition = self._app.edition or host.app.edition or 1
-        run.edition = min(run.app_edition, 2)
+        run.app_rules = editions.rules(self._app.edition or host.app.edition)
         run.reading = self._app.compensate_with or host.app.compensate_with
         self.steps = StepTable(self._app.cancel_grace_ms)
         run.step_requests = self.steps.pending.keys()
@@ -180,7 +179,7 @@ class Instance:
                 self._diverge(
                     f"{step.call.place}: step `{step.call.name}` changed an object that it was given, and the replay "
                     f"cannot repeat that: {error}; return the new value from the step instead"
-                    + ", and resume this session with `--accept-changes`" * (run.edition >= 3)
+                    + ", and resume this session with `--accept-changes`" * run.rules.checks_changes
                 )
             run.tasks.notify()
         elif kind == "cancel":
@@ -301,7 +300,7 @@ class Instance:
         if self.link.is_aborted:
             raise Aborted
         terminal: Exception | None = None if failure is None else terminal_error(failure)
-        if terminal is None and failure is not None and self.run.edition >= 3:
+        if terminal is None and failure is not None and self.run.rules.fails_with_child:
             terminal = child_error(failure)
         # A replay does not repeat a crash, so cleanup that the crash triggers must have no recorded effects.
         self.link.is_closed = self._has_crashed = failure is not None and terminal is None and not self._stopping()
@@ -312,7 +311,7 @@ class Instance:
             await self._finish_cleanup(self._cancellation)
         elif self.run.tasks.running and failure is None:
             mistakes.report_unstarted_tasks(self.run)
-        if self.run.edition >= 3 and not (self._has_crashed or self.link.is_cancelled):
+        if self.run.rules.settles_calls and not (self._has_crashed or self.link.is_cancelled):
             await self._end_calls(has_failed=failure is not None)
         if self._stop is not None:
             self._stop.list_failures(failure, self.steps.failed_cleanups)
@@ -361,7 +360,7 @@ class Instance:
         is_stopped = self.link.is_aborted or (self.link.is_stopped and isinstance(error, asyncio.CancelledError))
         if error is None or is_stopped or not self.run.cursor.note_failure(error):
             error = None
-        elif self.run.edition >= 3 or not failures.is_recorded(error):
+        elif self.run.rules.logs_uncaught_errors or not failures.is_recorded(error):
             log_failure(describe(self.run), error)
         if self._observation is not None:
             self._observation.end(error)
@@ -379,9 +378,9 @@ class Instance:
         self.run.progress.source = role.source
         self._prepare_matching(role)
         restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
-        editions.follow(self.run)
+        upgrade.follow(self.run)
         decoding.note_enums(self.run)
-        never_starts = self.run.app_edition >= 3 and self.run.start.get("stopping") and self._is_first_run()
+        never_starts = self.run.app_rules.skips_stopped_start and self.run.start.get("stopping") and self._is_first_run()
         if never_starts or self.run.start.get("undo") == "only":
             self._start_span()
             return _NO_VALUE
@@ -419,7 +418,7 @@ class Instance:
         if run.pauses_on_change and not run.memos.is_supported:
             self.link.warn('`on_change="pause"` has no effect until all nodes and agents are upgraded')
         packages.record(run)
-        if run.app_edition >= 3 and run.memos.is_supported:
+        if run.app_rules.guards_edits and run.memos.is_supported:
             run.progress.code = f"{run.start['ledger']['matching'].get('build', '')}/{run.resources.code}"
         if run.signs and run.resources.code:
             self.link.write(f'{{"type":"memo","key":"code","value":"{run.resources.code}"}}')
@@ -498,7 +497,8 @@ class Instance:
 
     def _begin_stop(self, reason: str) -> None:
         self.link.write('{"type":"stopped"}')
-        self.link.is_stopped, self.run.tasks.settles_calls, self.run.edition = True, True, 3
+        self.link.is_stopped = True
+        upgrade.adopt_current(self.run)
         self.steps.abandoned.interrupt()
         self._stop = Stop(self.run, self._main if self._in_role else None, reason)
         if self.run.tasks.running:

@@ -82,7 +82,7 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
 
 def note_enums(run: RoleRun) -> None:
     """Records the numbers of the enums that a signal may have, because it can arrive before the role waits for it."""
-    for cls in enums.named_beside(run.role.function, _WAITS) if run.edition >= 3 else ():
+    for cls in enums.named_beside(run.role.function, _WAITS) if run.rules.guards_edits else ():
         if run.memos.get(key := _numbers_key(cls)) is None and len(text := json.dumps(enums.numbers(cls))) <= _MAX_VALUE_BYTES:
             _remember(run, f"the enum `{cls.__name__}`", key, text)
 

@@ -24,7 +24,7 @@ _FORECAST_SECONDS = 0.02
 _MAX_EARLY_BYTES = 32 << 10
 # Bounds how far the role's clock falls behind the agent's. A slower step would gain little.
 _MAX_EARLY_SECONDS = 0.05
-# In edition 3, a stop must hit the running step, and not the effect after it. One that has followed `run` may be unread until now.
+# A stop must hit the running step, and not the effect after it. One that has followed `run` may be unread until now.
 _MAX_UNREAD_STOP_SECONDS = 0.002
 
 
@@ -70,8 +70,9 @@ class Early:
         run, now = call.run, time.monotonic()
         if now - self.requested > _MAX_EARLY_SECONDS or codecs.size(result) > _MAX_EARLY_BYTES:
             return None
-        # The order between an answer and a timer of asyncio is recorded from edition 3 on.
-        if run.edition >= 3 and (now - self.granted > _MAX_UNREAD_STOP_SECONDS or run.tasks.has_set_timer):
+        if run.rules.settles_calls and now - self.granted > _MAX_UNREAD_STOP_SECONDS:
+            return None
+        if run.rules.records_timeouts and run.tasks.has_set_timer:
             return None
         if run.link.last_request != request or run.tasks.running or call.answer.done():
             return None

@@ -115,7 +115,7 @@ class Call:
         return self._is_partial or self.run.memos.get(f"partial/{self.key}") is not None
 
     def interruption_error(self) -> OutcomeUnknown:
-        is_stopping = self.run.link.is_stopped or self.run.edition < 3
+        is_stopping = self.run.link.is_stopped or not self.run.rules.settles_calls
         cause = "the session is stopping" if is_stopping else "its caller has stopped waiting"
         return OutcomeUnknown(f"step `{self.name}` was interrupted because {cause}")
 

@@ -74,7 +74,7 @@ class Readings:
         if self._reading != "recorded":
             self._live = done._replace(description=b"")
             self._steady = dict(sorted(digests(run, done).items() & before.items()))
-        elif run.edition >= 3:
+        elif run.rules.recollects_values:
             self._recollection = Recollection(run, done)
         return self
 

@@ -117,7 +117,7 @@ class Request:
         if dataclasses.is_dataclass(cls) or cls is SimpleNamespace:
             return self._fields(_attributes(value))
         with contextlib.suppress(PayloadError):
-            if (codec := custom.find(cls)) and codec.contents and self._run.edition >= 3:
+            if (codec := custom.find(cls)) and codec.contents and self._run.rules.reads_whole_objects:
                 value = codec.contents(value)
             return self._hash(b"".join(exact.encode(value, member_names=False)[1]))
         if path := self._residents.path(value):

@@ -95,7 +95,7 @@ def of_wait(run: RoleRun, fields: dict[str, Any], duration_ms: int | None, date_
 
     `fields` is the result of `of_value` for its subject.
     """
-    if run.edition < 3 or not run.signs:
+    if not (run.rules.signs_waits and run.signs):
         return fields
     signature = fields.get("signature") or _signature(run, Digests(run))
     name, value = (_DURATION, duration_ms) if date_ms is None else (_DATE, date_ms)
@@ -142,7 +142,7 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
 def identity(call: Call, signature: dict[str, Any] | None) -> str:
     """The digest by which the agent recognises a call after a rollback, if it has no `requests.Request`."""
     run = call.run
-    if signature and run.edition >= 3 and ("exposed" in run.start or not ("varies" in signature or "opaque" in signature)):
+    if signature and run.rules.reads_whole_objects and ("exposed" in run.start or not ("varies" in signature or "opaque" in signature)):
         return f"{digest(list(map(itemgetter(1), signature['arguments']))):x}"
     text = fingerprint(call.function, (*call.arguments, *captured(call.function)), call.keywords)
     return blake2b(text, digest_size=12).hexdigest()
@@ -150,7 +150,7 @@ def identity(call: Call, signature: dict[str, Any] | None) -> str:
 
 def _walk(run: RoleRun) -> type[Digests]:
     """A role changes its edition at a checkpoint, after which no earlier record is compared."""
-    return Digests if run.edition >= 3 else released.Digests
+    return Digests if run.rules.reads_whole_objects else released.Digests
 
 
 def _of_literals(call: Call, form: _PlainForm) -> dict[str, Any] | None:
@@ -159,7 +159,7 @@ def _of_literals(call: Call, form: _PlainForm) -> dict[str, Any] | None:
     if run.loaded is not None and not SCALARS.issuperset(map(type, arguments)):
         return None
     try:
-        if not (call.has_small_arguments if run.edition >= 3 else released.Digests.is_literal(arguments)):
+        if not (call.has_small_arguments if run.rules.reads_whole_objects else released.Digests.is_literal(arguments)):
             return None
         for at, name in enumerate(form.names):
             entries.append([name, digest_literal(arguments[at]), False])

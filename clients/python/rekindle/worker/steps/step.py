@@ -219,7 +219,7 @@ class Step:
             self._unreceived = (answer.result(),)
         call.is_abandoned = True
         self.abandon()
-        settles = run.edition >= 3 and not (run.link.is_closed or run.link.is_cancelled)
+        settles = run.rules.settles_calls and not (run.link.is_closed or run.link.is_cancelled)
         if settles or not call.readonly:
             grace_ms = self._table.attempts.grace_ms if settles else None
             run.link.note_abandoned(self._request, self._requested_key, self._number, grace_ms)
@@ -246,7 +246,7 @@ class Step:
         """Limits the current attempt to the grace period, unless it has a compensation or is one."""
         call = self.call
         if call.compensation is None and call.compensates is None and call.grace is None:
-            call.grace = 0 if call.readonly and call.is_abandoned and call.run.edition >= 3 else self._table.attempts.grace_ms / 1000
+            call.grace = 0 if call.readonly and call.is_abandoned and call.run.rules.settles_calls else self._table.attempts.grace_ms / 1000
             if self.attempt is not None:
                 self.attempt.interrupt_after(call.grace)
 
@@ -385,7 +385,7 @@ class Step:
                 self._unreceived = (exact.decode(content_type, body),)
         elif not may_continue:
             return
-        elif call.run.edition >= 3 and self._was_cut_short(bool(content_type)):
+        elif call.run.rules.settles_calls and self._was_cut_short(bool(content_type)):
             self._was_rejoined = False
             if not call.answer.done():
                 self._request_attempt()
@@ -400,10 +400,10 @@ class Step:
         try:
             if is_replayed and not mutations.repeat(call.roots(), changes, is_shared, self._table.repeated_changes):
                 call.warn_of_skipped_change()
-            elif run.edition >= 3 and not (is_replayed or is_shared):
+            elif run.rules.checks_changes and not (is_replayed or is_shared):
                 mutations.check(changes)
         except mutations.Unrepeatable:
-            if run.edition < 3:
+            if not run.rules.checks_changes:
                 raise
             if run.memos.get(consent := f"unrepeated/{call.name}") is None:
                 if run.start.get("stopping") and not run.link.is_cancelled and run.recorded.answers <= 1:

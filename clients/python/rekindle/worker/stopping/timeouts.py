@@ -101,7 +101,7 @@ class Timeout:
 
 def enlist(run: RoleRun, is_new_round: bool = False) -> None:
     """Is called before a step, and after each `ctx.checkpoint`, where a restored role would have a new timeout."""
-    if run.edition >= 3:
+    if run.rules.records_timeouts:
         for timeout in _enclosing.get():
             if timeout.is_open and (is_new_round or not timeout.is_enlisted):
                 timeout.enlist()

@@ -41,7 +41,7 @@ def track(loop: asyncio.AbstractEventLoop) -> None:
         schedule = partial(original, when, context=context)
         timer = _Timer(run, partial(callback, *args), schedule)
         handle = timer.handle = schedule(timer)
-        if run.edition >= 3 and introspection.sets_timeout():
+        if run.rules.records_timeouts and introspection.sets_timeout():
             timer.timeout = Timeout(run, handle, partial(contextvars.copy_context().run, timer.expire))
         return handle
 

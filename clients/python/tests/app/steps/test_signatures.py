@@ -12,6 +12,7 @@ import pydantic
 import pytest
 
 import rekindle
+from rekindle import editions
 from rekindle.worker.replay.memos import Memos
 from rekindle.worker.replay.tasks import Tasks
 from rekindle.worker.steps import signatures
@@ -31,7 +32,7 @@ GATEWAYS = [Gateway("a"), Gateway("b")]
 
 
 def sign(function, *arguments, varies=(), edition=2, **keywords):
-    run = SimpleNamespace(edition=edition, context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
+    run = SimpleNamespace(rules=editions.rules(edition), context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
     call = SimpleNamespace(run=run, function=function, arguments=arguments, keywords=keywords)
     call.varies, call.is_declared, call.is_untracked = varies, False, False

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 from helpers import samples
 
+from rekindle import editions
 from rekindle.worker.replay.memos import Memos
 from rekindle.worker.steps import signatures
 from rekindle.worker.steps.call import Call
@@ -16,7 +17,7 @@ RELEASED = json.loads(Path(__file__).with_name("released_digests.json").read_tex
 
 
 def call(name: str, edition: int) -> Call:
-    run = SimpleNamespace(edition=edition, context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
+    run = SimpleNamespace(rules=editions.rules(edition), context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
     run.role, run.tasks = SimpleNamespace(function=samples.pay), SimpleNamespace(is_concurrent=False)
     run.tokens, run.start = (), {}
     call = SimpleNamespace(run=run, function=samples.ship, arguments=(samples.VALUES[name](),), keywords={})

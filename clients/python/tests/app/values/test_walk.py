@@ -16,12 +16,11 @@ from typing import Any, NamedTuple
 
 import pydantic
 import pytest
-
-from rekindle import codecs
+from rekindle import codecs, editions
 from rekindle.codecs import exact
 from rekindle.worker.replay.memos import Memos
-from rekindle.worker.values import leaves, digests, mutations
 from rekindle.worker.steps import signatures
+from rekindle.worker.values import digests, leaves, mutations
 
 
 class Colour(enum.Enum):
@@ -98,7 +97,7 @@ def pay(order: Any) -> None: ...
 
 
 def sign(value: Any) -> dict[str, int]:
-    run = SimpleNamespace(edition=3, context=object(), loaded=None, pauses_on_change=True, memos=Memos(None, None))
+    run = SimpleNamespace(rules=editions.CURRENT, context=object(), loaded=None, pauses_on_change=True, memos=Memos(None, None))
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
     call = SimpleNamespace(run=run, function=pay, arguments=(value,), keywords={}, varies=())
     call.is_declared, call.is_untracked, call.has_small_arguments = True, False, leaves.are_small((value,))

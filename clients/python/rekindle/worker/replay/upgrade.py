@@ -1,7 +1,8 @@
-"""Decides which edition a role follows. One that has begun under an earlier edition changes at its next checkpoint."""
+"""Decides which rules a role follows. One that has begun under an earlier edition changes at its next checkpoint."""
 
 from __future__ import annotations
 
+from ... import editions
 from .run import RoleRun
 
 _MEMO = "edition/3"
@@ -9,13 +10,20 @@ _MEMO = "edition/3"
 
 
 def follow(run: RoleRun) -> None:
-    """Is called when the role starts, and at each call of `ctx.checkpoint` until it is in edition 3."""
+    """Is called when the role starts, and at each call of `ctx.checkpoint`."""
+    if run.rules is editions.CURRENT:
+        return
     calls = run.progress.checkpoint_calls
-    if run.app_edition >= 3 and run.memos.get(_MEMO) is None and _may_change(run):
+    if run.app_rules is editions.CURRENT and run.memos.get(_MEMO) is None and _may_change(run):
         run.memos.put(_MEMO, str(calls), lasting=True)
     since = run.memos.get(_MEMO)
-    run.edition = 3 if run.link.has_stops and since is not None and calls >= int(since) else min(run.app_edition, 2)
-    run.tasks.settles_calls = run.edition >= 3
+    if run.link.has_stops and since is not None and calls >= int(since):
+        adopt_current(run)
+
+
+def adopt_current(run: RoleRun) -> None:
+    """Also precedes a stop, which the agent sends only to a role with the current rules."""
+    run.rules, run.tasks.settles_calls = editions.CURRENT, True
 
 
 def _may_change(run: RoleRun) -> bool:
