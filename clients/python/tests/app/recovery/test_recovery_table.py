@@ -1,12 +1,40 @@
 """The recovery table of an app: from its file, from a deployment file, and from the cluster."""
 
-import re
 from pathlib import Path
 
 import pytest
 
 from tools.cluster import Cluster
-from tools.cluster.commands import ROOT, Commands
+from tools.cluster.commands import Commands
+
+TEAM = '''
+import os, random, signal
+import rekindle
+
+app = rekindle.App("team", edition=3, protocol=rekindle.Protocol("""
+    global protocol Team(role planner, role librarian, role coder) {
+      facts(Options) from librarian to planner;
+      task(Plan) from planner to coder;
+      done(Report) from coder to planner;
+    }
+"""))
+
+@app.role("planner", deterministic=False)
+async def planner(ctx: rekindle.Context) -> str:
+    await ctx.send("coder", "task", random.choice((await ctx.receive("librarian")).payload))
+    report = (await ctx.receive("coder")).payload
+    if ctx.incarnation == 1:
+        os.kill(os.getpid(), signal.SIGKILL)  # crash once
+    return report
+
+@app.role("librarian")
+async def librarian(ctx: rekindle.Context) -> None:
+    await ctx.send("planner", "facts", ["rewrite", "patch"])
+
+@app.role("coder")
+async def coder(ctx: rekindle.Context) -> None:
+    await ctx.send("planner", "done", f"finished the {(await ctx.receive('planner')).payload}")
+'''
 
 WORKFLOWS = """
 import rekindle
@@ -40,10 +68,9 @@ def commands(tmp_path):
 
 @pytest.fixture
 def team(tmp_path) -> Path:
-    """The README's example."""
     path = tmp_path / "app" / "team.py"
     path.parent.mkdir()
-    path.write_text(re.search(r"`team.py`\s+```python\n(.*?)```", (ROOT / "README.md").read_text(), re.S)[1])
+    path.write_text(TEAM)
     return path
 
 
