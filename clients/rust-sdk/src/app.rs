@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 
 pub(crate) use self::manifest::Revision;
 use crate::context::Context;
+use crate::edition::{Edition, Rules};
 use crate::error::{Error, ErrorKind, Result};
 use crate::host::{Program, role_key};
 use crate::instance::compensations::{ApplyMocks, Registry, Undo};
@@ -64,7 +65,7 @@ pub struct App {
     schedules: Vec<Value>,
     roles: HashMap<String, Role>,
     on_change: Option<OnChange>,
-    edition: Option<u32>,
+    edition: Option<Rules>,
     registry: Registry,
     /// The first mistake in the declaration.
     mistake: Option<String>,
@@ -161,7 +162,7 @@ impl App {
             is_nondeterministic: settings.is_nondeterministic(),
             may_diverge: settings.is_nondeterministic() || settings.keys.contains_key("on_divergence"),
             pauses_on_change: false,
-            edition: 1,
+            rules: Rules::EARLIER,
             returns_result: self.roles.is_empty(),
         };
         self.roles.insert(name.to_owned(), role);
@@ -335,13 +336,16 @@ impl App {
     /// New apps use edition 3, which includes edition 2. A stop then arrives at the calls that a role awaits, and lasts: see
     /// [`Context::cleanup`]. A running role changes to it at its next checkpoint.
     pub fn edition(mut self, edition: u32) -> Self {
-        self.edition = Some(edition);
-        if matches!(edition, 2 | 3) {
-            self.settings.entry("on_orphan").or_insert_with(|| json!(OnOrphan::Pause));
-            self.settings.entry("commit").or_insert_with(|| "pipelined".into());
-            self.on_change.get_or_insert(OnChange::Pause);
-        } else if edition != 1 {
-            self.mistake.get_or_insert_with(|| format!("the edition must be 1, 2 or 3, but is {edition}"));
+        match Edition::new(edition) {
+            Ok(edition) => {
+                self.edition = Some(edition.rules);
+                if edition.has_strict_defaults {
+                    self.settings.entry("on_orphan").or_insert_with(|| json!(OnOrphan::Pause));
+                    self.settings.entry("commit").or_insert_with(|| "pipelined".into());
+                    self.on_change.get_or_insert(OnChange::Pause);
+                }
+            }
+            Err(mistake) => self.mistake = self.mistake.or(Some(mistake)),
         }
         self
     }
@@ -398,10 +402,10 @@ impl App {
         let workflows = self.workflows.into_iter().map(|it| (it.name, it.roles, it.on_change, it.edition));
         let mut hosted = HashMap::new();
         for (workflow, roles, on_change, edition) in workflows.chain([(String::new(), self.roles, None, None)]) {
-            let edition = edition.or(self.edition).unwrap_or(1);
+            let rules = edition.or(self.edition).unwrap_or(Rules::EARLIER);
             let pauses_on_change = on_change.or(self.on_change) == Some(OnChange::Pause);
             for (name, role) in roles {
-                hosted.insert(role_key(&workflow, &name), Arc::new(Role { pauses_on_change, edition, ..role }));
+                hosted.insert(role_key(&workflow, &name), Arc::new(Role { pauses_on_change, rules, ..role }));
             }
         }
         Program { roles: hosted, registry: self.registry.into() }

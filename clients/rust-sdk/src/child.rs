@@ -214,7 +214,7 @@ impl Child {
     /// Waits for the session and returns its result.
     pub async fn result<T: Decode>(self) -> Result<T, Error> {
         let instance = Arc::clone(&self.requested.instance);
-        let is_exposed = instance.state().edition >= 3 && !stop::is_in_cleanup();
+        let is_exposed = instance.state().rules.settles_calls && !stop::is_in_cleanup();
         if let Some(request) = self.requested.end.as_ref().map(|(request, _)| *request).filter(|_| is_exposed) {
             instance.admit("child", None).await?;
             instance.state().children.expose(request);
@@ -239,6 +239,6 @@ async fn outcome(instance: &Instance, answer: Option<&mut Answer>) -> Result<(St
         _ => (ErrorKind::Failed, "failed"),
     };
     // No restart can change a child's outcome.
-    let mark = (instance.state().edition >= 3).then_some(ErrorKind::Terminal);
+    let mark = instance.state().rules.fails_with_child.then_some(ErrorKind::Terminal);
     Err(Error::new(kind, format!("child session `{id}` {ending}: {reason}")).marked(mark))
 }

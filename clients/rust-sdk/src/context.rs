@@ -34,7 +34,7 @@ use crate::instance::matching::decodings::{self, Source};
 use crate::instance::matching::signatures::WaitEnd;
 use crate::instance::progress::Dispatching;
 use crate::instance::prologue::Site;
-use crate::instance::{Dropped, Instance, Timer, attempt, edition, progress};
+use crate::instance::{Dropped, Instance, Timer, attempt, progress, upgrade};
 use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
 use crate::step::Step;
 
@@ -354,7 +354,7 @@ impl Context {
     /// [`ErrorKind::Usage`] inside a step, or unless `name` has 1 to 200 printable bytes.
     #[track_caller]
     pub fn patched(&self, name: &str) -> Result<bool, Error> {
-        let is_final = self.instance.state().edition >= 3;
+        let is_final = self.instance.state().rules.keeps_patch_answers;
         let answer = self.ask_patch(name, is_final)?;
         let state = &mut *self.instance.state();
         if let Some(warning) = state.requests.progress.patches().note_answer(name, answer, Location::caller()) {
@@ -472,7 +472,7 @@ impl Context {
                 self.instance.log("warning", AMBIGUOUS_DRAW_WARNING);
             }
             let passed = own.requests.progress.pass_checkpoint(dispatching.is_some(), has_saved_state);
-            edition::follow(&self.instance, &mut own);
+            upgrade::follow(&self.instance, &mut own);
             let Some((number, may_save)) = passed else { return Ok(()) };
             own.checkpoint_due |= self.saves_every_round && own.saved_bytes <= SMALL_CHECKPOINT_BYTES;
             own.checkpoint_due |= self.checkpoint_every.is_some_and(|every| number.is_multiple_of(every));

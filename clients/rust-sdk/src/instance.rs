@@ -9,7 +9,6 @@ pub(crate) mod children;
 pub(crate) mod choices;
 pub(crate) mod compensations;
 pub(crate) mod credit;
-pub(crate) mod edition;
 mod forecast;
 pub(crate) mod functions;
 pub(crate) mod inbox;
@@ -25,6 +24,7 @@ mod requests;
 pub(crate) mod shared;
 pub(crate) mod steps;
 pub(crate) mod stop;
+pub(crate) mod upgrade;
 mod uuids;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +53,7 @@ use self::requests::Requests;
 use self::steps::{Conclusion, Steps, Success};
 use self::stop::{Abandonment, Stop};
 use self::uuids::Uuids;
+use crate::edition::Rules;
 use crate::error::{Error, ErrorKind, shortened, summary};
 use crate::frames::{Frame, FromAgent, Port, RequestSignature, Run, Start, ToAgent};
 
@@ -84,10 +85,10 @@ pub(crate) struct Timer {
 
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct State {
-    /// The edition whose rules the role follows now.
-    pub(crate) edition: u32,
-    /// That of its app.
-    pub(crate) declared_edition: u32,
+    /// Those that the role follows now; see [`upgrade`].
+    pub(crate) rules: Rules,
+    /// Those of its app's edition.
+    pub(crate) app_rules: Rules,
     pub(crate) requests: Requests,
     pub(crate) memos: Memos,
     pub(crate) decodings: Decodings,
@@ -139,8 +140,8 @@ pub(crate) struct State {
 impl Instance {
     pub(crate) fn new(start: Start, now_ms: u64, port: Port, registry: Arc<Registry>) -> Self {
         let state = State {
-            edition: 1,
-            declared_edition: 1,
+            rules: Rules::EARLIER,
+            app_rules: Rules::EARLIER,
             requests: Requests::new(port.clone(), &start),
             memos: Memos::new(&port, start.matching()),
             decodings: Decodings::default(),
@@ -272,7 +273,7 @@ impl Instance {
                         "{location}: the cleanup was dropped before its end; await it outside `select!` and `try_join!`"
                     );
                     self.warn_once(state, &text);
-                    if state.edition >= 3 {
+                    if state.rules.settles_calls {
                         stop::list_failed_cleanup(&self.port, None, text);
                     }
                 }
@@ -284,7 +285,7 @@ impl Instance {
         let is_heard = self.start.has_stops() && state.cancelled.is_none() && !state.has_crashed;
         Abandonment {
             port: is_heard.then_some(&self.port),
-            settles: state.edition >= 3,
+            settles: state.rules.settles_calls,
             is_stopped: state.stop.reason.is_some(),
         }
     }
@@ -371,7 +372,7 @@ impl Instance {
         about: Option<Box<RequestSignature>>,
         end: Option<WaitEnd>,
     ) -> Option<Box<RequestSignature>> {
-        if state.edition < 3 || !self.start.takes_signatures() {
+        if !state.rules.signs_waits || !self.start.takes_signatures() {
             return about;
         }
         Some(signatures::of_wait(about, end, state.requests.pauses_on_change).into())
@@ -439,7 +440,7 @@ impl Instance {
             FromAgent::Child(child) => state.children.deliver(child, payload),
             FromAgent::Run(run) => return state.steps.run(self, run),
             FromAgent::Result { request, outcome, order, .. } => {
-                match state.steps.conclude(&mut state.requests, request, (outcome, order), payload, state.edition) {
+                match state.steps.conclude(&mut state.requests, request, (outcome, order), payload, state.rules) {
                     Conclusion::None => {}
                     Conclusion::Reversible(compensation) => state.compensations.push(compensation),
                     Conclusion::Compensated(order, Ok(())) => state.compensations.retain(|it| it.step.order != order),
@@ -491,7 +492,7 @@ impl Instance {
         state.requests.begin_turn(false);
         // A restored role may not have seen an abandoned timer fire, and the frame carries no time.
         state.now_ms = state.now_ms.max(state.started_ms);
-        state.edition = 3;
+        state.rules = Rules::CURRENT;
         state.stop.reason.get_or_insert(reason);
         let timers = state.timers.values().filter(|timer| !timer.fired.is_canceled()).count();
         state.stop.branches += timers + state.steps.awaited() + state.children.awaited() + state.inbox.awaited();
@@ -513,7 +514,7 @@ impl Instance {
         if state.cancelled.is_some() {
             return;
         }
-        if state.edition >= 3 {
+        if state.rules.settles_calls {
             state.stop.reason.get_or_insert_with(|| reason.clone());
         } else {
             state.cancel_unreported = !state.waits_for_agent() && state.stopped.is_none();
@@ -531,7 +532,7 @@ impl State {
 
     /// Whether a stop leaves the call alone that the role makes now.
     pub(crate) fn protects_call(&self) -> bool {
-        self.edition >= 3 && stop::is_in_cleanup()
+        self.rules.settles_calls && stop::is_in_cleanup()
     }
 
     fn awaits_timer(&self) -> bool {
@@ -593,7 +594,7 @@ impl State {
     fn cancellation(&self) -> Error {
         let reason = self.stop.reason.as_deref().or(self.cancelled.as_deref()).filter(|reason| !reason.is_empty());
         let error = Error::new(ErrorKind::Cancelled, reason.unwrap_or("the session is stopping"));
-        error.marked((self.edition >= 3).then_some(ErrorKind::Cancelled))
+        error.marked(self.rules.settles_calls.then_some(ErrorKind::Cancelled))
     }
 }
 

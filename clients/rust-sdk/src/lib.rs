@@ -7,6 +7,7 @@ pub mod client;
 mod commands;
 mod context;
 mod declared;
+mod edition;
 mod error;
 mod frames;
 mod grants;

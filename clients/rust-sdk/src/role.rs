@@ -7,6 +7,7 @@ use futures::{FutureExt, TryFutureExt};
 use serde_json::{Map, Value};
 
 use crate::context::Context;
+use crate::edition::Rules;
 use crate::error::{Error, Result};
 use crate::instance::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
@@ -61,7 +62,7 @@ pub(crate) struct Role {
     /// A replay may do something else than the first run.
     pub(crate) may_diverge: bool,
     pub(crate) pauses_on_change: bool,
-    pub(crate) edition: u32,
+    pub(crate) rules: Rules,
     pub(crate) returns_result: bool,
 }
 

@@ -6,6 +6,7 @@ import { encode } from "./codecs/plain.js";
 import { type ConfinementOptions, splitConfinement } from "./confinement.js";
 import type { Compensate, Context } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
+import { defaultsOf } from "./editions.js";
 import { AppError } from "./errors.js";
 import { type LimitOptions, declareLimit } from "./flow.js";
 import type { Hook } from "./hooks.js";
@@ -141,13 +142,6 @@ export interface ScheduleOptions {
   workflow?: App;
 }
 
-const STRICT_POLICIES = { onOrphan: "pause", onChange: "pause", commit: "pipelined" } as const;
-const EDITIONS = new Map<unknown, Pick<AppOptions, "onOrphan" | "onChange" | "commit">>([
-  [1, {}],
-  [2, STRICT_POLICIES],
-  [3, STRICT_POLICIES],
-]);
-
 /** The options of a workflow that are its role's. */
 const ROLE_OPTIONS =
   /^(input|memoryBytes|cpu|maxProcesses|openFiles|secrets|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on(?!Orphan|Change))[A-Z]\w*)$/;
@@ -221,9 +215,8 @@ export class App {
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
-    const { edition = 1, claimTimeout, keepCheckpoints, takeover, ...policies } = ledger;
-    const defaults = EDITIONS.get(edition);
-    if (defaults === undefined) throw new AppError(`\`edition\` must be 1, 2 or 3, but is ${JSON.stringify(edition)}`);
+    const { edition, claimTimeout, keepCheckpoints, takeover, ...policies } = ledger;
+    const defaults = defaultsOf(edition);
     if (parent && options.edition !== undefined) throw new AppError(`workflow \`${name}\` has no \`edition\`: set it on its app`);
     const { onOrphan = defaults.onOrphan, onChange = defaults.onChange, commit = defaults.commit, ...rest } = policies;
     rejectUnknown(`app \`${name}\``, rest);

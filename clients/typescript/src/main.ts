@@ -6,7 +6,7 @@ import { pathToFileURL } from "node:url";
 
 import { App } from "./app.js";
 import { traceback } from "./describe.js";
-import { lintReport } from "./editions.js";
+import { lintReport } from "./edition-warning.js";
 import { AppError, RekindleError, UsageError } from "./errors.js";
 import { runWorker } from "./serving/command.js";
 import { runTest } from "./testing/command.js";

@@ -223,7 +223,8 @@ impl Saved {
     fn uses_stops(&self) -> bool {
         let is_new = |fate| matches!(fate, Fate::Unreceived | Fate::Refused | Fate::Failed);
         self.rollbacks.as_ref().is_some_and(|it| {
-            it.effects.keys().any(|role| it.edition_of(*role) >= 3) || it.orphaned().any(|step| is_new(step.fate))
+            it.effects.keys().any(|role| it.edition_rules(*role).settles_calls)
+                || it.orphaned().any(|step| is_new(step.fate))
         })
     }
 

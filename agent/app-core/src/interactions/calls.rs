@@ -7,7 +7,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Record, StepOutcome};
 use rekindle_statemachine::apps::rollback::effects::{Call, Displaced, Form};
 use rekindle_statemachine::apps::rollback::ledger::{
-    Decision, DoubtNote, Kind, LeftoverId, ReplayNote, Standing, Withdrawn,
+    Decision, DoubtNote, EditionRules, Kind, LeftoverId, ReplayNote, Standing, Withdrawn,
 };
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
@@ -215,9 +215,9 @@ impl CallLog {
         self.state.replays_of(role).is_some_and(|it| it.may_reorder)
     }
 
-    /// Whether the role follows the rules of edition 3.
-    pub(crate) fn is_edition_3(&self, role: RoleId, env: &Env) -> bool {
-        env.rules.stops && self.state.edition_of(role) >= 3
+    /// Those of the role's edition, as far as the session's feature level has them.
+    pub(crate) fn edition_rules(&self, role: RoleId, env: &Env) -> EditionRules {
+        if env.rules.stops { self.state.edition_rules(role) } else { EditionRules::default() }
     }
 
     pub(crate) fn was_cut(&self, role: RoleId) -> bool {

@@ -291,7 +291,7 @@ impl CallLog {
     pub(super) fn is_overtaken(&self, request: &Request, leftover: &Displaced) -> bool {
         let Some((now, then)) = request.call.moment.zip(leftover.call.moment) else { return false };
         // A pause rolls the claim back. If it counted again, two such calls would pause the session in turn, forever.
-        if leftover.call.is_reported && self.state.edition_of(request.role) >= 3 {
+        if leftover.call.is_reported && self.state.edition_rules(request.role).reports_overtaking_once {
             return false;
         }
         let others = self.state.effects.pairs().filter(|(role, _)| **role != request.role);

@@ -170,7 +170,7 @@ fn take(
 
 /// Counts a deadline that takes the role back past its own round as a restart, or the earlier rounds might repeat forever.
 fn count_lost_rounds(role: &mut Role, track: &Track, env: &Env, stores: &mut Stores) {
-    if !stores.calls.is_edition_3(track.role, env) {
+    if !stores.calls.edition_rules(track.role, env).counts_lost_rounds {
         return;
     }
     let failures = role.count_failure(track, true, env.now);

@@ -72,7 +72,7 @@ fn rewind_hint((role, failed): (RoleId, &Attempt), slots: &[Slot], env: &Env, st
     let call = stores.calls.call(role, key);
     let precaution = if call.is_some_and(|call| !call.is_effect()) {
         ""
-    } else if stores.calls.state.edition_of(role) < 3 {
+    } else if !stores.calls.state.edition_rules(role).keeps_failed_keys {
         ", which gets a new idempotency key: first check that it has had no effect, and if it has, pass its `--result`"
     } else if call.is_some_and(|call| call.is_unknown() && !call.is_idempotent()) {
         ", which may have taken effect: check that first, and if it has, pass its `--result`"

@@ -28,7 +28,7 @@ pub(super) fn applies(track: &Track, instance: &Instance, env: &Env, calls: &Cal
     env.stop.is_some()
         && instance.cancel == Cancel::NotSent
         && !instance.has_returned
-        && (instance.stop.is_sent() || (can_clean_up() && calls.is_edition_3(track.role, env)))
+        && (instance.stop.is_sent() || (can_clean_up() && calls.edition_rules(track.role, env).settles_calls))
 }
 
 /// Whether a live instance is where the stop has to reach it. One that is behind first returns to the calls that were open.

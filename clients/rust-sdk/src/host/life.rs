@@ -11,7 +11,7 @@ use crate::instance::cancellation::Stage;
 use crate::instance::matching::patches;
 use crate::instance::plan::Plan;
 use crate::instance::progress::Progress;
-use crate::instance::{Instance, State, checkpoint, edition, ledger, stop};
+use crate::instance::{Instance, State, checkpoint, ledger, stop, upgrade};
 use crate::panics;
 use crate::payload::Payload;
 use crate::role::Role;
@@ -41,7 +41,7 @@ pub(super) async fn live(
         return run_step(&instance, plan).await.map_err(|error| summary(&error));
     }
     instance.state().choices.are_guarded = role.is_nondeterministic && instance.start.ledger.is_some();
-    instance.state().declared_edition = role.edition;
+    instance.state().app_rules = role.rules;
     instance.state().requests.pauses_on_change = role.pauses_on_change;
     let has_matching = instance.start.matching().is_some();
     instance.state().setup.is_enabled = has_matching && !role.may_diverge && !instance.start.stopping;
@@ -110,7 +110,7 @@ async fn end_calls(instance: &Instance, error: Option<&BoxError>) {
             state.steps.start_grace();
             instance.threads.advance(Stage::Stopping);
         }
-        if state.edition >= 3 && !state.has_crashed {
+        if state.rules.settles_calls && !state.has_crashed {
             state.steps.interrupt_abandoned();
             if error.is_some() || state.is_stopping() {
                 let rules = instance.abandonment(state);
@@ -129,14 +129,14 @@ async fn end_calls(instance: &Instance, error: Option<&BoxError>) {
 async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past) -> Result<Payload> {
     let start = &instance.start;
     let is_first_run = start.incarnation == 1 && start.replay == 0 && past.checkpoint.is_none();
-    let never_starts = role.edition >= 3 && start.has_stops() && start.stopping && is_first_run;
+    let never_starts = role.rules.skips_stopped_start && start.has_stops() && start.stopping && is_first_run;
     let checkpoint = past.checkpoint.map(|payload| checkpoint::decode(payload, &instance.registry)).transpose()?;
     let restored = checkpoint.and_then(|mut checkpoint| {
         // `dispatch` saves no state of the role unless it is given one.
         let has_state = checkpoint.position.dispatching.is_none() || !checkpoint.state.content_type.is_empty();
         let mut state = instance.state();
         state.now_ms = state.now_ms.min(checkpoint.position.now_ms.unwrap_or(u64::MAX));
-        if role.edition >= 3 && !checkpoint.position.is_of_this_build() {
+        if role.rules.keeps_patch_answers && !checkpoint.position.is_of_this_build() {
             patches::note_other_code(&mut state.memos);
         }
         state.decodings.is_rebuilt = Some(checkpoint.position.adapt_to_build());
@@ -151,7 +151,7 @@ async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past)
             compensations.push(instance.registry.adopt(step, outcome)?);
         }
     }
-    edition::follow(instance, &mut instance.state());
+    upgrade::follow(instance, &mut instance.state());
     if never_starts || start.undo == Some(UndoMode::Only) {
         return Ok(Payload::default());
     }

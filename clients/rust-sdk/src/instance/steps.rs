@@ -21,6 +21,7 @@ use super::forecast::Forecast;
 use super::plan::{CANCEL_GRACE, Failure, Plan};
 use super::requests::Requests;
 use super::stop::Abandonment;
+use crate::edition::Rules;
 use crate::error::Error;
 use crate::frames::{CallInfo, Frame, Outcome, Port, Run, ToAgent, UndoMode};
 use crate::payload::{Payload, milliseconds};
@@ -322,7 +323,7 @@ impl Steps {
         request: u64,
         (outcome, order): (Outcome, u64),
         mut payload: Payload,
-        edition: u32,
+        rules: Rules,
     ) -> Conclusion {
         let Some(mut step) = self.pending.remove(&request) else { return Conclusion::None };
         take_undo(&mut payload);
@@ -344,7 +345,7 @@ impl Steps {
         }
 
         let (is_unknown, has_error) = (matches!(outcome, Outcome::Unknown), !payload.content_type.is_empty());
-        let never_ran = edition >= 3 && !is_unknown && !has_error;
+        let never_ran = rules.settles_calls && !is_unknown && !has_error;
         step.is_in_doubt = is_unknown || (never_ran && step.is_in_doubt);
         let failure = if is_unknown && !has_error { Err(plan.unknown_outcome()) } else { payload.decode::<Failure>() };
         let is_retried = failure.as_ref().is_ok_and(|failure| failure.retry);
@@ -354,7 +355,7 @@ impl Steps {
             }
             return Conclusion::None;
         }
-        let was_interrupted = edition >= 3 && !has_error && (options.idempotent || options.unknown.is_some());
+        let was_interrupted = rules.settles_calls && !has_error && (options.idempotent || options.unknown.is_some());
         // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff.
         let is_replayed_compensation = options.compensates.is_some() && failure.is_ok() && !step.has_run;
         if is_replayed_compensation || ((never_ran || was_interrupted) && step.is_wanted()) {

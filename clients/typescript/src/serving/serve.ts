@@ -6,7 +6,7 @@ import { App } from "../app.js";
 import { Client, type ClientOptions } from "../client/client.js";
 import { resolveSettings } from "../client/settings.js";
 import { milliseconds } from "../durations.js";
-import { warnOfEdition } from "../editions.js";
+import { warnOfEdition } from "../edition-warning.js";
 import { UsageError } from "../errors.js";
 import { Places } from "../worker/transport/places.js";
 import { joinEmbedded } from "./embedded.js";

@@ -18,7 +18,7 @@ export class Abandonment {
 
   /** Without it, as below edition 3, the agent only lists a success. */
   get #graceMs(): number | undefined {
-    return this.instance.edition.present >= 3 ? this.instance.app.cancelGraceMs : undefined;
+    return this.instance.edition.rules.settlesCalls ? this.instance.app.cancelGraceMs : undefined;
   }
 
   /** Rejects the pending calls outside cleanups. */

@@ -5,6 +5,7 @@ import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
 import { lostClass } from "../codecs/failures.js";
 import * as plain from "../codecs/plain.js";
 import { summary, traceback } from "../describe.js";
+import { rulesOf } from "../editions.js";
 import { AppError, ReplayDiffers, TerminalError } from "../errors.js";
 import type { Current } from "../hooks.js";
 import { openTelemetry } from "../tracing.js";
@@ -104,10 +105,10 @@ export class Instance implements Caller {
     this.outbox = new Outbox(this.link, onActivity);
     const role = this.app.roles.get(declaredName(start.role));
     this.memos = new Memos(this.link, start.ledger?.matching, (problem) => this.#stopReplay(problem));
-    this.edition = new Edition(this.app.edition ?? 1, start, this.memos, this.link);
+    this.edition = new Edition(rulesOf(this.app.edition), start, this.memos, this.link);
     this.backlog = new Backlog(start.ledger?.matching?.recorded);
     const code = `${start.ledger?.matching?.build ?? ""}/${this.environment.code ?? ""}`;
-    this.patches = new Patches(this.memos, this.edition.ofApp >= 3 ? code : undefined);
+    this.patches = new Patches(this.memos, this.edition.ofApp.keepsPatchAnswers ? code : undefined);
     this.setup = new Setup(this.memos, this.link, this.memos.isSupported && !role?.mayDiverge && !start.stopping);
     this.decodings = new Decodings(this.memos, this.backlog, this.link);
     this.signatures = new Signatures(start, this.app.pausesOnChange, this.decodings, this.environment.state);
@@ -291,9 +292,9 @@ export class Instance implements Caller {
     this.#observation?.ending.resolve();
     this.#endResumption();
     const hasFailed = ending.status === "rejected";
-    const isTerminal = hasFailed && (ending.reason instanceof TerminalError || (this.edition.present >= 3 && isOfChild(ending.reason)));
+    const isTerminal = hasFailed && (ending.reason instanceof TerminalError || (this.edition.rules.failsWithChild && isOfChild(ending.reason)));
     const hasCrashed = hasFailed && !isTerminal && !this.gate.cancellation && !this.start.stopping;
-    if (hasFailed && this.gate.cancellation && this.edition.present >= 3 && !this.#isStop(ending.reason)) {
+    if (hasFailed && this.gate.cancellation && this.edition.rules.settlesCalls && !this.#isStop(ending.reason)) {
       this.cleanups.reportFailure(ending.reason);
     }
     if (this.gate.cancellation !== undefined || (this.cleanups.isRunning && !hasCrashed)) await this.#finishCleanups(hasFailed);
@@ -331,7 +332,7 @@ export class Instance implements Caller {
       this.#abandonment.end(hasFailed, true);
       for (const answer of this.#answers()) if (!answer.isProtected) answer.abandon();
     }
-    const stepsCleanUp = (): boolean => this.#isCancelled && this.edition.present < 3 && this.#steps.size > 0;
+    const stepsCleanUp = (): boolean => this.#isCancelled && !this.edition.rules.settlesCalls && this.#steps.size > 0;
     const isOver = (): boolean => !stepsCleanUp() && (!this.cleanups.isRunning || this.gate.isClosed);
     do {
       await this.#until(isOver);
@@ -371,13 +372,13 @@ export class Instance implements Caller {
     this.checkpoints.followEdition();
     const settle = this.start.ledger?.settle;
     const isFirstRun = this.start.incarnation === 1 && !hasRun;
-    const neverStarts = this.edition.ofApp >= 3 && this.start.stopping && isFirstRun;
+    const neverStarts = this.edition.ofApp.skipsStoppedStart && this.start.stopping && isFirstRun;
     if ((neverStarts || this.start.undo === "only") && settle === undefined) return NO_VALUE;
     this.#isResuming = !isFirstRun && settle === undefined;
     // What the load starts belongs to the process, not to this instance.
     if (role.load !== undefined) await scope.exit(role.load);
     // The agent aborts the instance instead of answering.
-    if (settle !== undefined) return this.step(settlingStep(settle, this.edition.present)).then(() => NO_VALUE);
+    if (settle !== undefined) return this.step(settlingStep(settle, this.edition.rules)).then(() => NO_VALUE);
     const api = openTelemetry();
     this.spans = api && new RoleSpans(api, this.app.name, this.start);
     if (context.recovery !== undefined && role.onRecovery !== undefined) await role.onRecovery(context.recovery);

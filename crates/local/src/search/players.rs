@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rekindle_protocol::network::declared_name;
 use rekindle_statemachine::apps::revision::{Policy, RevisionSpec};
+use rekindle_statemachine::apps::rollback::ledger::EditionRules;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
 use super::history::History;
@@ -13,9 +14,6 @@ use super::link::Link;
 use super::messages::{Directive, State};
 use super::plan::Plan;
 use super::replays::Replays;
-
-/// The memo with which a role enters edition 3.
-const EDITION_3: &str = "edition/3";
 
 /// One role of one session.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about a role")]
@@ -41,7 +39,7 @@ pub(super) struct Player {
     pub(super) seen: u64,
     pub(super) has_started: bool,
     pub(super) has_reported_idle: bool,
-    pub(super) is_edition_3: bool,
+    pub(super) rules: EditionRules,
     pub(super) is_stopped: bool,
 }
 
@@ -118,7 +116,7 @@ impl Player {
         self.has_reported_idle = false;
         self.replays.note_sent(header);
         match header {
-            FromWorker::Memo { key, .. } => self.is_edition_3 |= key == EDITION_3,
+            FromWorker::Memo { key, .. } => self.rules = EditionRules::entered_by(key).unwrap_or(self.rules),
             FromWorker::Send { to, label, .. } => self.events.push(format!("sent `{label}` to `{to}`")),
             FromWorker::Output { .. } => self.events.push("emitted an output".to_owned()),
             // A restored role may save the same checkpoint again.
@@ -265,7 +263,7 @@ impl Players {
             seen: 0,
             has_started: false,
             has_reported_idle: false,
-            is_edition_3: false,
+            rules: EditionRules::default(),
             is_stopped: false,
         });
         self.all.len() - 1

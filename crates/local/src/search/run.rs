@@ -291,7 +291,7 @@ impl<'a> Run<'a> {
             let player = &mut self.outcome.players.all[at];
             self.plan.check_names(&player.name, &player.spec, &frame.header)?;
             player.note_sent(&frame.header, self.plan.options.counts_notices);
-            if !player.is_edition_3 {
+            if !player.rules.settles_calls {
                 frame.header.forbid_running_ahead();
             }
             if matches!(frame.header, FromWorker::Checkpoint { .. }) {
@@ -312,7 +312,7 @@ impl<'a> Run<'a> {
     fn may_replay(&self, at: usize) -> bool {
         let Outcome { players, attempts, .. } = &self.outcome;
         let player = &players.all[at];
-        self.replays.unwrap_or(player.is_edition_3) && !attempts.has(player.instance) && !players.may_roll_back()
+        self.replays.unwrap_or(player.rules.settles_calls) && !attempts.has(player.instance) && !players.may_roll_back()
     }
 
     fn is_cancelled_at(&self, at: usize) -> bool {

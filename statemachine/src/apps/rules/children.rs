@@ -226,9 +226,10 @@ pub(crate) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation
         session.lifecycle.stop.iter_mut().for_each(|stop| stop.reached_children = true);
         let replays = session.lifecycle.stop.as_ref().is_some_and(|stop| !stop.cuts_replay);
         let ledger = session.rollbacks.as_ref().filter(|_| replays && session.placement.rules().stops);
-        // In edition 3, a role's cleanup waits for the ends of its children.
-        let is_awaited =
-            |it: &Child| it.request.on_finish.is_some() && ledger.is_some_and(|all| all.edition_of(it.role) >= 3);
+        // A role's cleanup waits for the ends of its children.
+        let is_awaited = |it: &Child| {
+            it.request.on_finish.is_some() && ledger.is_some_and(|all| all.edition_rules(it.role).settles_calls)
+        };
         let dropped: Listing<Child> = session.children.unfinished.extract(|it| !is_awaited(it)).into_iter().collect();
         let awaited = session.children.unfinished.iter().filter(|it| !it.request.is_protected);
         let awaited: Vec<SessionId> = awaited.map(|it| it.request.id.clone()).collect();

@@ -4,7 +4,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Kind, ReplayNote};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, EditionRules, Kind, ReplayNote};
 use rekindle_statemachine::apps::rollback::signature::{Deviation, Signature};
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::matching::{DATE_ARGUMENT, DURATION_ARGUMENT, UNDECLARED_SUFFIX};
@@ -88,7 +88,12 @@ impl Change {
     }
 
     /// `None` if no argument differs.
-    pub(super) fn of_arguments(record: &Record, request: &Request, edition: u32, reporter: &Reporter) -> Option<Self> {
+    pub(super) fn of_arguments(
+        record: &Record,
+        request: &Request,
+        rules: EditionRules,
+        reporter: &Reporter,
+    ) -> Option<Self> {
         let (recorded, requested) = (record.signature()?, request.signature()?);
         let names: Vec<String> = recorded.differences(requested)?.iter().map(|it| it.0.clone()).collect();
         let first = names.first()?;
@@ -120,7 +125,7 @@ impl Change {
         let is_declared = names.iter().any(|name| !name.ends_with(UNDECLARED_SUFFIX));
         // The outcome of the earlier request would be recorded with the new arguments, which its compensation would then get.
         let is_in_doubt = record.state == State::Open || record.call.is_unknown();
-        let misleads_undo = edition >= 3 && is_edit && is_in_doubt && record.call.has_compensation();
+        let misleads_undo = rules.guards_doubtful_undo && is_edit && is_in_doubt && record.call.has_compensation();
         let is_strict = (pauses || is_hashed || misleads_undo) && is_declared && !is_accepted;
         Some(Change {
             arguments: names,

@@ -7,7 +7,7 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::directive::OpenWaits;
 use rekindle_statemachine::apps::journal::Reruns;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::rollback::ledger::{Dispute, Kind};
+use rekindle_statemachine::apps::rollback::ledger::{Dispute, EditionRules, Kind};
 use rekindle_statemachine::apps::rollback::signature::{Concurrency, Deviation, Signature};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
@@ -50,8 +50,8 @@ pub(crate) struct Matcher {
     pub(crate) needs_places: bool,
     /// Whether the recorded run ends with an open timer or wait.
     was_waiting: bool,
-    /// That of the recorded run.
-    edition: u32,
+    /// Those of the recorded run.
+    edition_rules: EditionRules,
     /// What a message says about the latest request of a replay.
     latest: Option<Box<Latest>>,
 }
@@ -73,7 +73,7 @@ impl Matcher {
             return matcher;
         }
         matcher.was_waiting = !waits.is_empty();
-        matcher.edition = calls.state.edition_of(track.role);
+        matcher.edition_rules = calls.state.edition_rules(track.role);
         let memos = calls.state.replays_of(track.role).map(|it| &it.memos);
         let is_cancelled = |key: &str| memos.is_some_and(|it| it.contains_key(&format!("{CANCELLED_MEMO}{key}")));
         for record in records::collect(track, calls.state.effects_of(track.role), reruns, waits) {
@@ -271,7 +271,7 @@ impl Matcher {
         if has_arguments && (!is_compared || fit.has_other_code) && self.unchecked.is_none() {
             self.unchecked = Some(record.describe(""));
         }
-        if let Some(change) = Change::of_arguments(record, &request, self.edition, reporter)
+        if let Some(change) = Change::of_arguments(record, &request, self.edition_rules, reporter)
             .filter(|_| !Mutant::MatchesByCount.is_injected())
         {
             self.changes.push(change);

@@ -83,7 +83,7 @@ function request(
   const requests = instance.waits.children.expect(key, answers);
   const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes, trace: instance.spans?.forChild() };
   if (flow.key || flow.priority) Object.assign(child, { flow });
-  if (instance.gate.isProtected && instance.edition.present >= 3) Object.assign(child, { protected: true });
+  if (instance.gate.isProtected && instance.edition.rules.settlesCalls) Object.assign(child, { protected: true });
   const signature = instance.signatures.ofData({ input, ...(sizes && { sizes }) });
   instance.link.write({ type: "call", ...requests, ...child, signature }, payload);
 }

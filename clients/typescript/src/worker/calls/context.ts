@@ -190,7 +190,7 @@ export class RoleContext extends RoleSignals implements Context {
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
       const limited = stepLimit(instance.app.limits, key, limit, limitKey);
       const values = (): unknown[] => boundCall(fn)?.values ?? (args === undefined ? [] : [args].flat());
-      const records = compensate !== undefined && instance.edition.present >= 3 && values().length > 0;
+      const records = compensate !== undefined && instance.edition.rules.recordsArguments && values().length > 0;
       const recorded = records ? recordArguments(name, values(), compensate) : undefined;
       instance.setup.noteCall(`step \`${name}\``);
       const signature = this.#signer.sign(String(key), fn, options);
@@ -239,7 +239,7 @@ export class RoleContext extends RoleSignals implements Context {
       instance.setup.noteCall("`ctx.sleep`", duration instanceof Date ? 0 : milliseconds(duration));
       const date = duration instanceof Date ? duration : undefined;
       const ms = milliseconds(duration instanceof Date ? duration.getTime() - instance.progress.nowMs : duration);
-      const signature = instance.edition.present >= 3 ? instance.signatures.ofWait(undefined, ms, date) : undefined;
+      const signature = instance.edition.rules.signsWaits ? instance.signatures.ofWait(undefined, ms, date) : undefined;
       const key = instance.progress.key("sleep");
       const timer = instance.waits.startTimer(ms, date, key, signature);
       // Edited code need not return to a timer that the role has aborted.
@@ -271,7 +271,7 @@ export class RoleContext extends RoleSignals implements Context {
     }
     const { link, memos, patches, backlog, progress, edition } = this.#instance;
     if (!memos.isSupported) link.warnOnce("`ctx.patched` is false below feature level 8; upgrade all nodes and agents");
-    return patches.isPatched(name, backlog.isOutstanding(progress.position.checkpointCalls), edition.present >= 3 && !each);
+    return patches.isPatched(name, backlog.isOutstanding(progress.position.checkpointCalls), edition.rules.keepsPatchAnswers && !each);
   }
 
   output(value: unknown): Promise<void> {
@@ -319,7 +319,7 @@ export class RoleContext extends RoleSignals implements Context {
     return perform(this.#instance, name, (instance) => {
       const { gate, edition, cleanups } = instance;
       if (gate.cancellation === undefined) return call(instance);
-      return edition.present >= 3 ? cleanups.refuse(gate.cancellation) : Promise.reject(gate.cancellation);
+      return edition.rules.settlesCalls ? cleanups.refuse(gate.cancellation) : Promise.reject(gate.cancellation);
     });
   }
 }

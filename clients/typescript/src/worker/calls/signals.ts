@@ -150,7 +150,7 @@ export class RoleSignals implements Signals {
         const left = deadline === undefined ? undefined : Math.max(0, deadline - instance.progress.nowMs);
         instance.checkpoints.precede(false);
         const saved = (state !== undefined && instance.start.ledger && instance.checkpoints.isCurrent) || undefined;
-        const signed = instance.edition.present >= 3 ? instance.signatures.ofWait(signature, left) : signature;
+        const signed = instance.edition.rules.signsWaits ? instance.signatures.ofWait(signature, left) : signature;
         const listen = { name, callback: call === "callback", timeout_ms: left, saved, signature: signed };
         const received = await instance.waits.inbox.wait(listen, about, signal);
         if (received === undefined) return undefined;

@@ -46,7 +46,7 @@ export class Cleanups {
 
   /** The error with which a stop of edition 3 refuses a call of the current code. */
   get refusal(): CancelledError | undefined {
-    return this.edition.present >= 3 && !this.gate.isProtected ? this.gate.cancellation : undefined;
+    return this.edition.rules.settlesCalls && !this.gate.isProtected ? this.gate.cancellation : undefined;
   }
 
   makeExclusive(): void {

@@ -94,7 +94,7 @@ export class RunningAttempt implements Running {
     if (this.#isUndoing) return false;
     const { edition, activity } = this.instance;
     this.knowsStop ||= this.isUnwanted;
-    const isStopping = edition.present >= 3 ? this.knowsStop : activity.isStopping && this.plan.compensates === undefined;
+    const isStopping = edition.rules.settlesCalls ? this.knowsStop : activity.isStopping && this.plan.compensates === undefined;
     return this.controller.signal.aborted || isStopping;
   }
 
@@ -161,7 +161,7 @@ export class RunningAttempt implements Running {
   interruptAfter(ms: number): void {
     if (!this.instance.activity.has(this)) return;
     const interrupt = (): void => {
-      const isAlone = this.instance.edition.present >= 3;
+      const isAlone = this.instance.edition.rules.settlesCalls;
       const cause = isAlone && !this.isUnwanted ? "its role has ended" : "the session is stopping";
       const error = new OutcomeUnknown(`step \`${this.plan.name}\` was interrupted because ${cause}`);
       this.instance.activity.reportStragglers(isAlone ? this : undefined);

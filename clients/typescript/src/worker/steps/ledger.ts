@@ -5,6 +5,7 @@ import * as exact from "../../codecs/exact.js";
 import { fingerprint } from "../../codecs/fingerprint.js";
 import type { StepOptions } from "../../context.js";
 import { milliseconds } from "../../durations.js";
+import type { Rules } from "../../editions.js";
 import { AppError } from "../../errors.js";
 import type { LedgerCall, Settle } from "../transport/frames.js";
 import { recordArguments } from "./arguments.js";
@@ -55,7 +56,7 @@ export function describeCall<T>(
 }
 
 /** The step that establishes the outcome of an interrupted one. */
-export function settlingStep({ key, name, attempt, intent }: Settle, edition: number): StepPlan {
+export function settlingStep({ key, name, attempt, intent }: Settle, rules: Rules): StepPlan {
   const end = intent.indexOf("\n");
   const { step, contentType } = JSON.parse(intent.slice(0, end)) as Intent;
   const declaration = findDeclaration(step);
@@ -67,7 +68,7 @@ export function settlingStep({ key, name, attempt, intent }: Settle, edition: nu
   const unknown = bindLookup(declaration, values);
   const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
   const effect = { kind: "step", step: name, declaration, values: () => values } as const;
-  const recorded = compensate && edition >= 3 ? recordArguments(name, values, compensate) : undefined;
+  const recorded = compensate && rules.recordsArguments ? recordArguments(name, values, compensate) : undefined;
   return { key, name, run, effect, idempotent, unknown, compensate, recorded, timeoutMs, settles: attempt };
 }
 

@@ -178,7 +178,7 @@ export class Step {
     const { idempotent, unknown } = this.plan;
     this.#isInDoubt ||= mayHaveActed;
     const canContinue = !mayHaveActed || idempotent === true || unknown !== undefined;
-    if (this.instance.edition.present < 3 || !canContinue) throw unknownError(this.plan);
+    if (!this.instance.edition.rules.settlesCalls || !canContinue) throw unknownError(this.plan);
     if (!this.answer.done) this.#beginAttempt();
   }
 

@@ -256,9 +256,9 @@ impl Saved {
             it.verdict == Verdict::Ok && call.and_then(Call::compensates) == Some(outcome.order)
         };
         let later = || events(&self.roles[role.index()].0).filter_map(|(_, event)| event.outcome());
-        let is_edition_3 = self.rollbacks.as_ref().is_some_and(|it| it.edition_of(role) >= 3);
+        let settles_calls = self.rollbacks.as_ref().is_some_and(|it| it.edition_rules(role).settles_calls);
         match owner.summary.status {
-            _ if is_edition_3 && later().any(undoes_it) => Footprint::Undone,
+            _ if settles_calls && later().any(undoes_it) => Footprint::Undone,
             Status::Terminated if owner.has_stopped => Footprint::PartlyUndone,
             _ if owner.has_stopped || was_rolled_back => Footprint::Undone,
             _ if owner.is_finished() => Footprint::Lasting,

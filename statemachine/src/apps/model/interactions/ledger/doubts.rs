@@ -137,9 +137,9 @@ impl Rollbacks {
 
     /// The steps in doubt that are listed although a stop would still compensate them, because their session may never end.
     pub(crate) fn listed_passed_doubts(&self) -> impl Iterator<Item = AffectedStep> {
-        self.effects.pairs().filter(|(role, _)| self.edition_of(**role) >= 3).flat_map(|(role, effects)| {
-            effects.passed_doubts.iter().map(|(key, call)| call.as_uncompensated(*role, key))
-        })
+        self.effects.pairs().filter(|(role, _)| self.edition_rules(**role).lists_passed_doubts).flat_map(
+            |(role, effects)| effects.passed_doubts.iter().map(|(key, call)| call.as_uncompensated(*role, key)),
+        )
     }
 
     /// Keeps the steps in doubt among the calls that a checkpoint deletes. One that can never be compensated is reported at once.
@@ -148,7 +148,7 @@ impl Rollbacks {
             let kept = &mut self.of(role).passed_doubts;
             if call.has_compensation() && kept.len() < limits::PASSED_DOUBTS {
                 kept.insert(key, *call);
-                self.discrepancies += u64::from(self.edition_of(role) >= 3);
+                self.discrepancies += u64::from(self.edition_rules(role).lists_passed_doubts);
             } else {
                 self.list(call.as_uncompensated(role, &key));
             }

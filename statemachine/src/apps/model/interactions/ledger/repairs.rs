@@ -113,7 +113,7 @@ impl Rollbacks {
     pub(super) fn book(&mut self, terms: &Terms, leftovers: &[LeftoverId]) {
         let (count, inherited) = (self.count, self.inherited);
         for id in leftovers {
-            let keeps_keys = self.edition_of(id.0) >= 3;
+            let keeps_keys = self.edition_rules(id.0).keeps_failed_keys;
             let Some(leftover) = self.leftover_mut(id).filter(|it| !it.is_final) else { continue };
             let is_its = |role: RoleId, key: &str| role == id.0 && key == leftover.key;
             let is_borrowed = leftover.outcomes.last().is_some_and(|it| it.order <= inherited);

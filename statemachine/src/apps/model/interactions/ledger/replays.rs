@@ -8,9 +8,6 @@ use crate::apps::model::interactions::signature::Deviation;
 use crate::apps::model::{AffectedStep, Call, Consent, Fate, Rollbacks, limits};
 use crate::shared::SmallMap;
 
-/// The key of the lasting memo with which a role enters edition 3. Its value tells the SDK from which checkpoint on.
-const EDITION_3_MEMO: &str = "edition/3";
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Replays {
@@ -77,11 +74,6 @@ impl ReplayNote {
 impl Rollbacks {
     pub fn replays_of(&self, role: RoleId) -> Option<&Replays> {
         self.effects_of(role)?.replays.as_deref()
-    }
-
-    /// The edition that the role has entered. Editions 1 and 2 differ only in their settings, and both count as 2.
-    pub fn edition_of(&self, role: RoleId) -> u32 {
-        if self.replays_of(role).is_some_and(|it| it.memos.contains_key(EDITION_3_MEMO)) { 3 } else { 2 }
     }
 
     /// Whether a changed call of this name is listed.

@@ -1,0 +1,49 @@
+//! Turns the edition that a role has entered into named rules. No other file of the engine compares editions.
+
+use rekindle_protocol::image::RoleId;
+
+use crate::apps::model::Rollbacks;
+
+/// The key of the lasting memo with which a role enters edition 3. Its value tells the SDK from which checkpoint on.
+const EDITION_3_MEMO: &str = "edition/3";
+
+/// What nodes and agents do for a role. The default is that of editions 1 and 2, which differ only in their settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent rules")]
+pub struct EditionRules {
+    /// A stop arrives at the calls that the role awaits, and its cleanup waits for its children and its abandoned steps.
+    pub settles_calls: bool,
+    /// A step in doubt is listed as soon as a checkpoint has passed it.
+    pub lists_passed_doubts: bool,
+    /// After a rewind, an equal call retries a failed step under its idempotency key.
+    pub keeps_failed_keys: bool,
+    /// A deadline that takes the role back past its own round counts as a restart.
+    pub counts_lost_rounds: bool,
+    /// A claim that was overtaken pauses the session only once.
+    pub reports_overtaking_once: bool,
+    /// An edit may not change the arguments of a step in doubt that has a compensation.
+    pub guards_doubtful_undo: bool,
+}
+
+impl EditionRules {
+    const CURRENT: Self = Self {
+        settles_calls: true,
+        lists_passed_doubts: true,
+        keeps_failed_keys: true,
+        counts_lost_rounds: true,
+        reports_overtaking_once: true,
+        guards_doubtful_undo: true,
+    };
+
+    /// Those that a role follows from a memo with this key on, if the memo changes its edition.
+    pub fn entered_by(key: &str) -> Option<Self> {
+        (key == EDITION_3_MEMO).then_some(Self::CURRENT)
+    }
+}
+
+impl Rollbacks {
+    pub fn edition_rules(&self, role: RoleId) -> EditionRules {
+        let has_entered = self.replays_of(role).is_some_and(|it| it.memos.contains_key(EDITION_3_MEMO));
+        if has_entered { EditionRules::CURRENT } else { EditionRules::default() }
+    }
+}
