@@ -40,7 +40,7 @@ paper: setup
 # A deployment file: a crawl whose worker F1 is killed together with the leader.
 crawler: setup
 	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler --example checkout
-	$(REKINDLE) run examples/crawler/crawler.toml --crash F1@20 --kill-leader
+	$(REKINDLE) run examples/deployment-files/crawler/crawler.toml --crash F1@20 --kill-leader
 
 # `--examples` selects the features of the tests, so that `make test` compiles the workspace once instead of twice.
 build: setup

@@ -11,7 +11,7 @@ RUN dpkg -s $PACKAGES > /dev/null 2>&1 \
 
 FROM runtime AS prebuilt
 COPY docker/bin/ /usr/local/bin/
-COPY examples/crawler/ /examples/crawler/
+COPY examples/deployment-files/crawler/ /examples/crawler/
 ENV CRAWLER_DIR=/examples/crawler
 ENTRYPOINT ["rekindle"]
 
@@ -24,6 +24,6 @@ RUN CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo build --locked --bin rekindle --bin reki
 
 FROM runtime AS built
 COPY --from=build /out/ /usr/local/bin/
-COPY examples/crawler/ /examples/crawler/
+COPY examples/deployment-files/crawler/ /examples/crawler/
 ENV CRAWLER_DIR=/examples/crawler
 ENTRYPOINT ["rekindle"]

@@ -18,7 +18,7 @@ const TEXTS: [(&str, &str); 6] = [
     ("Pipeline", include_str!("protocols/pipeline.scr")),
     ("Sometimes", include_str!("protocols/sometimes.scr")),
     ("Fork", include_str!("protocols/fork.scr")),
-    ("Crawl", include_str!("../../../examples/crawler/crawler.scr")),
+    ("Crawl", include_str!("../../../examples/deployment-files/crawler/crawler.scr")),
 ];
 
 /// A random protocol must end within this many events.

@@ -48,7 +48,7 @@ fn is_as_foretold(image: &Arc<Image>, deployment: &Deployment) {
 /// The crawler with an indexer that is replayed from its start.
 #[test]
 fn crashes_of_the_crawler_cost_what_is_predicted() {
-    let image = compiled(include_str!("../../../examples/crawler/crawler.scr"));
+    let image = compiled(include_str!("../../../examples/deployment-files/crawler/crawler.scr"));
     let role = |name: &String| match name.as_str() {
         "M" => RoleDeployment { mode: Mode::Checkpoint, fresh_at_borders: false },
         name => RoleDeployment { mode: Mode::Replay, fresh_at_borders: name != "I" },

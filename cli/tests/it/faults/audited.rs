@@ -178,7 +178,7 @@ fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng)
 
 /// The example's deployment, with absolute paths and a very high restart limit.
 fn deployment(results: &Path, orders: u64, Kind { every, managed }: Kind) -> String {
-    let folder = root().join("examples/orders");
+    let folder = root().join("examples/deployment-files/orders");
     let protocol = folder.join(if managed { "approved.scr" } else { "orders.scr" });
     let mut text = format!(
         "protocol = \"{}\"\nmax_restarts = 1000\ncheckpoint_every = {every}\n{}[env]\nPYTHONPATH = \"{}\"\nORDERS = \"{orders}\"\n\
@@ -356,7 +356,7 @@ fn each_order_is_charged_once_under_any_failure() {
         }
         let end = shown(&cluster).expect("it is remembered");
         assert_eq!(end["phase"], "completed", "seed {seed}, round {round}, {done:?}: {end}");
-        let mut audit = Command::new(root().join("examples/orders/audit.py"));
+        let mut audit = Command::new(root().join("examples/deployment-files/orders/audit.py"));
         let audit = audit.env("ORDERS_RESULTS", &results).env("ORDERS_LARGE", APPROVAL_THRESHOLD.to_string());
         let audit = audit.output().expect("the audit runs");
         let answers = manager.map_or(0, |manager| manager.join().expect("the manager sees the end"));

@@ -21,11 +21,11 @@ pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
 }
 
-/// A deployment file of `examples/`, whose workers must have been built.
+/// A deployment file of `examples/deployment-files/`, whose workers must have been built.
 pub(crate) fn example(path: &str) -> PathBuf {
     let worker = Path::new(REKINDLE).with_file_name("rekindle-crawler");
     assert!(worker.exists(), "the example workers are not built; run `cargo build --workspace --bins` first");
-    root().join("examples").join(path)
+    root().join("examples/deployment-files").join(path)
 }
 
 /// A `rekindle` command that ignores this machine's configuration.

@@ -13,7 +13,7 @@ use crate::harness::support::{finish, rekindle, root};
 
 /// Generates the code for a role of the booking example into a directory, and returns the file's name.
 fn generate(folder: &Path, role: &str, language: &str) -> String {
-    let source = root().join("examples/booking-python/booking.toml");
+    let source = root().join("examples/deployment-files/booking-python/booking.toml");
     let mut command = rekindle(["protocol", "codegen", "--role", role, "--lang", language, "-d"]);
     let output = finish(command.arg(folder).arg(source));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -181,7 +181,8 @@ fn the_first_line_has_the_command_to_regenerate_the_file() {
     let folder = TempDir::new().expect("a folder");
     fs::create_dir(folder.path().join("src")).expect("writable");
     for file in ["booking.scr", "booking.toml"] {
-        fs::copy(root().join("examples/booking-python").join(file), folder.path().join(file)).expect("copied");
+        fs::copy(root().join("examples/deployment-files/booking-python").join(file), folder.path().join(file))
+            .expect("copied");
     }
     let arguments = ["protocol", "codegen", "booking.toml", "--role", "A", "--lang", "rust", "-d", "src"];
     let output = finish(rekindle(arguments).current_dir(&folder));
@@ -197,7 +198,7 @@ fn the_first_line_has_the_command_to_regenerate_the_file() {
 
 #[test]
 fn generation_errors_are_reported() {
-    let source = root().join("examples/booking-python/booking.toml");
+    let source = root().join("examples/deployment-files/booking-python/booking.toml");
     let source = source.to_str().expect("UTF-8");
     let shown = |arguments: &[&str]| {
         let output = finish(rekindle(["protocol", "codegen", source, "--lang", "python"]).args(arguments));

@@ -51,7 +51,7 @@ fn every_golden_holds() {
 
 #[test]
 fn the_calculator_modules_match_their_protocol() {
-    let folder = root().join("../examples/calculator");
+    let folder = root().join("../examples/deployment-files/calculator");
     for (role, mode) in [("C", Mode::Restart), ("A", Mode::Replay), ("K", Mode::Stateless)] {
         let command = format!("rekindle protocol codegen ../calculator.toml --role {role} --lang rust -d .");
         check(&folder.join("calculator.scr"), &folder.join("src"), (role, mode), Language::Rust, &command);
@@ -61,7 +61,8 @@ fn the_calculator_modules_match_their_protocol() {
 /// The Python library's tests use this module to play a role.
 #[test]
 fn the_python_library_module_matches_its_protocol() {
-    let command = "rekindle protocol codegen ../../../examples/booking-python/booking.scr --role A --lang python -d .";
-    let source = root().join("../examples/booking-python/booking.scr");
+    let command = "rekindle protocol codegen ../../../examples/deployment-files/booking-python/booking.scr \
+        --role A --lang python -d .";
+    let source = root().join("../examples/deployment-files/booking-python/booking.scr");
     check(&source, &root().join("../clients/python/tests"), ("A", Mode::Checkpoint), Language::Python, command);
 }

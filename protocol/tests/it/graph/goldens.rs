@@ -47,7 +47,7 @@ fn every_golden_holds() {
 /// The diagram in the crawler example.
 #[test]
 fn the_crawler_diagram_is_up_to_date() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/crawler");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/deployment-files/crawler");
     let text = std::fs::read_to_string(folder.join("crawler.scr")).unwrap();
     let program = rekindle_protocol::load("crawler.scr", &[], &mut |_| Some(text.clone()));
     compare(&folder.join("crawler.svg"), &program.unwrap().graph(None).unwrap().to_svg());

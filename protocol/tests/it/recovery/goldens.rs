@@ -11,7 +11,7 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 const TALK: &str = include_str!("../../../testdata/analysis/talk.scr");
 const RING: &str = include_str!("../../../testdata/analysis/ring.scr");
-const CRAWLER: &str = include_str!("../../../../examples/crawler/crawler.scr");
+const CRAWLER: &str = include_str!("../../../../examples/deployment-files/crawler/crawler.scr");
 
 fn compiled(text: &str) -> Image {
     let program = rekindle_protocol::load("main.scr", &[], &mut |_| Some(text.to_owned())).expect("readable");
@@ -23,7 +23,7 @@ fn uniform(image: &Image, mode: Mode, retention: Retention) -> Deployment {
     Deployment { retention, roles: vec![role; image.roles.len()], checkpoint_every: 1, event_us: None }
 }
 
-/// Mirrors `examples/crawler/crawler.toml`.
+/// Mirrors `examples/deployment-files/crawler/crawler.toml`.
 fn crawler(image: &Image) -> Deployment {
     let role = |name: &String| match name.as_str() {
         "M" | "I" => RoleDeployment { mode: Mode::Checkpoint, fresh_at_borders: false },

@@ -9,7 +9,7 @@ use crate::folder;
 
 /// The library's directory.
 pub(crate) fn package() -> PathBuf {
-    folder("../clients/python").canonicalize().expect("is there")
+    folder("../../clients/python").canonicalize().expect("is there")
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn workers_need_no_library() {
 
 #[test]
 fn the_worker_in_the_documentation_is_this_one() {
-    let page = std::fs::read_to_string(folder("../docs/reference/worker-api.md")).expect("the page");
+    let page = std::fs::read_to_string(folder("../../docs/reference/worker-api.md")).expect("the page");
     let blocks: Vec<_> = page.split("```").skip(1).step_by(2).collect();
     let block = |language: &str| {
         let found: Vec<_> = blocks.iter().filter_map(|block| block.strip_prefix(language)).collect();
