@@ -13,7 +13,7 @@ from typing import Any
 from tools.cluster import TIMEOUT, ClusterError, until
 
 from ..scratch import LONG_LEASE, Scratch, scratch
-from . import app_sessions, ledger_sessions, node_files, plan_sessions, services, sessions, workflow_sessions
+from . import app_sessions, ledger_sessions, node_files, plan_sessions, services, sessions, stop_sessions, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[3] / "statemachine/tests/formats/releases"
 # Raft's own entries have no command.
@@ -73,6 +73,7 @@ def write(commit: str, binary: Path) -> None:
         _annex(cluster)
         _workflows(cluster, recorder)
         _attached(cluster, recorder, ledger_sessions.python(commit))
+        _stops(cluster, recorder)
         _protocols(cluster, recorder.snapshot)
         recorder.restart_node("--archive-after=1s")
         node_files.wait_until_archived(cluster)
@@ -204,6 +205,17 @@ def _attached(cluster: Scratch, recorder: _Recorder, ends: dict[str, ledger_sess
     sessions.approve(cluster, "portable")
     sessions.wait_for_status(cluster, "portable", "completed")
     services.stop(cluster, "v1")
+
+
+def _stops(cluster: Scratch, recorder: _Recorder) -> None:
+    """Takes a snapshot during a cleanup, with an abandoned step and a supplied result."""
+    workflow_sessions.deploy(cluster, stop_sessions.APP)
+    stop_sessions.create(cluster)
+    cluster.query("session", "snapshot", "stays.supplied", "supplied.json")
+    sessions.start(cluster, "stays.supplied", "supplied-copy", "--from=supplied.json")
+    recorder.snapshot()
+    if broken := [text for text, holds in stop_sessions.complete(cluster).items() if not holds]:
+        raise ClusterError(f"expected: {broken}")
 
 
 def _protocols(cluster: Scratch, snapshot: Callable[[], None]) -> None:

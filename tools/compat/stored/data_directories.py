@@ -1,8 +1,8 @@
 """Data directories that released commits wrote, and the check that a build continues from them.
 
 Each archive holds a node and an agent that were killed with one session completed and another one running. From 9339f13e on
-it also holds the sessions of `app_sessions`, from be91d4be on those of `workflow_sessions`, and from fe7b329e on those of
-`ledger_sessions`.
+it also holds the sessions of `app_sessions`, from be91d4be on those of `workflow_sessions`, from fe7b329e on those of
+`ledger_sessions`, and from 4e215796 on those of `stop_sessions`.
 """
 
 import errno
@@ -17,7 +17,7 @@ from tempfile import NamedTemporaryFile
 from tools.cluster import until
 
 from ..scratch import LONG_LEASE, WORKLOAD, Scratch, deployment, scratch
-from . import app_sessions, ledger_sessions, node_files, workflow_sessions
+from . import app_sessions, ledger_sessions, node_files, stop_sessions, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[1] / "data"
 # It has no steps, outputs, borders or feature levels.
@@ -73,6 +73,9 @@ def write(commit: str, binary: Path) -> None:
         if commit not in _WITHOUT_LEDGERS:
             workflow_sessions.deploy(cluster, "refunds")
             ledger_sessions.create(cluster, ledger_sessions.python(commit))
+        if stop_sessions.are_stored_by(commit):
+            workflow_sessions.deploy(cluster, stop_sessions.APP)
+            stop_sessions.create(cluster)
         time.sleep(_SETTLE_S)
         (status,) = cluster.query("cluster", "status")
         for process in processes:
@@ -125,6 +128,8 @@ def check(commit: str, binary: Path) -> list[str]:
             cluster.raise_level()
             ledger_sessions.resume(cluster, ledger_sessions.python(commit), web)
             expectations |= ledger_sessions.judge(cluster, ledger_sessions.python(commit))
+        if stop_sessions.are_stored_by(commit):
+            expectations |= stop_sessions.complete(cluster)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
 
 

@@ -1,7 +1,7 @@
 """Project directories whose programs served their own sessions on an embedded cluster, and the check that a build continues them.
 
 Each archive has `.rekindle/`, the programs and their SQLite database, as they were after all workers had been killed. From acd68799 on
-it also has the files of `session_files`.
+it also has the files of `session_files`, and from 4e215796 on the sessions of `stop_sessions`.
 """
 
 import fcntl
@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 from tools.cluster import until
 
 from ..scratch import Scratch, scratch
-from . import data_directories, ledger_sessions, services, session_files, sessions
+from . import data_directories, ledger_sessions, services, session_files, sessions, stop_sessions
 from .ledger_sessions import End
 
 DIRECTORY = data_directories.DIRECTORY / "embedded"
@@ -45,6 +45,8 @@ def write(commit: str, binary: Path) -> None:
             _serve_latest(cluster)
             ledger_sessions.create(cluster, _ledgers(commit))
             session_files.create(cluster)
+            _serve_stays(cluster)
+            stop_sessions.create(cluster)
             services.run(cluster, "enqueue", "committed")
             services.run(cluster, "flush")
             until(lambda: _parcels(cluster), "the transaction to commit")
@@ -68,6 +70,9 @@ def check(commit: str, binary: Path) -> list[str]:
             expectations = ledger_sessions.judge(cluster, ledgers | _PARCELS | {"portable": End("v2 v3")})
             if commit not in ledger_sessions.WITHOUT_MATCHING:
                 expectations |= session_files.judge(cluster)
+            if stop_sessions.are_stored_by(commit):
+                _serve_stays(cluster)
+                expectations |= stop_sessions.complete(cluster)
             services.serve(cluster, "v1")
             expectations |= ledger_sessions.judge(cluster, {"pinned": End("v1 v1")})
         parcels = _parcels(cluster)
@@ -103,6 +108,14 @@ def _serve_latest(cluster: Scratch) -> None:
     cluster.spawn("typescript", "worker", _TYPESCRIPT, "--version=typescript")
     services.serve(cluster, "v3")
     services.wait_for_worker(cluster, "typescript")
+
+
+def _serve_stays(cluster: Scratch) -> None:
+    usual = cluster.environment
+    cluster.environment = usual | services.sdk_environment()
+    cluster.spawn("stays", "worker", f"front-desk/{stop_sessions.APP}.py", "--version=stays")
+    cluster.environment = usual
+    services.wait_for_worker(cluster, "stays")
 
 
 def _parcels(cluster: Scratch) -> list[str]:

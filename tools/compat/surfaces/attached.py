@@ -1,4 +1,4 @@
-"""What feature levels 7 and 8 show to programs: the protocol of attached workers, versions, orphans, forks, web callbacks and exports."""
+"""What feature levels 7 to 9 show to programs: the protocol of attached workers, versions, orphans, forks, callbacks, exports and stops."""
 
 import json
 import subprocess
@@ -41,6 +41,7 @@ def observe(binary: Path, recorded: set[str]) -> set[str]:
         worker.terminate()
         tour.note_close("a drain", worker)
         tour.grants()
+        tour.stops()
         return tour.finish()
 
 
@@ -115,6 +116,21 @@ class _AttachedTour(AppTour):
         self.facts.update(json_facts(f"export `{file.name}` ", json.loads(file.read_text())))
         self.note("session start --app till.sale --from exports/sale.json")
         self.note("check", str(WORKLOAD / "orders/orders.py"))
+
+    def stops(self) -> None:
+        manifest = {"name": "inn", "stall_timeout_ms": 3_600_000, "workflows": {"stay": {}}}
+        self.attach(*self.register(manifest), "stop_frames.py")
+        self.note("session start --app inn.stay --session stay")
+        self.wait_until("session show stay", r'"questions":\[\{')
+        self.note("session rewind stay --step quote --result 7 --dry-run")
+        self.note("session rewind stay --step quote --result 7 --confirm book --reason rate")
+        self.wait_until("session show stay", r'(?=.*"questions":\[\{)(?=.*"recoveries":\[\{)')
+        self.note("session cancel stay --reason left")
+        self.note("session result stay")
+        (shown,) = self.note("session show stay")
+        self.facts.update(f"fate of `{step['name']}` in `stay`: {step['fate']}" for step in shown["orphaned_steps"])
+        self.call("GET", "/sessions/stay/timeline")
+        self.note("session delete stay --descendants")
 
     def _rpc(self, method: str, request: bytes) -> bytes:
         with grpc.insecure_channel(self.cluster.endpoints[0], [("grpc.enable_http_proxy", 0)]) as channel:

@@ -1,4 +1,4 @@
-//! The public items of releases 9339f13e, be91d4be, fe7b329e and acd68799. A change that stops this file from compiling breaks programs.
+//! The public items of releases 9339f13e, be91d4be, fe7b329e, acd68799 and 4e215796. A change that stops this file from compiling breaks programs.
 //!
 //! Add the items of a new release; never change or remove one. Struct patterns are exhaustive where a program's may be.
 
@@ -549,6 +549,39 @@ const _: fn(Report<u8>, ReplayedSession) = |report, replayed| {
         ReplayedSession: [Clone + Debug + Eq + serde::de::DeserializeOwned];
         Verdict: [Copy + Debug + Eq];
     }
+};
+
+#[rekindle_sdk::step(idempotent, retry = Retry::default().attempts(3), compensate = release)]
+async fn reserve(stock: &u64, item: String) -> rekindle_sdk::Result<u8> {
+    std::future::ready(Ok(u8::from(*stock > 0 && item.is_empty()))).await
+}
+
+fn release(_: &u64, _: String, _: u8) -> Done<()> {
+    std::future::ready(Ok(()))
+}
+
+type Reserve = rekindle_sdk::StepDef<String, u8>;
+type UndoWith = fn(String, u8) -> Done<()>;
+
+const _: fn(&Context, Step<u8>, Report<u8>, rekindle_sdk::testing::Outcome) = |ctx, step, report, outcome| {
+    types! {
+        App::state => fn(App, u64) -> App;
+        App::add_step => fn(App, Reserve) -> App;
+        App::compensation_with => fn(App, &str, UndoWith) -> App;
+        ctx.run(RESERVE, String::new()) => Step<u8>;
+        Context::patched_each => fn(&Context, &str) -> Res<bool>;
+        Step::compensate_with => fn(Step<u8>, UndoWith) -> Step<u8>;
+        Rewind::default().result(&1) => Res<Rewind>;
+        [Rewind::confirm, Rewind::undone] => [fn(Rewind, &str) -> Rewind; 2];
+        Kit::mock_step => fn(Kit, Reserve, fn(String) -> Done<u8>) -> Kit;
+        Kit::cancel_everywhere => fn(Kit) -> Kit;
+        Kit::check => fn(Kit, fn(&rekindle_sdk::testing::Outcome)) -> Kit;
+        Kit::replay => fn(Kit, bool) -> Kit;
+        report.cancellations => Vec<rekindle_sdk::testing::Outcome>;
+        (outcome.point, outcome.status, outcome.reason) => (Option<String>, Status, String);
+        (outcome.result, outcome.orphaned_steps) => (Payload, Vec<String>);
+    }
+    futures! { ctx.cleanup(step) => Res<u8>; }
 };
 
 // Programs also name the items that the macro generates.

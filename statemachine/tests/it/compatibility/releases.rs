@@ -20,7 +20,7 @@ use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::ids::NodeId;
 
 /// Each release, with the app commands that it has.
-const RELEASES: [(&str, &str); 4] = [
+const RELEASES: [(&str, &str); 5] = [
     (
         "9339f13e",
         "Control Delegation DeleteApp Deploy Expire Place Report Reshape Restore Signal Start StartChild Tick Wake",
@@ -39,6 +39,11 @@ const RELEASES: [(&str, &str); 4] = [
         "acd68799",
         "Adopt Archive Callback Control Delegation DeleteApp Deploy Expire Place Promote Rebind Relocate Report Reshape \
          Restore ResumeUndone Rewind Rollout Schedule Send Signal Start StartChild Tick Vacated Wake",
+    ),
+    (
+        "4e215796",
+        "Adopt Archive Callback Control Delegation DeleteApp Deploy Expire Operate Place Promote Rebind Relocate Report \
+         Reshape Restore ResumeUndone Rewind Rollout Schedule Send Signal Start StartChild Tick Vacated Wake",
     ),
 ];
 /// The releases that have `segments`, `digests`, and the history's index in the store.
