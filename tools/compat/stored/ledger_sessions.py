@@ -57,8 +57,9 @@ _PYTHON_MATCHING = {
     "renewed": End("quote reserve undo quote reserve", ["reserve"]),
     "overdue": End("charge", [], ["charge"]),
     "granted": End("charge look", ["charge"], repeats=1),
-    "seats": End("aisle window cancel-window cancel-aisle", status="failed"),
 }
+# In the other releases, its compensations would see live values, or pause without `compensate_with`.
+_ONLY_IN = {"acd68799": {"seats": End("aisle window cancel-window cancel-aisle", status="failed")}}
 WITHOUT_MATCHING = {"fe7b329e"}
 # The sessions that are stored in a pause, with the flags that resume them.
 _PAUSED = {
@@ -76,7 +77,7 @@ _ROLLED_BACK = (".claims", ".leftover")
 def python(commit: str) -> dict[str, End]:
     """The Python sessions that a release stores."""
     matching = {} if commit in WITHOUT_MATCHING else _COMMON_MATCHING | _PYTHON_MATCHING
-    return {f"billing.{workflow}": end for workflow, end in (_COMMON | _PYTHON | matching).items()}
+    return {f"billing.{workflow}": end for workflow, end in (_COMMON | _PYTHON | matching | _ONLY_IN.get(commit, {})).items()}
 
 
 def typescript(commit: str) -> dict[str, End]:

@@ -46,5 +46,5 @@ def create(cluster: Scratch) -> None:
 def complete(cluster: Scratch) -> dict[str, bool]:
     """Answers the questions. Returns each expectation with whether it holds."""
     for session in _ENDS:
-        cluster.query("session", "signal", session, "approve")
+        sessions.approve(cluster, session)
     return ledger_sessions.judge(cluster, _ENDS)

@@ -42,8 +42,9 @@ const RELEASES: [(&str, &str); 5] = [
     ),
     (
         "4e215796",
-        "Adopt Archive Callback Control Delegation DeleteApp Deploy Expire Operate Place Promote Rebind Relocate Report \
-         Reshape Restore ResumeUndone Rewind Rollout Schedule Send Signal Start StartChild Tick Vacated Wake",
+        // `Operate` wraps the commands of operators.
+        "Adopt Archive Callback Delegation DeleteApp Deploy Expire Operate Place Promote Rebind Relocate Report Restore \
+         Rollout Schedule Send Signal Start StartChild Tick Vacated Wake",
     ),
 ];
 /// The releases that have `segments`, `digests`, and the history's index in the store.
