@@ -5,6 +5,8 @@ REKINDLE := $(TARGET)/debug/rekindle
 VENV := $(abspath $(TARGET))/venv
 # Runs a command with the virtual environment first in PATH and with the built binary in REKINDLE.
 IN_VENV := PATH="$(VENV)/bin:$$PATH" REKINDLE="$(abspath $(REKINDLE))"
+RELEASE_VENV := $(abspath $(TARGET))/release-venv
+IN_RELEASE_VENV := PATH="$(RELEASE_VENV)/bin:$$PATH"
 CORPUS ?= $(REKINDLE_CORPUS)
 CARGO := cargo
 STAGE := @tools/scripts/stage.sh
@@ -22,8 +24,9 @@ RUNS ?= 1000000
 
 .PHONY: run paper crawler build quick test test-slow build-tests test-rust test-python test-docs compat verify lint fmt-check clippy ruff lint-python corpus fix bless
 .PHONY: measure bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
-.PHONY: test-python-versions test-previous test-typescript test-conformance lint-javascript setup-node site docs io-stages slow-io-stages
-.PHONY: compare-previous test-attached previous-programs previous-workers release-binary
+.PHONY: test-python-versions test-previous test-typescript test-conformance lint-javascript setup-node site docs compile-tests
+.PHONY: compare-previous test-attached previous-programs previous-workers release-binary release-venv check-release-requirements
+.PHONY: io-stages stage-typescript stage-rust stage-python jepsen-faults jepsen-upgrade
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
 # `--workspace` and an example select the same features as `make test`, which then reuses the compilation.
@@ -60,32 +63,30 @@ quick:
 # Every crate, SDK and stored format, and the regression seeds. Needs neither root nor Docker once its packages are installed.
 test:
 	$(STAGE) "compile tests" $(SUBMAKE) build-tests
-	$(STAGE_BESIDE) "pure Rust (beside)" $(RUST_TESTS) fast pure -- $(SUBMAKE) io-stages
+	$(STAGE_BESIDE) "pure Rust (beside)" $(RUST_TESTS) fast pure -- $(SUBMAKE) -j1 io-stages
 
-io-stages:
+# With `make --keep-going`, a failure in one language does not hide those in the others.
+io-stages: stage-typescript stage-rust stage-python
+stage-typescript:
 	$(STAGE) "TypeScript tests" $(SUBMAKE) test-typescript
+stage-rust:
 	$(STAGE) "Rust tests" $(RUST_TESTS) fast io
+stage-python:
 	$(STAGE) "Python tests" $(SUBMAKE) test-python
 
-# What `make test` leaves out: the full seeds, mutants, browsers, all manual pages, network namespaces and Compose.
+# What `make test` leaves out: the suites of .ci/suites.toml. SUITES names some of them.
 test-slow: build-tests
-	$(STAGE_BESIDE) "slow pure Rust (beside)" $(RUST_TESTS) slow pure -- $(SUBMAKE) slow-io-stages
+	$(IN_VENV) python -m tools.ci $(SUITES)
 
-slow-io-stages:
-	$(STAGE) "slow Rust tests" $(RUST_TESTS) slow io
-	$(STAGE) "slow Python tests" env $(PYTEST) -n 4 -m "slow and not compose"
-	$(STAGE) "attached and previous" $(SUBMAKE) -j3 --output-sync test-attached previous-workers previous-programs PREVIOUS_TESTS=
-	$(STAGE) "namespaces" $(SUBMAKE) jepsen
-	$(STAGE) "Compose" $(SUBMAKE) compose
-
-# These tests mostly wait for leases.
-test-attached: build venv setup-node
-	CONFORMANCE_ATTACHED=1 $(PYTEST) clients/conformance/tests/test_scenarios.py -k "[python or [rust"
+test-attached: build-tests
+	$(IN_VENV) python -m tools.ci attached
 
 # The Python and Node tools are downloaded while the compiler runs.
 build-tests: setup
-	$(SUBMAKE) venv setup-node & tools=$$!; \
-	    $(CARGO) build --locked --workspace --bins --examples --tests; status=$$?; wait $$tools && exit $$status
+	$(SUBMAKE) venv setup-node & tools=$$!; $(SUBMAKE) compile-tests; status=$$?; wait $$tools && exit $$status
+
+compile-tests:
+	$(CARGO) build --locked --workspace --bins --examples --tests
 
 test-rust: setup venv
 	$(RUST_TESTS) fast pure
@@ -98,7 +99,8 @@ test-python: build venv setup-node
 PYTHONS ?= 3.10 3.15
 test-python-versions: build
 	for version in $(PYTHONS); do \
-	    REKINDLE="$(abspath $(REKINDLE))" tools/scripts/test-python-version.sh $$version "$(abspath $(TARGET))/python-$$version" || exit; \
+	    REKINDLE="$(abspath $(REKINDLE))" tools/scripts/test-python-version.sh $$version "$(abspath $(TARGET))/python-$$version" \
+	        $(PYTHON_TESTS) || exit; \
 	done
 
 test-typescript: setup-node
@@ -136,7 +138,7 @@ previous-programs: build venv setup-node
 previous-workers: build venv setup-node
 	$(IN_VENV) python -m tools.compat.previous $(PREVIOUS_COMMIT) workers $(PREVIOUS_TESTS)
 
-# Changes no file. CI runs the same, then `test-slow`.
+# Changes no file. CI runs the same, then a part of `test-slow`.
 verify: lint test corpus
 
 lint: fmt-check clippy lint-python lint-javascript
@@ -218,9 +220,13 @@ DURATION ?= 60s
 FAULTS ?= all
 NO_VERDICT = case $$? in 75) echo "no verdict: the disk stalled" ;; \
     77) tools/scripts/skip.sh "this machine cannot inject the faults" ;; *) false ;; esac
-jepsen: build venv
+jepsen: jepsen-faults jepsen-upgrade
+
+jepsen-faults: build venv
 	@$(IN_VENV) $(TARGET)/debug/rekindle-jepsen netns --seed $(SEED) --duration $(DURATION) --faults $(FAULTS) --attached 2 \
 	    --out $(TARGET)/jepsen || $(NO_VERDICT)
+
+jepsen-upgrade: build
 	@$(TARGET)/debug/rekindle-jepsen upgrade --seed $(SEED) --duration 10s \
 	    --out $(TARGET)/jepsen-upgrade || $(NO_VERDICT)
 
@@ -256,20 +262,28 @@ compose: build venv
 
 # The binary of a release, with profile-guided optimisation unless PGO=0.
 PGO ?= 1
-release-binary: setup venv
+release-binary: setup release-venv
 ifeq ($(PGO),0)
 	$(CARGO) build --locked --release -p rekindle --bin rekindle
 else
-	$(IN_VENV) tools/packaging/pgo/build.sh
+	$(IN_RELEASE_VENV) tools/packaging/pgo/build.sh
 endif
 
 # The release: a wheel, the crates, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
 dist: release-binary $(if $(filter npm,$(or $(PACKAGES),npm)),setup-node)
-	$(IN_VENV) tools/packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
+	$(IN_RELEASE_VENV) tools/packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
 
 # Installs each package, and from git with pip and cargo, and runs the demo and a new project. ROUTES selects some.
 check-dist: dist
 	CARGO_TARGET_DIR="$(abspath $(TARGET))" tools/packaging/check.sh $(TARGET)/dist $(ROUTES)
+
+# Installs the tools of `make dist` for the Python of Ubuntu 22.04, on which the release workflow builds, and loads them. Needs micromamba.
+OLDEST := $(abspath $(TARGET))/release-python
+check-release-requirements:
+	tools/scripts/install-conda.sh "$(OLDEST)" python=3.10 pip
+	PATH="$(OLDEST)/bin:$$PATH" tools/scripts/setup-venv.sh "$(OLDEST)-venv" release
+	"$(OLDEST)-venv/bin/maturin" --version
+	"$(OLDEST)-venv/bin/python" -c 'import rekindle.client, tools.packaging.pgo.train, tools.packaging.licenses'
 
 .PHONY: check-macos test-windows
 # Type-checks the binary for macOS. Needs micromamba.
@@ -300,3 +314,6 @@ setup-node:
 
 venv:
 	@tools/scripts/setup-venv.sh "$(VENV)"
+
+release-venv:
+	@tools/scripts/setup-venv.sh "$(RELEASE_VENV)" release

@@ -3,6 +3,7 @@
 import compileall
 import gc
 import os
+import zlib
 
 import pytest
 
@@ -38,14 +39,35 @@ def pytest_configure():
         compileall.compile_dir(SDK / package, quiet=2)
 
 
+def pytest_addoption(parser):
+    parser.addoption("--part", metavar="K/N", default="1/1", help="run only the Kth of N parts of the tests")
+
+
+def group_of(item):
+    """Tests that share a cluster stay on one worker: those of a file, and the conformance tests of a language."""
+    if item.path.is_relative_to(CONFORMANCE):
+        language = item.callspec.params.get("language") if hasattr(item, "callspec") else None
+        # The TypeScript apps are compiled in one directory, so they stay with the tests that mix languages.
+        return f"conformance-{language}" if language in ("python", "rust") else "conformance"
+    return None if item.get_closest_marker("independent") else item.path.stem
+
+
+def part_of(item, parts):
+    """A test's part depends only on its own name, so new tests do not move the others."""
+    shares_file = group_of(item) == item.path.stem
+    return zlib.crc32((item.path.name if shares_file else item.name).encode()) % parts + 1
+
+
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    """Keeps tests that share a cluster on one worker: those of a file, and the whole conformance suite."""
+def pytest_collection_modifyitems(config, items):
+    part, parts = map(int, config.getoption("--part").split("/"))
+    if not 1 <= part <= parts:
+        raise pytest.UsageError(f"--part={part}/{parts} is not between 1/{parts} and {parts}/{parts}")
+    config.hook.pytest_deselected(items=[item for item in items if part_of(item, parts) != part])
+    items[:] = [item for item in items if part_of(item, parts) == part]
     for item in items:
-        if item.path.is_relative_to(CONFORMANCE):
-            item.add_marker(pytest.mark.xdist_group("conformance"))
-        elif not item.get_closest_marker("independent"):
-            item.add_marker(pytest.mark.xdist_group(item.path.stem))
+        if group := group_of(item):
+            item.add_marker(pytest.mark.xdist_group(group))
     # xdist hands out groups of equal size in this order, and the longest single tests must not come last.
     items.sort(key=lambda item: not item.get_closest_marker("timeout"))
 

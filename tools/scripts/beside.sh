@@ -24,11 +24,11 @@ trap finish EXIT
 setsid nice -n 19 sh -c '{ echo 19 > /proc/self/autogroup; } 2> /dev/null; exec "$@"' sh "${background[@]}" > "$log" 2>&1 < /dev/null &
 job=$!
 
-"$@"
+status=0
+"$@" || status=$?
 
 # The remainder must not starve on a busy machine.
 { echo 0 > "/proc/$job/autogroup"; } 2> /dev/null || true
-status=0
 wait "$job" || status=$?
 job=""
 exit $status

@@ -7,5 +7,5 @@ echo "== $name"
 "$@"
 status=$?
 [ $status = 0 ] && result=passed || result=FAILED
-printf '%-24s %5d s  %s\n' "$name" "$SECONDS" "$result" | tee -a "${STAGE_TIMES:-/dev/null}"
+printf '%-34s %5d s  %s\n' "$name" "$SECONDS" "$result" | tee -a "${STAGE_TIMES:-/dev/null}"
 exit $status

@@ -1,10 +1,11 @@
 #!/bin/sh
-# Usage: test-python-version.sh VERSION DIRECTORY
+# Usage: test-python-version.sh VERSION DIRECTORY [PYTEST_OPTION...]
 # Runs the SDK's quick tests on one version of Python, which comes from PATH or from conda-forge. DIRECTORY keeps its environment.
 set -eu
 
 version=$1
 prefix=$2
+shift 2
 cd "$(dirname "$0")/../.."
 
 packages="anyio grpcio httpx numpy protobuf pydantic pytest<10 pytest-timeout<3 pytest-xdist<4"
@@ -23,7 +24,7 @@ fi
 
 # The tests that depend most on the interpreter: values, annotations, asyncio, and a whole program.
 tests=clients/python/tests/app
-PATH="$prefix/bin:$PATH" exec "$prefix/bin/python" -m pytest --quiet --durations 3 -m "not slow" \
+PATH="$prefix/bin:$PATH" exec "$prefix/bin/python" -m pytest --quiet --durations 3 -m "not slow" "$@" \
     $tests/values/test_python_versions.py $tests/values/test_codecs.py \
     $tests/values/test_read_csv.py $tests/roles/test_roles.py $tests/roles/test_cancellation.py \
     $tests/steps/test_decorated_steps.py $tests/tooling/test_mocks.py $tests/serving/test_call_counts.py \

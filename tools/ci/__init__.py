@@ -1,0 +1,1 @@
+"""The slow test suites, and their rotation over the runs of CI."""
