@@ -16,13 +16,31 @@ sources() {
         done
 }
 
-# One run per root, because examples reuse module names.
-sources=$(sources)
+# Prints "BATCH FILE" for each line of `sources`. Examples reuse module names, so a root joins the first batch that has none of its
+# names. The packages in `tools` import each other as `tools.NAME`, which needs an option, so they are a batch of their own.
+batches() {
+    awk '
+        !($1 in batch) {
+            count = 0
+            list = "ls " $1
+            while ((list | getline name) > 0)
+                if (sub(/\.pyi?$/, "", name) || system("test -f " $1 "/" name "/__init__.py") == 0) names[++count] = name
+            close(list)
+            for (number = 1; ; number++) {
+                for (i = 1; i <= count && !((number, names[i]) in taken); i++);
+                if (i > count) break
+            }
+            batch[$1] = $1 == "tools" ? $1 : number
+            for (i = 1; i <= count; i++) taken[batch[$1], names[i]]
+        }
+        { print batch[$1], $2 }'
+}
+
+batches=$(sources | batches)
 status=0
-for root in $(echo "$sources" | cut -d' ' -f1 | sort -u); do
-    # The packages in `tools` import each other as `tools.NAME`.
-    if [ "$root" = tools ]; then bases=--explicit-package-bases; else bases=; fi
-    echo "$sources" | awk -v root="$root" '$1 == root { print $2 }' |
+for batch in $(echo "$batches" | cut -d' ' -f1 | sort -u); do
+    if [ "$batch" = tools ]; then bases=--explicit-package-bases; else bases=; fi
+    echo "$batches" | awk -v batch="$batch" '$1 == batch { print $2 }' |
         MYPYPATH=clients/python xargs mypy --strict --follow-imports=silent $bases || status=1
 done
 exit $status
