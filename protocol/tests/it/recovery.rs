@@ -2,6 +2,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a property says its seed and what it covered")]
 
 mod goldens;
+mod input_rule;
 pub(crate) mod line;
 mod oracle;
 mod plan;
