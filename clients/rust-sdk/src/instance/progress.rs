@@ -176,6 +176,11 @@ impl Progress {
         self.current_prologue().landmarks.anchor.get_or_insert(line);
     }
 
+    /// The SDK reads the restored state of a typed role.
+    pub(crate) fn note_typed(&mut self) {
+        self.current_prologue().landmarks.has_fixed_anchor = true;
+    }
+
     pub(crate) fn take_doubtful_draw(&mut self) -> Option<String> {
         self.current_prologue().take_doubt()
     }

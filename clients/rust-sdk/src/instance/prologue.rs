@@ -75,7 +75,9 @@ impl Prologue {
 
     fn revisit(&mut self, kind: &'static str, location: &Location) -> String {
         let (site, is_new) = self.landmarks.identify(kind, location);
-        self.unknown.extend((is_new || self.landmarks.is_ambiguous()).then(|| (kind, location.to_string())));
+        let has_value = self.sites.contains_key(&site) || self.times.contains_key(&site);
+        let is_doubtful = is_new || self.landmarks.is_ambiguous() || (self.landmarks.is_contested(&site) && !has_value);
+        self.unknown.extend(is_doubtful.then(|| (kind, location.to_string())));
         site
     }
 
@@ -107,5 +109,34 @@ impl Prologue {
             skipped = skipped.saturating_sub(last - first + 1);
             (number <= *last).then_some(number)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn site() -> Site {
+        Site { location: Location::caller(), is_held: false }
+    }
+
+    #[test]
+    fn a_renamed_variable_in_the_column_of_a_draw_in_the_loop_is_reported() {
+        let id = site();
+        let item = site();
+        let name = site();
+        for (has_fixed_anchor, added_lines) in [(false, 0), (true, 0), (true, 5)] {
+            let prologue = &mut Prologue::default();
+            prologue.landmarks.anchor = Some(id.location.line());
+            prologue.record(id, 1);
+            prologue.exclude(item);
+
+            prologue.landmarks.note_rebuild();
+            prologue.landmarks.anchor = Some(name.location.line() - added_lines);
+            prologue.landmarks.has_fixed_anchor = has_fixed_anchor;
+            assert_eq!(prologue.repeat(name), None);
+            assert_eq!(prologue.take_doubt(), Some(name.location.to_string()));
+        }
     }
 }

@@ -98,6 +98,7 @@ impl Launch {
 
     /// For a role that takes checkpoints.
     pub fn resume<Saved: Savable>(self) -> Result<(Origin<Saved>, Channel<Saved>), Error> {
+        self.0.instance.state().requests.progress.note_typed();
         let origin = match self.0.restored()? {
             Some(Checkpoint { head, value }) => Origin::Checkpoint(head, value),
             None if self.0.joined() => Origin::Joined,

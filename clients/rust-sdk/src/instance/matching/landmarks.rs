@@ -35,6 +35,12 @@ pub(crate) struct Landmarks {
     /// The indices of the places that were matched with a call although another one may be right.
     #[serde(skip)]
     guesses: Vec<usize>,
+    /// The ids of the places that were matched by their column alone, although a renamed variable would explain the call too.
+    #[serde(skip)]
+    contested: Vec<String>,
+    /// The anchor does not move with the role, so an edit above the role hides a renamed variable's offset.
+    #[serde(skip)]
+    pub(crate) has_fixed_anchor: bool,
 }
 
 impl Landmarks {
@@ -54,6 +60,11 @@ impl Landmarks {
         self.guesses.iter().map(|at| &self.known[*at]).any(|guess| {
             self.known.iter().any(|it| it.kind == guess.kind && it.column == guess.column && it.shift != guess.shift)
         })
+    }
+
+    /// Whether the call that got this id may be an edited line of another place.
+    pub(crate) fn is_contested(&self, id: &str) -> bool {
+        self.contested.iter().any(|it| it == id)
     }
 
     /// The id of a place, and whether it is new.
@@ -107,6 +118,9 @@ impl Landmarks {
             let is_overtaken =
                 self.known[first..].iter().any(|it| it.shift.is_some() && it.kind == kind && it.column == column);
             self.guesses.extend((heads.len() > 1 || is_overtaken).then_some(first));
+            if same_offset.is_some() || self.has_fixed_anchor {
+                self.contested.push(self.known[first].id.clone());
+            }
         }
         exact.or(heads.first()).map(|(at, _)| *at).or(same_offset)
     }
