@@ -26,6 +26,7 @@ pub(crate) mod steps;
 pub(crate) mod stop;
 pub(crate) mod upgrade;
 mod uuids;
+mod wakers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::Location;
@@ -53,6 +54,7 @@ use self::requests::Requests;
 use self::steps::{Conclusion, Steps, Success};
 use self::stop::{Abandonment, Stop};
 use self::uuids::Uuids;
+use self::wakers::Wakers;
 use crate::edition::Rules;
 use crate::error::{Error, ErrorKind, shortened, summary};
 use crate::frames::{Frame, FromAgent, Port, RequestSignature, Run, Start, ToAgent};
@@ -73,6 +75,7 @@ pub(crate) struct Instance {
     /// Shared by the attempts that have timed out and may yet have to be compensated.
     pub(crate) stragglers: Arc<RwLock<()>>,
     pub(crate) threads: Arc<Threads>,
+    pub(crate) wakers: Wakers,
     /// Whether the agent accepts `expect`, `unread` and `straggling`.
     pub(crate) is_extended: bool,
     state: Mutex<State>,
@@ -183,6 +186,7 @@ impl Instance {
             port,
             registry,
             threads,
+            wakers: Wakers::new(),
             is_extended,
             stragglers: Arc::default(),
             state: Mutex::new(state),
@@ -319,7 +323,7 @@ impl Instance {
         &self,
         answer: impl Future<Output = Result<T, oneshot::Canceled>>,
     ) -> Result<T, Error> {
-        answer.await.map_err(|_| self.state().cancellation())
+        self.wakers.call(answer).await.map_err(|_| self.state().cancellation())
     }
 
     pub(crate) fn log(&self, level: &str, text: &str) {

@@ -2,12 +2,11 @@
 //! resolve the same way on replay.
 
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 
 use super::attempts::Attempts;
@@ -24,6 +23,8 @@ const IDLE_DELAY: Duration = Duration::from_millis(100);
 const REPLAY_IDLE_DELAY: Duration = Duration::from_millis(1);
 /// A role that keeps waking itself never blocks; it must still get its frames.
 const MAX_POLLS: usize = 1000;
+const FOREIGN_WAIT_WARNING: &str = "the role also waits for something that is not recorded, such as a Tokio timer; a waiting session \
+    leaves its worker, and that timer then never fires; use `ctx.timeout` or `ctx.sleep`";
 
 pub(super) enum Ending {
     Done,
@@ -38,16 +39,10 @@ pub(super) enum Ending {
 /// A frame, and the place that it has used up.
 pub(super) type Input = (Frame, Option<Place>);
 
-#[derive(Default)]
-struct Wakeup {
-    woken: AtomicBool,
-    notify: Notify,
-}
-
-impl Wake for Wakeup {
-    fn wake(self: Arc<Self>) {
-        self.woken.store(true, Ordering::SeqCst);
-        self.notify.notify_one();
+/// An evicted session wakes only for what the agent has recorded.
+fn warn_of_foreign_wait(instance: &Instance) {
+    if instance.wakers.has_foreign_wait() {
+        instance.warn_once(&mut instance.state(), FOREIGN_WAIT_WARNING);
     }
 }
 
@@ -67,8 +62,7 @@ pub(super) async fn drive(
     let life = renames::watch(instance.port.clone(), life);
     // Tokio's budget would make the role block at points that depend on timing.
     let mut life = pin!(unconstrained(instance::CURRENT.scope(instance.port.instance, life)));
-    let wakeup = Arc::new(Wakeup::default());
-    let waker = Waker::from(Arc::clone(&wakeup));
+    let wakeup = instance.wakers.wakeup();
     let mut replay = Replay::new(&instance.start);
     let mut directive = attempts.directive.subscribe();
     loop {
@@ -77,7 +71,7 @@ pub(super) async fn drive(
         }
         for _ in 0..MAX_POLLS {
             wakeup.woken.store(false, Ordering::SeqCst);
-            if let Poll::Ready(result) = replay.scope(|| life.as_mut().poll(&mut Context::from_waker(&waker))) {
+            if let Poll::Ready(result) = replay.scope(|| life.as_mut().poll(&mut instance.wakers.context())) {
                 return result.map_or_else(Ending::Failed, |()| Ending::Done);
             }
             if !wakeup.woken.load(Ordering::SeqCst) {
@@ -119,6 +113,7 @@ pub(super) async fn drive(
                 },
                 () = become_idle(instance, idle_delay), if may_report_idle => {
                     may_report_idle = false;
+                    warn_of_foreign_wait(instance);
                     instance.port.write(ToAgent::Idle { seen });
                 }
             }
@@ -129,7 +124,11 @@ pub(super) async fn drive(
             if is_woken {
                 instance.state().requests.begin_turn(true);
             }
-            let _ = answer.send(!is_woken && instance.is_blocked());
+            let is_blocked = !is_woken && instance.is_blocked();
+            if is_blocked && attempts.tasks.is_empty() {
+                warn_of_foreign_wait(instance);
+            }
+            let _ = answer.send(is_blocked);
             continue;
         }
         seen += 1;

@@ -167,6 +167,9 @@ async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past)
     drop(input);
     // The copies of a voting role must send the same frames.
     let warns_of_races = !role.is_nondeterministic && start.replica.is_none();
+    if !warns_of_races {
+        instance.wakers.ignore_foreign();
+    }
     let result = poll_fn(move |context| {
         if warns_of_races && instance.state().requests.is_raced {
             instance.warn_once(&mut instance.state(), RACE_WARNING);

@@ -135,3 +135,14 @@ async fn a_tokio_timer_gives_a_warning_only_in_a_role() -> Result {
     assert_eq!(durable.simulate().await?.warnings, [""; 0]);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_tokio_timeout_around_a_wait_gives_a_warning_before_it_expires() -> Result {
+    let test = solo::<()>(async |ctx: Context| {
+        let hour = Duration::from_secs(3600);
+        Ok(tokio::time::timeout(hour, ctx.sleep(2 * hour)).await??)
+    });
+    let warnings = test.simulate().await?.warnings;
+    assert!(!warnings.is_empty() && warnings.iter().all(|it| it.contains("never fires")), "{warnings:?}");
+    Ok(())
+}
