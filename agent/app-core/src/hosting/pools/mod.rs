@@ -301,8 +301,10 @@ impl Pools {
     pub(crate) fn mark_dead(&mut self, id: ProcessId, now: EntryTime) -> Option<(BTreeSet<InstanceId>, bool)> {
         let before = self.set_state(id, ProcessState::Killed)?;
         let process = self.processes.get_mut(&id)?;
-        if let (ProcessState::Spare(role), Some(revision)) = (before, self.revisions.get_mut(&process.revision)) {
-            revision.spares.note_death(role, now);
+        match (before, self.revisions.get_mut(&process.revision)) {
+            (ProcessState::Spare(role), Some(revision)) => revision.spares.note_death(role, now),
+            (ProcessState::Serving(_), Some(revision)) if process.ready => revision.spares.note_worker_death(),
+            _ => {}
         }
         Some((std::mem::take(&mut process.instances), process.ready))
     }

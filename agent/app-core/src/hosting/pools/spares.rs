@@ -10,6 +10,7 @@ use super::ProcessId;
 
 /// The delay before a missing spare is started, so that it does not compete for the CPU with a start or a recovery.
 const STANDBY_DELAY_MS: u64 = 100;
+/// An app that starts has several processes to load. After a crash, the general spare returns as soon as a standby.
 const GENERAL_SPARE_DELAY_MS: u64 = 1_000;
 /// The delay doubles with each spare that dies, up to this.
 const MAX_DELAY_MS: u64 = 60_000;
@@ -25,6 +26,8 @@ struct SpareQueue {
     start_at: Option<EntryTime>,
     /// The number of recent crashes of spares, and the time of the last.
     deaths: (u32, EntryTime),
+    /// A worker that had loaded the app has died since the last spare was started.
+    follows_crash: bool,
 }
 
 /// Whether the general spare can replace a process of this role.
@@ -86,6 +89,14 @@ impl Spares {
         *deaths = (earlier + 1, now);
     }
 
+    /// Hastens the general spare, because a crash is often followed by another.
+    pub(super) fn note_worker_death(&mut self) {
+        let queue = self.0.entry(None).or_default();
+        if !std::mem::replace(&mut queue.follows_crash, true) {
+            queue.start_at = None;
+        }
+    }
+
     /// The number of spares to start now, and when to call this again.
     pub(super) fn missing(
         &mut self,
@@ -95,9 +106,30 @@ impl Spares {
     ) -> (usize, Option<EntryTime>) {
         let queue = self.0.entry(role).or_default();
         let missing = target_count.saturating_sub(queue.processes.len());
-        let delay = if role.is_some() { STANDBY_DELAY_MS } else { GENERAL_SPARE_DELAY_MS } << queue.deaths.0.min(16);
+        let is_urgent = role.is_some() || queue.follows_crash;
+        let delay = if is_urgent { STANDBY_DELAY_MS } else { GENERAL_SPARE_DELAY_MS } << queue.deaths.0.min(16);
         let start_at = queue.start_at.unwrap_or(EntryTime(now.0 + delay.min(MAX_DELAY_MS)));
         queue.start_at = (missing > 0 && start_at > now).then_some(start_at);
+        queue.follows_crash &= start_at > now;
         (if start_at <= now { missing } else { 0 }, queue.start_at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_general_spare_returns_sooner_after_a_crash_but_not_after_its_own_death() {
+        let mut spares = Spares::default();
+        assert_eq!(spares.missing(None, 1, EntryTime(0)), (0, Some(EntryTime(1_000))));
+        spares.note_worker_death();
+        assert_eq!(spares.missing(None, 1, EntryTime(10)), (0, Some(EntryTime(110))));
+        // Further crashes do not postpone it.
+        spares.note_worker_death();
+        assert_eq!(spares.missing(None, 1, EntryTime(110)), (1, None));
+
+        spares.note_death(None, EntryTime(200));
+        assert_eq!(spares.missing(None, 1, EntryTime(200)), (0, Some(EntryTime(2_200))));
     }
 }
