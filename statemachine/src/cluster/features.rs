@@ -95,6 +95,8 @@ pub enum Feature {
     Operations,
     /// A rewind lists the effects that stay, keeps the keys of failed steps in edition 3, and can supply a step's result.
     Repairs,
+    /// An unnamed schedule keeps its state when its position changes.
+    UnnamedSchedules,
 }
 
 impl Feature {
@@ -127,6 +129,7 @@ impl Feature {
             | Feature::AttachedWorkers => Level(7),
             Feature::Grants | Feature::Bindings | Feature::Matching | Feature::ServingTokens => Level(8),
             Feature::Stops | Feature::Operations | Feature::Repairs => Level(9),
+            Feature::UnnamedSchedules => Level(10),
         }
     }
 }

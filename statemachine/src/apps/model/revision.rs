@@ -199,6 +199,11 @@ impl RevisionSpec {
         })
     }
 
+    /// The workflow that a schedule starts. Empty for the app's own protocol.
+    pub fn workflow_of(&self, schedule: &Schedule) -> &str {
+        self.scheduled.get(&schedule.name).or_else(|| self.workflows.keys().next()).map_or("", String::as_str)
+    }
+
     /// Whether the workers of its sessions on other agents can outlive the home agent. Voting copies are restarted instead.
     pub fn survives_its_home(&self) -> bool {
         self.spread.is_some() && self.roles.iter().all(|role| role.replicas.is_none_or(|copies| copies < 2))

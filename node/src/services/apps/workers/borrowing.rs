@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::Service;
-use rekindle_statemachine::apps::revision::{RevisionSpec, Schedule};
+use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::shared::Shared;
 use serde_json::{Map, Value};
 
@@ -37,7 +37,7 @@ pub(super) fn complete(base: &RevisionSpec, lenders: &[&RevisionSpec]) -> Option
         merged.add_workflow(String::new(), as_workflow(base));
     }
     // Without this, a schedule of the only workflow would start a borrowed protocol.
-    merged.scheduled = base.schedules.iter().map(|it| (it.name.clone(), workflow_of(base, it).to_owned())).collect();
+    merged.scheduled = base.schedules.iter().map(|it| (it.name.clone(), base.workflow_of(it).to_owned())).collect();
     let mut schemas = parse(&base.schemas);
     for (name, (lender, spec)) in missing {
         merged.add_workflow(name.clone(), as_workflow(spec));
@@ -46,7 +46,7 @@ pub(super) fn complete(base: &RevisionSpec, lenders: &[&RevisionSpec]) -> Option
         if lender.apps.len() > merged.apps.len() {
             merged.apps.clone_from(&lender.apps);
         }
-        for mut schedule in lender.schedules.iter().filter(|it| workflow_of(lender, it) == name).cloned() {
+        for mut schedule in lender.schedules.iter().filter(|it| lender.workflow_of(it) == name).cloned() {
             if merged.scheduled.contains_key(&schedule.name) {
                 schedule.name = format!("{name}-{}", schedule.name);
             }
@@ -66,10 +66,6 @@ pub(super) fn complete(base: &RevisionSpec, lenders: &[&RevisionSpec]) -> Option
 
 fn as_workflow(spec: &RevisionSpec) -> RevisionSpec {
     RevisionSpec { pools: Vec::new(), schedules: Vec::new(), schemas: String::new(), ..spec.clone() }
-}
-
-fn workflow_of<'a>(revision: &'a RevisionSpec, schedule: &Schedule) -> &'a str {
-    revision.scheduled.get(&schedule.name).or_else(|| revision.workflows.keys().next()).map_or("", String::as_str)
 }
 
 fn parse(schemas: &str) -> BTreeMap<String, Map<String, Value>> {

@@ -4,9 +4,11 @@
 
 use std::sync::Arc;
 
+use super::schedule_states;
 use crate::apps::model::revision::unknown_app;
-use crate::apps::model::{App, AppEffect, LastTick, Revision, RevisionId, RevisionSpec, Rollout, Schedule, limits};
+use crate::apps::model::{App, AppEffect, Revision, RevisionId, RevisionSpec, Rollout, limits};
 use crate::apps::rules::context::ApplyContext;
+use crate::cluster::features::Feature;
 use crate::reply::{AppReply, Refusal};
 
 pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -> Result<AppReply, Refusal> {
@@ -86,16 +88,9 @@ fn idle_versions(context: &ApplyContext<'_>, app: Option<&str>) -> Vec<RevisionI
 fn make_latest(context: &mut ApplyContext<'_>, id: RevisionId, spec: &RevisionSpec) {
     let previous = context.state.latest(&spec.app);
     let before = context.state.app(&spec.app).cloned().unwrap_or_default();
-    // A schedule whose times change starts counting now, so that it does not catch up on ticks from before the change.
-    let last_tick = |schedule: &Schedule| {
-        let is_same = |old: &Schedule| {
-            (&old.name, &old.cron, &old.timezone) == (&schedule.name, &schedule.cron, &schedule.timezone)
-        };
-        let kept = previous.is_some_and(|(_, latest)| latest.spec.schedules.iter().any(is_same));
-        let last = before.ticks.get(&schedule.name).filter(|last| kept || last.is_paused()).copied();
-        (schedule.name.clone(), last.unwrap_or(LastTick { at: context.now, session: None }))
-    };
-    let ticks = spec.schedules.iter().map(last_tick).collect();
+    let follows_unnamed = context.level.has(Feature::UnnamedSchedules);
+    let previous = (previous.map(|(_, latest)| &*latest.spec), &before.ticks);
+    let ticks = schedule_states::carry_over(previous, spec, context.now, follows_unnamed);
     let app = App { latest: Some(id), deployed: before.deployed, max_concurrent: spec.max_concurrent, ticks };
     context.state.apps.insert(spec.app.clone(), app);
     context.effects.push(AppEffect::RevisionsChanged);

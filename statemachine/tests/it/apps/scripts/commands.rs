@@ -55,6 +55,15 @@ pub(super) fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSp
     };
     let (name, cron, timezone) = (SCHEDULE.to_owned(), "0 0 * * *".to_owned(), "UTC".to_owned());
     let schedule = Schedule { name, cron, timezone, input: Payload::default(), overlap: false };
+    // Each item of `unnamed=A_B` is the input of a schedule, which may be followed by `.HOUR`.
+    let unnamed = |(position, item): (u32, &str)| {
+        let (input, hour) = item.split_once('.').unwrap_or((item, "0"));
+        let (name, cron) = (format!("schedule-{position}"), format!("0 {hour} * * *"));
+        Schedule { name, cron, input: Payload::json(input), ..schedule.clone() }
+    };
+    let mut schedules: Vec<_> =
+        (1..).zip(arguments.word("unnamed").unwrap_or_default().split_terminator('_')).map(unnamed).collect();
+    schedules.extend(arguments.flag("schedule").then_some(schedule));
     let mut base = spec(arguments.number("max-concurrent"), <_>::default());
     base.max_concurrent_per_key = arguments.number("max-per-key");
     RevisionSpec {
@@ -65,7 +74,7 @@ pub(super) fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSp
         keep_ms: arguments.number("keep").unwrap_or(base.keep_ms),
         max_queued: arguments.number("max-queued").unwrap_or(base.max_queued),
         spread: arguments.flag("spread").then(|| "host".to_owned()),
-        schedules: Vec::from_iter(arguments.flag("schedule").then_some(schedule)),
+        schedules,
         policies: arguments.word("nondeterministic").map(|role| (role, Policy::Checkpoint)).into_iter().collect(),
         network,
         source,
@@ -118,7 +127,7 @@ impl Script {
             "expire" => AppCommand::Expire,
             "tick" => {
                 let at = EntryTime(arguments.number("at").expect("at="));
-                let (app, schedule) = (app(arguments), SCHEDULE.to_owned());
+                let (app, schedule) = (app(arguments), arguments.word("name").unwrap_or_else(|| SCHEDULE.to_owned()));
                 AppCommand::Tick(Box::new(Tick { app, schedule, at, id, seed: [0; 16] }))
             }
             "schedule" => {
@@ -127,7 +136,8 @@ impl Script {
                     "resume" => ScheduleAction::Resume,
                     _ => ScheduleAction::Start { id, seed: [0; 16], apps: String::new() },
                 };
-                AppCommand::Schedule(Box::new(ScheduleControl { app: app(arguments), schedule: String::new(), action }))
+                let schedule = arguments.word("name").unwrap_or_default();
+                AppCommand::Schedule(Box::new(ScheduleControl { app: app(arguments), schedule, action }))
             }
             "vacated" => {
                 let last = *self.names.iter().rfind(|(_, name)| **name == id).expect("a session").0;

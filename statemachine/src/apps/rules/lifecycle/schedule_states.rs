@@ -1,0 +1,81 @@
+//! Decides which schedule of the previous revision a schedule continues, and so whether it is paused and when it last ticked.
+//!
+//! The SDKs name an unnamed schedule by its position, which changes when another one is declared above it. So such a schedule is
+//! recognised by what it starts and when.
+
+use std::collections::BTreeMap;
+
+use crate::apps::model::{LastTick, PAUSED, RevisionSpec, Schedule};
+use crate::ids::EntryTime;
+
+/// What two schedules must have in common, from the most to the least: the workflow, the input and the times.
+const LIKENESSES: [[bool; 3]; 5] =
+    [[true, true, true], [true, true, false], [true, false, true], [true, false, false], [false, true, true]];
+
+/// A schedule with the workflow that it starts.
+type Job<'a> = (&'a Schedule, &'a str);
+
+/// The state of each schedule of `next`, given the states `ticks` of those of `previous`.
+pub(super) fn carry_over(
+    (previous, ticks): (Option<&RevisionSpec>, &BTreeMap<String, LastTick>),
+    next: &RevisionSpec,
+    now: EntryTime,
+    follows_unnamed: bool,
+) -> BTreeMap<String, LastTick> {
+    let fresh = LastTick { at: now, session: None };
+    // A schedule whose times change starts counting now, so that it does not catch up on ticks from before the change.
+    let continued = |old: &Schedule, new: &Schedule| {
+        ticks.get(&old.name).filter(|last| has_same_times(old, new) || last.is_paused()).copied().unwrap_or(fresh)
+    };
+    let is_named = |schedule: &Schedule| !(follows_unnamed && is_positional(&schedule.name));
+    let (named, mut unnamed): (Vec<_>, Vec<_>) =
+        previous.into_iter().flat_map(jobs).partition(|(old, _)| is_named(old));
+    let (mut states, mut open) = (BTreeMap::new(), Vec::new());
+    for job @ (new, _) in jobs(next) {
+        match named.iter().find(|(old, _)| old.name == new.name) {
+            Some((old, _)) => drop(states.insert(new.name.clone(), continued(old, new))),
+            None => open.push(job),
+        }
+    }
+    for likeness in LIKENESSES {
+        let mut unmatched = Vec::new();
+        while let Some(&first) = open.first() {
+            let news: Vec<_> = open.extract_if(.., |job| is_like(*job, first, likeness)).collect();
+            let olds: Vec<_> = unnamed.extract_if(.., |job| is_like(*job, first, likeness)).collect();
+            if olds.is_empty() {
+                unmatched.extend(news);
+            } else if likeness == LIKENESSES[0] || (olds.len(), news.len()) == (1, 1) {
+                states
+                    .extend(olds.iter().zip(&news).map(|((old, _), (new, _))| (new.name.clone(), continued(old, new))));
+                unmatched.extend(news.iter().skip(olds.len()));
+                unnamed.extend(olds.iter().skip(news.len()));
+            } else {
+                // Any of them may be the job that an operator has paused.
+                let is_paused = olds.iter().any(|(old, _)| ticks.get(&old.name).is_some_and(LastTick::is_paused));
+                let state = if is_paused { LastTick { at: PAUSED, session: None } } else { fresh };
+                states.extend(news.iter().map(|(new, _)| (new.name.clone(), state)));
+            }
+        }
+        open = unmatched;
+    }
+    states.extend(open.iter().map(|(new, _)| (new.name.clone(), fresh)));
+    states
+}
+
+fn jobs(spec: &RevisionSpec) -> impl Iterator<Item = Job<'_>> {
+    spec.schedules.iter().map(|schedule| (schedule, spec.workflow_of(schedule)))
+}
+
+/// A borrowed schedule may have its workflow's name in front.
+fn is_positional(name: &str) -> bool {
+    name.rsplit_once("schedule-").is_some_and(|(_, position)| position.parse::<u32>().is_ok())
+}
+
+fn has_same_times(one: &Schedule, other: &Schedule) -> bool {
+    (&one.cron, &one.timezone) == (&other.cron, &other.timezone)
+}
+
+fn is_like((one, its_workflow): Job<'_>, (other, workflow): Job<'_>, likeness: [bool; 3]) -> bool {
+    let shared = [its_workflow == workflow, one.input == other.input, has_same_times(one, other)];
+    likeness.into_iter().zip(shared).all(|(is_needed, is_shared)| is_shared || !is_needed)
+}
