@@ -6,9 +6,11 @@ import time
 from pathlib import Path
 from typing import Any
 
+from edition import EDITION
+
 import rekindle
 
-app = rekindle.App("capacity")
+app = rekindle.App("capacity", **EDITION)
 running: set[object] = set()
 
 

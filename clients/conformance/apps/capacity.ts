@@ -5,7 +5,9 @@ import { setTimeout } from "node:timers/promises";
 
 import { App, Client, type Duration, StepTimeout, step } from "rekindle";
 
-export const app = new App("capacity");
+import { EDITION } from "./edition.js";
+
+export const app = new App("capacity", EDITION);
 const running = new Set<object>();
 
 /** Like a thread in Python, it ignores its signal. */

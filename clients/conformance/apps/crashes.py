@@ -2,10 +2,12 @@
 
 from typing import Any
 
+from edition import EDITION
+
 import rekindle
 from rekindle import Context
 
-app = rekindle.App("crashes-python", protocol="crashes.scr")
+app = rekindle.App("crashes-python", protocol="crashes.scr", **EDITION)
 
 
 @app.role("main")

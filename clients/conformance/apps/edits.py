@@ -36,6 +36,6 @@ async def play(ctx: rekindle.Context, job: Job) -> list[str]:
             raise rekindle.TerminalError(" ".join(results))
         elif verb == "mail":
             results.append((await mail(job, items))[1])
-        elif verb == "pay" or await ctx.patched("extra"):
+        elif verb == "pay" or await ctx.patched("extra", each=True):
             results += [item for _, item in await asyncio.gather(*(pay(job, item) for item in items.split("+")))]
     return results

@@ -26,7 +26,7 @@ export async function play(ctx: Context, input: unknown): Promise<string[]> {
       throw new TerminalError(results.join(" "));
     } else if (verb === "mail") {
       results.push((await mail(input, items))[1]);
-    } else if (verb === "pay" || ctx.patched("extra")) {
+    } else if (verb === "pay" || ctx.patched("extra", { each: true })) {
       for (const [, item] of await Promise.all(items.split("+").map((it) => pay(input, it)))) results.push(item);
     }
   }

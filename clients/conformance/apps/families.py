@@ -3,12 +3,13 @@
 from dataclasses import replace
 from typing import Any
 
+from edition import EDITION
 from job import Job
 
 import rekindle
 from rekindle import Context
 
-app = rekindle.App("families-python", protocol="families.scr")
+app = rekindle.App("families-python", protocol="families.scr", **EDITION)
 
 
 @app.role("main")

@@ -8,9 +8,11 @@ import time
 from pathlib import Path
 from typing import Any
 
+from edition import EDITION
+
 import rekindle
 
-app = rekindle.App("outages", takeover=os.environ.get("TAKEOVER"))
+app = rekindle.App("outages", takeover=os.environ.get("TAKEOVER"), **EDITION)
 Order = dict[str, Any]
 
 

@@ -5,6 +5,8 @@ import { setTimeout } from "node:timers/promises";
 
 import { App, type Attempt, type Context, NotExecuted } from "rekindle";
 
+import { EDITION } from "./edition.js";
+
 interface Order {
   id: string;
   kind: "once" | "lookup" | "reversible" | "idempotent" | "readonly" | "stream" | "late";
@@ -14,7 +16,7 @@ interface Order {
   bytes?: number;
 }
 
-export const app = new App("outages", { takeover: process.env["TAKEOVER"] });
+export const app = new App("outages", { ...EDITION, takeover: process.env["TAKEOVER"] });
 
 function note(event: string, { id }: Order, { idempotencyKey }: Attempt): void {
   appendFileSync("effects", `${event} ${id} ${process.pid} ${idempotencyKey}\n`);

@@ -4,7 +4,9 @@ import { appendFileSync, existsSync, writeFileSync } from "node:fs";
 
 import { App, type Context } from "rekindle";
 
-export const app = new App("rollbacks-typescript", { protocol: "rollbacks.scr" });
+import { EDITION } from "./edition.js";
+
+export const app = new App("rollbacks-typescript", { ...EDITION, protocol: "rollbacks.scr", onOrphan: "report" });
 
 interface Job {
   directory: string;

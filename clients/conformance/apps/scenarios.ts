@@ -2,11 +2,13 @@
 
 import { App, type Attempt, type Context, OutcomeUnknown, StepTimeout, TerminalError, Timeout } from "rekindle";
 
+import { EDITION } from "./edition.js";
 import { Job } from "./job.js";
 
 class ConnectionError extends Error {}
 
 export const app = new App("scenarios-typescript", {
+  ...EDITION,
   cancelGrace: 50,
   protocol: "scenarios.scr",
   errors: [ConnectionError],
@@ -197,7 +199,7 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
     try {
       await ctx.sleep("1d");
     } finally {
-      await ctx.step("cleanup", () => job.record("cleanup"));
+      await ctx.cleanup(() => ctx.step("cleanup", () => job.record("cleanup")));
     }
   },
 
@@ -220,7 +222,7 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
         fail(),
       ]);
     } finally {
-      await ctx.step("cleanup", () => job.record("cleanup"));
+      await ctx.cleanup(() => ctx.step("cleanup", () => job.record("cleanup")));
     }
   },
 

@@ -8,15 +8,16 @@ import doubts
 import edits
 import keys
 import ledger
+from edition import EDITION
 
 import rekindle
 
-app = rekindle.App("workflows-python", evict_after=0.1, takeover=1)
-app.workflow(name="reporting", deterministic=False, checkpoint_every=1000, claim_timeout=600)(ledger.play)
+app = rekindle.App("workflows-python", evict_after=0.1, takeover=1, **EDITION)
+app.workflow(name="reporting", deterministic=False, on_orphan="report", checkpoint_every=1000, claim_timeout=600)(ledger.play)
 app.workflow(name="pausing", deterministic=False, on_orphan="pause", claim_timeout=600)(ledger.play)
 app.workflow(name="doubting", checkpoint_every=1)(doubts.play)
-app.workflow(name="wavering", deterministic=False)(doubts.play)
-app.workflow(name="edited")(edits.play)
+app.workflow(name="wavering", deterministic=False, on_orphan="report")(doubts.play)
+app.workflow(name="edited", on_change="report")(edits.play)
 app.workflow(name="strict", on_change="pause")(edits.play)
 keys.declare(app)
 

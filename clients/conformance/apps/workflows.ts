@@ -6,19 +6,20 @@ import { join } from "node:path";
 import { App, step } from "rekindle";
 
 import * as doubts from "./doubts.js";
+import { EDITION } from "./edition.js";
 import * as edits from "./edits.js";
 import * as keys from "./keys.js";
 import { play, undo } from "./ledger.js";
 
-export const app = new App("workflows-typescript", { evictAfter: 100, takeover: "1s" });
+export const app = new App("workflows-typescript", { ...EDITION, evictAfter: 100, takeover: "1s" });
 
 app.compensation("undo", undo);
-app.workflow("reporting", play, { deterministic: false, checkpointEvery: 1000, claimTimeout: "10m" });
+app.workflow("reporting", play, { deterministic: false, onOrphan: "report", checkpointEvery: 1000, claimTimeout: "10m" });
 app.workflow("pausing", play, { deterministic: false, onOrphan: "pause", claimTimeout: "10m" });
 app.compensation("revoke", doubts.revoke);
 app.workflow("doubting", doubts.play, { checkpointEvery: 1 });
-app.workflow("wavering", doubts.play, { deterministic: false });
-app.workflow("edited", edits.play);
+app.workflow("wavering", doubts.play, { deterministic: false, onOrphan: "report" });
+app.workflow("edited", edits.play, { onChange: "report" });
 app.workflow("strict", edits.play, { onChange: "pause" });
 app.workflow("unguarded", edits.unguarded, { checkpointEvery: 1 });
 keys.declare(app);

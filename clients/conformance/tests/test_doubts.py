@@ -1,7 +1,7 @@
 """Every SDK gets the same verdict on a step that has acted without succeeding. ../README.md describes the scripts."""
 
 import pytest
-from suites import LANGUAGES, Scripts, orphans
+from suites import EDITION, LANGUAGES, Scripts, completes, orphans
 
 from tools.cluster import until
 
@@ -86,8 +86,14 @@ def test_a_rewind_and_its_dry_run_name_a_running_step(play, cluster):
     handle.rewind(step="lock")
     [rewind] = until(lambda: handle.status().rollbacks)
     (scripts.directory / "finish").touch()
-    assert orphans(handle) == ["debit"]
-    assert {step.name: step.fate for step in rewind.steps} == {"lock": "compensated", "debit": "uncompensated"}
+    fates = {step.name: step.fate for step in rewind.steps}
+    if EDITION < 3:
+        assert orphans(handle) == ["debit"]
+        assert fates == {"lock": "compensated", "debit": "uncompensated"}
+    else:
+        completes(handle)
+        assert len({line for line in scripts.effects() if line.startswith("debit")}) == 1, "it keeps its idempotency key"
+        assert fates == {"lock": "compensated", "debit": "repeated"}
 
 
 @pytest.mark.slow

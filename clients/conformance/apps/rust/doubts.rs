@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::future::{Ready, ready};
 use std::time::Duration;
 
-use rekindle_sdk::{App, Context, Error, ErrorKind, Result, Retry, RoleSettings, Step, idempotency_key};
+use rekindle_sdk::{App, Context, Error, ErrorKind, OnOrphan, Result, Retry, RoleSettings, Step, idempotency_key};
 
 use crate::job::Job;
 
@@ -19,7 +19,7 @@ pub(crate) fn declare(app: App) -> App {
         .step("search", search)
         .compensation("revoke", revoke)
         .add_workflow(workflow("doubting", RoleSettings::default().checkpoint_every(1)))
-        .add_workflow(workflow("wavering", RoleSettings::default().nondeterministic()))
+        .add_workflow(workflow("wavering", RoleSettings::default().nondeterministic()).on_orphan(OnOrphan::Report))
 }
 
 fn run_number(job: &Job, name: &str) -> Result<usize> {

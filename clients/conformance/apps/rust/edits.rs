@@ -35,7 +35,7 @@ struct Extended {
 
 pub(crate) fn declare(app: App) -> App {
     let saving = RoleSettings::default().checkpoint_every(1);
-    app.workflow("edited", play)
+    app.add_workflow(App::without_protocol("edited").on_change(OnChange::Report).role("edited", play))
         .add_workflow(App::without_protocol("strict").on_change(OnChange::Pause).role("strict", play))
         .add_workflow(App::without_protocol("unguarded").role_with("unguarded", unguarded, saving))
 }
@@ -79,7 +79,7 @@ async fn play(ctx: Context, job: Job) -> Result<Vec<String>> {
                 let [first, second] = ["a", "b"].map(|item| job.effect(&ctx, "closure", item));
                 results.extend([second.await?, first.await?]);
             }
-            ("patch", _) if !ctx.patched("extra")? => {}
+            ("patch", _) if !ctx.patched_each("extra")? => {}
             (_, items) => {
                 let mut payments = Vec::new();
                 for item in items.split('+') {

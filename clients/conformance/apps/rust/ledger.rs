@@ -22,7 +22,7 @@ pub(crate) fn declare(app: App) -> App {
         .step("rent", rent)
         .step("find", find)
         .compensation("undo", undo)
-        .add_workflow(workflow("reporting", RoleSettings::default().checkpoint_every(1000)))
+        .add_workflow(workflow("reporting", RoleSettings::default().checkpoint_every(1000)).on_orphan(OnOrphan::Report))
         .add_workflow(workflow("pausing", RoleSettings::default()).on_orphan(OnOrphan::Pause))
 }
 

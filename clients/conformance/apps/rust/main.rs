@@ -4,6 +4,7 @@ mod capacity;
 mod client;
 mod crashes;
 mod doubts;
+mod edition;
 mod edits;
 mod families;
 mod faults;

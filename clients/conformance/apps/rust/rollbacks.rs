@@ -4,8 +4,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rekindle_sdk::{App, Context, Result, RoleSettings, idempotency_key};
+use rekindle_sdk::{App, Context, OnOrphan, Result, RoleSettings, idempotency_key};
 use serde::Deserialize;
+
+use crate::edition::Tested;
 
 #[derive(Deserialize)]
 struct Job {
@@ -59,6 +61,8 @@ async fn booker(ctx: Context, job: Job) -> Result {
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     App::new("rollbacks-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/rollbacks.scr"))
+        .tested_edition()
+        .on_orphan(OnOrphan::Report)
         .role_with("main", lead, RoleSettings::default().nondeterministic())
         .role("booker", booker)
         .compensation("release", release)

@@ -182,7 +182,7 @@ pub(crate) async fn saga(ctx: &Context, job: &Job) -> Result {
         return Err(Error::terminal("out of stock").into());
     }
     let slept = ctx.sleep(DAY).await;
-    job.effect(ctx, "cleanup", "cleanup").await?;
+    ctx.cleanup(async { job.effect(ctx, "cleanup", "cleanup").await }).await?;
     Ok(slept?)
 }
 
@@ -211,7 +211,7 @@ pub(crate) async fn stuck(ctx: &Context, job: &Job) -> Result {
     } else {
         both.await
     };
-    job.effect(ctx, "cleanup", "cleanup").await?;
+    ctx.cleanup(async { job.effect(ctx, "cleanup", "cleanup").await }).await?;
     Ok(ending?)
 }
 
