@@ -6,6 +6,8 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
+from . import notes
+
 _logger = logging.getLogger("rekindle.sql")
 
 
@@ -30,7 +32,9 @@ class HeldListeners:
     def __init__(self, session: Any, name: str) -> None:
         self._session = session
         self._name = name
-        self._committed: list[object] = []
+        self._builtin = set(vars(session))
+        self._committed: dict[object, notes.Notes] = {}
+        """The transactions that the function has committed, each with its notes."""
         self._after_commit = _Diversion(session, "after_commit", self._note_commit).original
         self._after_end = _Diversion(session, "after_transaction_end", self._note_end).original
 
@@ -44,8 +48,28 @@ class HeldListeners:
         self._session.dispatch.after_commit = self._after_commit
         self._session.dispatch.after_transaction_end = self._after_end
         if has_committed:
+            self._announce()
+        else:
+            self._end(list(self._committed))
+
+    def _announce(self) -> None:
+        """Commits share one call of the listeners, as long as their notes only grow."""
+        final = present = notes.of(self._session, self._builtin)
+        transactions: list[object] = []
+        for (transaction, own), following in zip(self._committed.items(), [*self._committed.values(), final][1:]):
+            transactions.append(transaction)
+            if not notes.includes(following, own):
+                notes.carry(vars(self._session), present, own)
+                self._call("after_commit")
+                self._end(transactions)
+                present, transactions = own, []
+        has_added = present is not final and notes.carry(vars(self._session), present, final)
+        if transactions or has_added or present is final:
             self._call("after_commit")
-        for transaction in self._committed:
+        self._end(transactions)
+
+    def _end(self, transactions: list[object]) -> None:
+        for transaction in transactions:
             self._call("after_transaction_end", transaction)
 
     def _call(self, event: str, *arguments: object) -> None:
@@ -57,7 +81,7 @@ class HeldListeners:
 
     def _note_commit(self, session: Any) -> None:
         if not session.in_nested_transaction():
-            self._committed.append(session.get_transaction())
+            self._committed[session.get_transaction()] = notes.of(session, self._builtin)
 
     def _note_end(self, session: Any, transaction: object) -> None:
         if transaction not in self._committed:

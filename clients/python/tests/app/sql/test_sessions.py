@@ -52,6 +52,51 @@ def test_after_commit_runs_once_when_other_connections_see_the_changes(db, commi
     assert seen == [[5], [4, 5], "end"]
 
 
+def test_each_commit_publishes_what_was_collected_for_it(db):
+    def book(session):
+        for amount in (1, 2):
+            session.add(Entry(amount=amount))
+            session.commit()
+
+    def collect(session):
+        session.info["new"] = session.collected = [it.amount for it in session.new]
+
+    def publish(session):
+        seen.append((session.info.pop("new"), session.collected, db.query(AMOUNTS)))
+        session.collected = None
+
+    seen = []
+    db.wait(db.transaction(book, factory(db, before_commit=collect, after_commit=publish))())
+    assert seen == [([1], [1], [1, 2]), ([2], [2], [1, 2])]
+
+
+@pytest.mark.parametrize(
+    ("script", "calls"),
+    [
+        ("a commit b commit", [["a", "b"]]),
+        ("a commit b rollback", [["a"]]),
+        ("a commit b rollback c", [["a"], ["c"]]),
+        ("a commit b commit c rollback d commit e commit", [["a", "b"], ["d", "e"]]),
+    ],
+)
+def test_each_committed_job_is_enqueued_once(db, script, calls):
+    def book(session):
+        for number, word in enumerate(script.split(), 1):
+            if word in ("commit", "rollback"):
+                getattr(session, word)()
+            else:
+                session.execute(sa.insert(Entry).values(amount=number))
+                session.info.setdefault("jobs", []).append(word)
+
+    def enqueue(session):
+        seen.append(list(session.info["jobs"]))
+        session.info["jobs"].clear()
+
+    seen = []
+    db.wait(db.transaction(book, factory(db, after_commit=enqueue, after_rollback=lambda it: it.info["jobs"].clear()))())
+    assert seen == calls
+
+
 @pytest.mark.parametrize("finish", [lambda: 1 / 0, lambda: bytes(5 << 20)], ids=["raises", "result too large"])
 def test_after_commit_does_not_run_if_the_step_rolls_back(db, finish):
     def book(session):
