@@ -18,6 +18,7 @@ from .allowed import AllowedMessage
 from .callbacks import CallbackRequest
 from .children import Child
 from .codecs.custom import register_codec
+from .connections import connection_state
 from .context import Context
 from .errors import (
     AppError,
@@ -174,6 +175,7 @@ __all__ = [
     "UnknownSession",
     "UnknownWorkflow",
     "UsageError",
+    "connection_state",
     "current",
     "idempotency_key",
     "read_csv",

@@ -12,7 +12,7 @@ MANUAL = Path(__file__).parents[3] / "docs/reference/python-sdk.md"
 ALLOWED = {
     "syntax trees": "codecs/functions roles worker/released/hash_order worker/replay/checkpoints/loops "
     "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
-    "lint/patterns lint/sources lint/statements",
+    "lint/patterns lint/sources lint/statements worker/values/assignments",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
     "worker/replay/places worker/replay/primitives worker/transport/introspection",
     "ctypes": "codecs/sets worker/transport/mappings",
@@ -37,7 +37,8 @@ PATCHES = {
 }
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (
-    "ai/failures codecs/exceptions codecs/functions langgraph/policies langgraph/tasks steps worker/steps/snapshots workflows"
+    "ai/failures codecs/exceptions codecs/functions connections langgraph/policies langgraph/tasks steps "
+    "worker/steps/snapshots workflows"
 )
 
 MODULES = {"ast": "syntax trees", "dis": "syntax trees", "tokenize": "syntax trees", "ctypes": "ctypes"}

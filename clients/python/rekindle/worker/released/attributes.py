@@ -1,7 +1,7 @@
 """How the watch for changes treats an object in editions 1 and 2. Journals store positions in these attributes.
 
-It sees neither the slots of a plain class nor the private attributes of a model. It repeats a step's changes to an
-object with a connection all or not at all.
+It sees neither the slots of a plain class nor the private attributes of a model. It repeats a step's changes to the
+public attributes of an object with a connection all or not at all, and leaves the private ones alone.
 """
 
 from __future__ import annotations
@@ -17,6 +17,11 @@ def assign(value: Any, attributes: Mapping[str, Any]) -> None:
     getattr(value, "__dict__", {}).clear()
     for name, item in attributes.items():
         object.__setattr__(value, name, item)
+
+
+def is_private(name: str) -> bool:
+    """Without a declaration, such an attribute of an object with a connection is not restored."""
+    return name.startswith("_")
 
 
 def may_connect(holder: object, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:

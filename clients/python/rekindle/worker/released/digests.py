@@ -57,7 +57,8 @@ class Digests(digests.Digests):
         if isinstance(value, Enum):
             return self._form(value.value, "", False)
         if (fields := _declared_fields(value)) is not None:
-            return self._fields(self._class_name(type(value)), fields, name, is_optional)
+            skipped = self._skip_connection(type(value), name)
+            return self._fields(self._class_name(type(value)), [it for it in fields if it[0] not in skipped], name, is_optional)
         if isinstance(value, dict | MappingProxyType):
             keys = sorted(((_dump(self._form(key, "", False)), key) for key in value), key=lambda pair: pair[0])
             return ["map", [(text, self._form(value[key], name, is_optional)) for text, key in keys]]
@@ -112,10 +113,11 @@ class Digests(digests.Digests):
         """
         cls: type = type(value)
         attributes = _attributes(value)
+        skipped = self._skip_connection(cls, name)
         is_resident = self._name_resident(value, path) or self._residents.is_cached(value)
-        if is_resident or any(has_identity(item) and not self._is_transparent(type(item)) for _, item in attributes):
+        if is_resident or skipped or any(has_identity(item) and not self._is_transparent(type(item)) for _, item in attributes):
             self.is_opaque = True
-            constants = [(key, item) for key, item in attributes if is_constant(item)]
+            constants = [(key, item) for key, item in attributes if is_constant(item) and key not in skipped]
             attributes = [(key, item) for key, item in constants if key.lstrip("_") in _constructor_parameters(cls)]
             if not attributes:
                 self.code.append([item for _, item in constants if type(item) is str])

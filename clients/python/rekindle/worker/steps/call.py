@@ -95,13 +95,6 @@ class Call:
         """The objects that the step is given."""
         return (self.function, self.unknown, *self.arguments, *self.keywords.values())
 
-    def warn_of_skipped_change(self) -> None:
-        """See the holders of `mutations`."""
-        self.run.link.warn_once(
-            f"{self.place}: step `{self.name}` changed an object that holds a connection, and a replay does not repeat "
-            "that change; if the role needs the new value, return it from the step"
-        )
-
     def timeout_error(self) -> StepTimeout:
         return StepTimeout(f"step `{self.name}` did not finish within {self.timeout or 0:g} s")
 

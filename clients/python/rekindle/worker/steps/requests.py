@@ -21,6 +21,7 @@ from hashlib import blake2b
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
+from ... import connections
 from ...codecs import custom, exact, functions
 from ...codecs.plain import lineage
 from ...errors import PayloadError
@@ -113,7 +114,7 @@ class Request:
     def _object(self, value: Any) -> object:
         cls: type = type(value)
         if "pydantic.BaseModel" in lineage(cls):
-            return self._fields(dict(value) | (getattr(value, "__pydantic_private__", None) or {}))
+            return self._fields(_without_connection(value, dict(value) | (getattr(value, "__pydantic_private__", None) or {})))
         if dataclasses.is_dataclass(cls) or cls is SimpleNamespace:
             return self._fields(_attributes(value))
         with contextlib.suppress(PayloadError):
@@ -183,7 +184,13 @@ def _attributes(value: object) -> dict[str, Any]:
     """Unlike `state.of`, it reads a slot through a property or `__getattr__`, as the stored digests have."""
     members = (item for base in type(value).__mro__ if "__slots__" in vars(base) for item in vars(base).items())
     slots = [name for name, member in members if isinstance(member, MemberDescriptorType) and hasattr(value, name)]
-    return {name: getattr(value, name) for name in slots} | dict(getattr(value, "__dict__", {}))
+    return _without_connection(value, {name: getattr(value, name) for name in slots} | dict(getattr(value, "__dict__", {})))
+
+
+def _without_connection(value: object, attributes: dict[str, Any]) -> dict[str, Any]:
+    cls: type = type(value)
+    declared = connections.declared(cls) or ()
+    return {name: item for name, item in attributes.items() if name not in declared}
 
 
 def _configuration(cls: type, attributes: dict[str, Any]) -> dict[str, Any]:

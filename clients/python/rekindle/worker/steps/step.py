@@ -21,7 +21,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import intents, readings, signatures
+from . import changed_objects, intents, readings, signatures
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -399,7 +399,7 @@ class Step:
         call, run = self.call, self.call.run
         try:
             if is_replayed and not mutations.repeat(call.roots(), changes, is_shared, self._table.repeated_changes):
-                call.warn_of_skipped_change()
+                changed_objects.warn_of_skipped_change(call)
             elif run.rules.checks_changes and not (is_replayed or is_shared):
                 mutations.check(changes)
         except mutations.Unrepeatable:

@@ -8,14 +8,17 @@ from __future__ import annotations
 import contextlib
 import inspect
 import weakref
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
 from types import FunctionType
-from typing import Any
+from typing import Any, TypeVar
 
+from ... import connections
 from ...codecs import state
 from ...codecs.references import names_in
 from . import kinds
+
+Entry = TypeVar("Entry")
 
 _CONSTRUCTORS = ("__init__", "__post_init__", "model_post_init")
 
@@ -24,32 +27,37 @@ _unset: dict[int, set[str]] = {}
 
 
 def filled(client: object) -> Collection[str]:
-    """Those that this process has seen the object fill in. One without weak references has no entry, so all its connections count."""
-    if type(client).__weakrefoffset__:
-        return _filled.get(id(client), ())
-    return [name for name, it in state.of(client).items() if _is_connection(it)]
+    """Those that its class declares, or that this process has seen it fill in.
+
+    An object without weak references has no entry, so all its connections count.
+    """
+    cls: type = type(client)
+    seen = _filled.get(id(client), ()) if cls.__weakrefoffset__ else [name for name, it in state.of(client).items() if _is_connection(it)]
+    return declared.union(seen) if (declared := connections.declared(cls)) else seen
 
 
 def filled_in_any(values: list[Any], max_examined: int) -> set[str]:
     """Like `filled`, for objects of one class. Which of them have been used differs between processes."""
     if len(values) <= max_examined:
         return set().union(*map(filled, values))
-    return set().union(*filter(None, map(_filled.get, map(id, values)))) if _filled else set()
+    cls: type = type(values[0])
+    return set(connections.declared(cls) or ()).union(*filter(None, map(_filled.get, map(id, values))) if _filled else ())
 
 
 def is_known(client: object) -> bool:
-    """Whether `note_filled` or `observe` has seen the object."""
-    return id(client) in _filled or id(client) in _unset
+    """Whether `note_filled` or `observe` has seen the object, or its class has a declaration."""
+    cls: type = type(client)
+    return id(client) in _filled or id(client) in _unset or connections.declared(cls) is not None
 
 
 def note_filled(client: object, names: Iterable[str]) -> None:
     """Adds to `filled`."""
-    _entry(_filled, client).update(names)
+    entry(_filled, client, set).update(names)
 
 
 def observe(resident: object, attributes: Mapping[str, Any]) -> None:
     """Compares an object of the process with its earlier states, since no step is watched for changes to it."""
-    unset = _entry(_unset, resident)
+    unset = entry(_unset, resident, set)
     if names := [name for name in unset if not state.is_unset(attributes.get(name))]:
         note_filled(resident, names)
     unset.update(name for name, value in attributes.items() if state.is_unset(value))
@@ -58,11 +66,11 @@ def observe(resident: object, attributes: Mapping[str, Any]) -> None:
 def is_login(client: object, name: str, has_connected: bool, role: object) -> bool:
     """Whether an attribute that a step has filled in describes the connection, and not the role's data.
 
-    It does if the functions in the role's module leave it to the class. A public field is data, unless the step has also
+    Without a declaration, it does if the functions in the role's module leave it to the class. A public field is data, unless the step has also
     stored a connection.
     """
     cls: type = type(client)
-    if name in _names_in_module(role):
+    if connections.declared(cls) is not None or name in _names_in_module(role):
         return False
     return has_connected or name.startswith("_") or (name not in (state.declared(cls) or ()) and name in _names_in_methods(cls))
 
@@ -80,13 +88,14 @@ def _is_connection(value: object) -> bool:
     return hashing is object.__hash__ and kinds.is_resource(value)
 
 
-def _entry(table: dict[int, set[str]], owner: object) -> set[str]:
+def entry(table: dict[int, Entry], owner: object, create: Callable[[], Entry]) -> Entry:
+    """The value that a table has for an object as long as that lives."""
     if id(owner) not in table:
         # Without a weak reference, another object could inherit the entry with the id.
         with contextlib.suppress(TypeError):
             weakref.finalize(owner, table.pop, id(owner), None)
-            table[id(owner)] = set()
-    return table.get(id(owner), set())
+            table[id(owner)] = create()
+    return table[id(owner)] if id(owner) in table else create()
 
 
 @lru_cache(maxsize=256)

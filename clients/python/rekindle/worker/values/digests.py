@@ -21,7 +21,7 @@ from operator import attrgetter, contains, countOf, is_, itemgetter
 from types import BuiltinFunctionType, CodeType, FunctionType, MappingProxyType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from ... import source_files
+from ... import connections, source_files
 from ...codecs import custom, exact, state
 from ..replay.memos import Memos
 from ..replay.run import RoleRun
@@ -149,6 +149,13 @@ class Digests:
             self.code.append([part for part in path[1:] if isinstance(part, str)])
             self.is_opaque = True
         return path is not None
+
+    def _skip_connection(self, cls: type, name: str) -> frozenset[str]:
+        """Returns the attributes that the class declares. They are not compared, also with records from before the declaration."""
+        declared = connections.declared(cls) or frozenset()
+        if declared and name:
+            self.skipped += [path for it in sorted(declared) if (path := f"{name}.{it}") not in self.skipped]
+        return declared
 
     def _form(self, value: Any, name: str, is_optional: bool) -> object:
         """Returns JSON. Without a `name`, fields stay in it instead of going to their columns."""
@@ -303,6 +310,7 @@ class Digests:
         """
         if (found := _columns(rows, sys.maxsize)) is None:
             raise TypeError("the name of an attribute is not a string")
+        self._skip_connection(cls, name)
         declared, columns = defaults or {}, {key: _Column(gaps, items) for key, gaps, items in found}
         forms: list[object] = [self._class_name(cls), len(rows)]
         for key in (*filter(columns.__contains__, declared), *sorted(columns.keys() - declared.keys())):

@@ -76,6 +76,11 @@ def may_be_holder(cls: type) -> bool:
     return all(is_own(sys.modules.get(base.__module__)) for base in bases)
 
 
+def is_unchanged(old: object, new: object) -> bool:
+    """Whether two items are one object, or equal scalars."""
+    return old is new or (type(old) is type(new) and type(old) in SCALARS and old == new)
+
+
 def mapping(items: list[Any]) -> dict[Any, Any]:
     """The keys and values in the contents of a dict or an object."""
     return dict(zip(items[::2], items[1::2]))

@@ -5,8 +5,8 @@ with a codec and the app's own objects are followed. Connections and other objec
 variables, which belong to the process and not to the role.
 
 A *holder* is an object of the app with a connection or a lock. It may be a client, whose data describes a connection that
-a replay does not restore. So its changes never stop a replay. Editions 1 and 2 repeat them all or not at all. From edition
-3 on, the watch is *whole*: it sees all that an object stores, and repeats a holder's data without what `clients` has.
+a replay does not restore. So its changes never stop a replay. `holders` has the attributes that a replay leaves alone.
+From edition 3 on, the watch is *whole*: it sees all that an object stores, and repeats a holder's data without what `clients` has.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from ...codecs.state import SCALARS, is_unset
 from ...errors import PayloadError
 from ...source_files import is_own
 from ..released import attributes as released
-from . import caches, clients, kinds
+from . import assignments, caches, clients, holders, kinds
 from .kinds import Kind, holds_resource, may_be_holder
 from .kinds import Unrepeatable as Unrepeatable
 
@@ -71,17 +71,19 @@ class _Change(NamedTuple):
     holder: Path | None = None
     """The nearest holder on its path."""
     is_whole: bool = False
+    replaces: bool = False
+    """It does more than append. This is not recorded."""
 
 
 class _Group:
     """The contents of objects of one type. Lists and dicts are read at once, which is many times faster."""
 
     def __init__(self, kind: Kind, objects: list[Any]) -> None:
-        self._kind, self._objects = kind, objects
+        self.kind, self.objects = kind, objects
         self._lengths, self.keys, self.items = self._read()
 
     def has_changed(self) -> bool:
-        if self._kind.write is None:
+        if self.kind.write is None:
             return False
         lengths, keys, items = self._read()
         is_same = lengths == self._lengths and keys == self.keys
@@ -91,18 +93,18 @@ class _Group:
         """Yields the id of each object, with what `Kind.read` would have returned. A set is not yet in order."""
         width = 2 if self.keys else 1
         items = chain.from_iterable(zip(self.keys, self.items)) if self.keys else iter(self.items)
-        return ((id(it), list(islice(items, width * length))) for it, length in zip(self._objects, self._lengths))
+        return ((id(it), list(islice(items, width * length))) for it, length in zip(self.objects, self._lengths))
 
     def _read(self) -> tuple[list[int], list[Any], list[Any]]:
-        rows = self._objects
+        rows = self.objects
         cls: type = type(rows[0])
-        if self._kind is kinds.WHOLE:
+        if self.kind is kinds.WHOLE:
             rows, cls = list(map(state.reader(cls), rows)), dict
         if cls is dict:
             # `gc.get_referents` would be faster, but does not keep the order of an object's `__dict__`.
             return list(map(len, rows)), reduce(iadd, rows, []), reduce(iadd, map(dict.values, rows), [])
         if cls is not list and cls is not tuple and cls is not set:
-            rows = list(map(self._kind.read, rows))
+            rows = list(map(self.kind.read, rows))
         return list(map(len, rows)), [], reduce(iadd, rows, [])
 
 
@@ -124,7 +126,7 @@ class Watch:
                     del found[known]
                 seen.update(found)
                 is_open = not kind.is_object or may_be_holder(cls)
-                objects = [*found.values()] if is_open else [it for it in found.values() if not holds_resource(kind.read(it))]
+                objects = [*found.values()] if is_open else [it for it in found.values() if not holders.has_connection(it, kind.read(it))]
                 if objects:
                     self._groups.append(group := _Group(kind, objects))
                     levels += (group.keys, group.items)
@@ -134,6 +136,23 @@ class Watch:
         if not any(group.has_changed() for group in self._groups):
             return []
         return _Comparison(self._roots, self._process_state, self.contents(), self._role).changes(is_shared)
+
+    def objects(self) -> Iterator[Any]:
+        """Those with attributes."""
+        return chain.from_iterable(group.objects for group in self._groups if group.kind.is_object)
+
+    def reassigned(self) -> list[str]:
+        """The variables that have changed, and that the step's functions assign with `nonlocal`."""
+        earlier = dict(chain.from_iterable(group.contents() for group in self._groups if group.kind is kinds.CELL))
+        functions = chain.from_iterable(it.objects for it in self._groups if type(it.objects[0]) is FunctionType)
+        return sorted({
+            name
+            for function in functions
+            for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ())
+            if id(cell) in earlier
+            and not _is_same(earlier[id(cell)], kinds.CELL.read(cell))
+            and name in assignments.nonlocals(function.__code__)
+        })
 
     def contents(self) -> dict[int, list[Any]]:
         """What each object had at the start, by its id."""
@@ -160,7 +179,7 @@ class _Comparison:
                 continue
             items = earlier[id(value)] if id(value) in earlier else kind.read(value)
             items = kinds.in_order(items, earlier) if kind is kinds.SET else items
-            if kind.is_object and path not in self._holders and holds_resource(items):
+            if kind.is_object and path not in self._holders and holders.has_connection(value, items):
                 if may_be_holder(type(value)):
                     # It comes last, so that an object to which another path leads does not count as its data.
                     self._holders.add(path)
@@ -182,7 +201,7 @@ class _Comparison:
             kept = _common_prefix(before, after)
             if kept == len(before) == len(after):
                 continue
-            if kind.is_object and holds_resource(after) and not may_be_holder(type(value)):
+            if kind.is_object and holders.has_connection(value, after) and not may_be_holder(type(value)):
                 continue
             of_process = of_process or with_members([*self._process_state.values()])
             if id(value) not in of_process:
@@ -201,28 +220,41 @@ class _Comparison:
         path = self._paths[id(value)]
         prefixes = [path[:end] for end in range(len(path), 0, -1)]
         holder = next((prefix for prefix in prefixes if prefix in self._holders), None)
-        if kind.is_object and holds_resource(after):
+        if kind.is_object and holders.has_connection(value, after):
             holder = path
         elif holder is None and self._role is not None and holds_resource(after) and not holds_resource(before):
             # As a client does that keeps its connections in a dict.
             holder = next((it for it in prefixes if it in self._owners and may_be_holder(type(self._owners[it][0]))), None)
         change = self._change(value, kind, before, after, holder, is_exact)
-        if holder is None or self._role is None:
-            may_connect = holder == path and released.may_connect(value, kinds.mapping(before), kinds.mapping(after))
-            return [change._replace(items=None) if may_connect else change]
+        if holder is None:
+            return [change]
         # It stays out of the record, and does not take the holder's other changes with it.
         omission = change._replace(items=None, moved={}, holder=(*holder, -1))
         client, attributes = self._owners[holder]
+        is_all_or_nothing = self._role is None and not holders.is_declared(client)
         if holder != path:
+            if is_all_or_nothing and change.items is None:
+                return [change]
+            if self._leads_through_connection(path):
+                return [omission] * (not holders.is_declared(client))
+            if is_all_or_nothing:
+                return [change]
             name = attributes[path[len(holder)] - 1]
             clients.note_filled(client, [name] * (change.items is None))
             return [omission if change.items is None or name in clients.filled(client) else change]
         old, new = kinds.mapping(before), kinds.mapping(after)
         names = [name for name in old | new if name not in old or name not in new or not _common_prefix([old[name]], [new[name]])]
+        left = {name for name in names if holders.leaves_alone(client, name, self._role is not None)}
+        if is_all_or_nothing:
+            return [change._replace(items=None)] if released.may_connect(value, old, new) else [change] + [omission] * bool(left)
         own = self._own_attributes(client, names, old, new)
         data = [name for name in names if name not in own]
         before, after = ([part for name in data if name in side for part in (name, side[name])] for side in (old, new))
-        return [self._change(value, kind, before, after, holder, is_exact)] * bool(data) + [omission] * bool(own)
+        return [self._change(value, kind, before, after, holder, is_exact)] * bool(data) + [omission] * bool(own - left)
+
+    def _leads_through_connection(self, path: Path) -> bool:
+        owners = ((*self._owners[path[:end]], at) for end, at in enumerate(path) if path[:end] in self._holders)
+        return any(holders.leaves_alone(holder, items[at - 1], self._role is not None) for holder, items, at in owners)
 
     def _own_attributes(self, client: object, names: list[str], old: dict[str, Any], new: dict[str, Any]) -> set[str]:
         """Those of the changed attributes for which each process has its own value."""
@@ -237,7 +269,7 @@ class _Comparison:
         path, kept = self._paths[id(value)], _common_prefix(before, after)
         added = [value.copy()] if kind in kinds.ARRAYS else [(value,)] if kind is kinds.ENCODED else after[kept:]
         moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
-        if holder == path and self._role is None:
+        if holder == path and self._role is None and not holders.is_declared(value):
             # Its connection and its credentials stay out of the record.
             same = (at for at in range(kept | 1, min(len(before), len(after)), 2) if before[at] is after[at])
             moved |= {at - kept: (*path, at) for at in same}
@@ -248,7 +280,7 @@ class _Comparison:
         attributes = tuple(map(str, before[::2])) if kind.is_object else None
         is_whole = self._role is not None
         is_stored = kinds.encodes(items) and not (is_whole and kind is kinds.ENCODED and not kinds.can_assign(value))
-        return _Change(path, *digests, kept, items if is_stored else None, moved, names, attributes, holder, is_whole)
+        return _Change(path, *digests, kept, items if is_stored else None, moved, names, attributes, holder, is_whole, kept < len(before))
 
     def _reaches(self, items: list[Any], ids: set[int]) -> bool:
         return not ids.isdisjoint(_Comparison(tuple(items), self._process_state, {}, self._role)._paths)
@@ -271,6 +303,14 @@ class SmallWatch:
             if not is_same or (type(copy) is dict and not all(map(is_, live.values(), copy.values()))):
                 earlier = {id(it): kinds.flat(copy) if type(copy) is dict else copy for it, copy in self.copies}
                 return _Comparison(self.roots, _by_id(self.outliving), earlier, self.role).changes(is_shared)
+        return []
+
+    def objects(self) -> Iterator[Any]:
+        """See `Watch.objects`."""
+        return (value for value, copy in self.copies if type(value) is not type(copy))
+
+    def reassigned(self) -> list[str]:
+        """Its function captures nothing."""
         return []
 
 
@@ -417,8 +457,13 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
     names = dict(name for change in changes for name in change.names)
     finder, writes = _Finder(roots, names, any(change.is_whole for change in changes)), []
     skipped: set[Path] = set()
+    is_complete = True
     for change in changes:
         try:
+            owners = finder.holders(change.path)
+            if left := [holder for holder, name in owners if holders.leaves_alone(holder, name, change.is_whole)]:
+                is_complete &= all(map(holders.is_declared, left))
+                continue
             value = finder.find(change.path)
             kind, whole = finder.read(value)
             items, new_fields = _split_new_fields(whole, change) if kind.is_object else (whole, [])
@@ -440,17 +485,28 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
                 continue
             raise Unrepeatable("that object is not as it was when the step ran") from None
         result = items[: change.kept] + added + new_fields
-        writes.append((change.holder, value, kind.read, kind.write, result if items is whole else _in_order_of(whole, result)))
-    for holder, value, read, write, items in writes:
+        writes.append((change, owners, value, kind, result if items is whole else _in_order_of(whole, result)))
+    for change, owners, value, kind, items in writes:
         try:
-            if holder not in skipped:
-                write(value, items)
-                repeated[id(value)] = kinds.outline(read(value))
+            if change.holder not in skipped:
+                is_complete &= _write(change, value, kind, items)
+                repeated[id(value)] = kinds.outline(holders.as_recorded(value, kind.read(value)))
+                for holder, name in owners:
+                    holders.note_restored(holder, [name])
         except Unrepeatable:
-            if holder is None:
+            if change.holder is None:
                 raise
-            skipped.add(holder)
-    return not skipped
+            skipped.add(change.holder)
+    return is_complete and not skipped
+
+
+def _write(change: _Change, value: Any, kind: Kind, items: list[Any]) -> bool:
+    """Returns False if it has skipped a part."""
+    if kind.is_object and (change.holder == change.path or holders.is_declared(value)):
+        return holders.restore(value, kind, items, change.is_whole)
+    assert kind.write is not None
+    kind.write(value, items)
+    return True
 
 
 def _split_new_fields(items: list[Any], change: _Change) -> tuple[list[Any], list[Any]]:
@@ -471,8 +527,17 @@ def _in_order_of(earlier: list[Any], items: list[Any]) -> list[Any]:
 
 def _may_be_undone(change: _Change, items: list[Any]) -> bool:
     """Another task may have set a flag or a counter and reset it since, which looks like a change yet to be made."""
+    return _is_captured_scalar(change) and change.kept < len(items)
+
+
+def _is_captured_scalar(change: _Change) -> bool:
     is_scalar = change.items is not None and not change.moved and SCALARS.issuperset(map(type, change.items))
-    return is_scalar and change.kept < len(items) and change.path[0] < _FIRST_ARGUMENT
+    return is_scalar and change.path[0] < _FIRST_ARGUMENT
+
+
+def replaces_captured_scalar(changes: list[_Change]) -> bool:
+    """Whether a replay skips one of the changes, given that the role had other tasks."""
+    return any(change.replaces and _is_captured_scalar(change) for change in changes)
 
 
 class _Finder:
@@ -494,11 +559,21 @@ class _Finder:
             value = attributes[name] if name in attributes else items[at]
         return value
 
+    def holders(self, path: Path) -> list[tuple[Any, str]]:
+        """Those through which a path leads, each with its attribute."""
+        found = []
+        for end, at in enumerate(path):
+            kind, items = self.read(owner := self.find(path[:end]))
+            if kind.is_object and holders.has_connection(owner, items):
+                name = self._names.get(path[: end + 1])
+                found.append((owner, str(name if name in items[::2] else items[at - 1])))
+        return found
+
     def read(self, value: Any) -> tuple[Kind, list[Any]]:
         if id(value) not in self._contents:
             if (kind := kinds.of(value, self._is_whole)) is None:
                 raise LookupError
-            self._contents[id(value)] = kind, kind.read(value)
+            self._contents[id(value)] = kind, holders.as_recorded(value, kind.read(value))
         return self._contents[id(value)]
 
 
@@ -506,9 +581,13 @@ def _common_prefix(before: list[Any], after: list[Any]) -> int:
     if all(map(is_, before, after)):
         return min(len(before), len(after))
     for at, (old, new) in enumerate(zip(before, after)):
-        if old is not new and not (type(old) is type(new) and type(old) in SCALARS and old == new):
+        if old is not new and not kinds.is_unchanged(old, new):
             return at
     return min(len(before), len(after))
+
+
+def _is_same(before: list[Any], after: list[Any]) -> bool:
+    return _common_prefix(before, after) == len(before) == len(after)
 
 
 def _replaces_object(before: list[Any], after: list[Any]) -> bool:

@@ -1,0 +1,78 @@
+"""Decides which attributes of an object with a connection a replay restores, and remembers what it has done to each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from ... import connections
+from ..released import attributes as released
+from . import kinds
+from .clients import entry
+
+_withheld: dict[int, dict[str, tuple[Any, Any]]] = {}
+"""By holder and attribute: the value that a replay has left, and the recorded one."""
+_restored: dict[int, set[str]] = {}
+"""By holder, or by class if that has no weak references: the undeclared attributes of which no step has warned yet."""
+_ABSENT = object()
+
+
+def has_connection(value: object, items: Iterable[Any]) -> bool:
+    """Whether an object with these contents holds a connection, or declares that it stands for one."""
+    return is_declared(value) or kinds.holds_resource(items)
+
+
+def is_declared(value: object) -> bool:
+    """Whether its class has `connection_state`."""
+    cls: type = type(value)
+    return connections.declared(cls) is not None
+
+
+def leaves_alone(holder: object, name: str, is_whole: bool) -> bool:
+    """Whether a replay keeps this process's value of the attribute, whatever the record has."""
+    cls: type = type(holder)
+    declared = connections.declared(cls)
+    return name in declared if declared is not None else not is_whole and released.is_private(name)
+
+
+def as_recorded(holder: object, items: list[Any]) -> list[Any]:
+    """Its contents as if nothing had been left alone. The records of later steps describe those."""
+    if not (withheld := _withheld.get(id(holder))):
+        return items
+    live = kinds.mapping(items)
+    recorded = live | {name: value for name, (left, value) in withheld.items() if live.get(name, _ABSENT) is left}
+    return kinds.flat({name: value for name, value in recorded.items() if value is not _ABSENT})
+
+
+def restore(holder: object, kind: kinds.Kind, items: list[Any], is_whole: bool) -> bool:
+    """Gives it the recorded contents. Returns False if it has left an undeclared change out."""
+    assert kind.write is not None
+    live, recorded = kinds.mapping(kind.read(holder)), kinds.mapping(items)
+    changed = [name for name in live | recorded if not kinds.is_unchanged(live.get(name, _ABSENT), recorded.get(name, _ABSENT))]
+    left = {name: (live.get(name, _ABSENT), recorded.get(name, _ABSENT)) for name in changed if leaves_alone(holder, name, is_whole)}
+    result = recorded | {name: value for name, (value, _) in left.items()}
+    kind.write(holder, kinds.flat({name: value for name, value in result.items() if value is not _ABSENT}))
+    if left or id(holder) in _withheld:
+        entry(_withheld, holder, dict).clear()
+        entry(_withheld, holder, dict).update(left)
+    note_restored(holder, [name for name in changed if name not in left])
+    return not left or is_declared(holder)
+
+
+def note_restored(holder: object, names: list[str]) -> None:
+    """Notes attributes for `take_restored`."""
+    if names and not is_declared(holder):
+        entry(_restored, holder if type(holder).__weakrefoffset__ else type(holder), set).update(names)
+
+
+def has_restored() -> bool:
+    """A faster test than `take_restored`."""
+    return any(_restored.values())
+
+
+def take_restored(objects: Iterable[object]) -> Iterator[tuple[str, list[str]]]:
+    """Yields the class and the restored attributes of each holder among the objects, once."""
+    for value in objects:
+        if names := _restored.get(id(value)) or _restored.get(id(type(value))):
+            yield type(value).__name__, sorted(names)
+            names.clear()

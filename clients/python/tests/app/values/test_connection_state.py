@@ -1,0 +1,179 @@
+"""What a replay does to an object whose attributes describe its connection, and to variables that concurrent steps assign."""
+
+import asyncio
+import dataclasses
+import threading
+
+import pydantic
+import pytest
+
+import rekindle
+from rekindle import codecs, testing
+from rekindle.codecs import exact
+from rekindle.worker.transport.link import Link
+from rekindle.worker.values import holders, mutations
+
+
+class Books:
+    def __init__(self, tenant="public"):
+        self.lock, self.total, self._tenant, self._seen, self.__count = threading.Lock(), 0, tenant, [], 0
+
+    def book(self, tenant):
+        """Returns whether the connection had to switch."""
+        switches, self._tenant = tenant != self._tenant, tenant
+        self._seen.append(tenant)
+        self.total += 10
+        self.__count += 1
+        return switches
+
+    def state(self):
+        return [self.total, self._tenant, self._seen, self.__count]
+
+
+@rekindle.connection_state("_tenant", "_seen")
+class Declared(Books):
+    pass
+
+
+@rekindle.connection_state()
+class AllData(Books):
+    pass
+
+
+def record(books, is_whole):
+    watch = mutations.watch((books.book, None), [], record if is_whole else None)
+    books.book("acme")
+    return codecs.join(mutations.wrap(exact.encode(None), watch.changes(False), False))[1]
+
+
+def replay(body, books):
+    return mutations.repeat((books.book, None), mutations.unwrap(body)[2], False, {})
+
+
+@pytest.mark.parametrize(
+    ("recorded", "replayed", "is_whole", "state", "is_complete"),
+    [
+        (Books, Books, False, [20, "public", [], 0], False),
+        (Books, Books, True, [20, "acme", ["acme", "acme"], 2], True),
+        *((old, Declared, is_whole, [20, "public", [], 2], None) for old in (Books, Declared) for is_whole in (False, True)),
+        *((AllData, AllData, is_whole, [20, "acme", ["acme", "acme"], 2], True) for is_whole in (False, True)),
+    ],
+)
+def test_a_replay_restores_the_data_and_not_the_state_of_the_connection(recorded, replayed, is_whole, state, is_complete):
+    first, fresh = recorded(), replayed()
+    bodies = [record(first, is_whole) for _ in range(2)]
+    results = [replay(body, fresh) for body in bodies]
+    assert fresh.state() == state
+    assert is_complete is None or results == [is_complete] * 2
+    assert bool(list(holders.take_restored([fresh]))) == (replayed is Books)
+
+
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_a_declared_attribute_stays_out_of_the_record(is_whole):
+    body = record(Declared(), is_whole)
+    assert b"acme" not in body and replay(body, Declared())
+
+
+@rekindle.connection_state("tenant")
+@dataclasses.dataclass(slots=True)
+class Record:
+    tenant: str = "public"
+    total: int = 0
+
+
+@rekindle.connection_state("tenant")
+class Model(pydantic.BaseModel):
+    tenant: str = "public"
+    total: int = 0
+
+
+def switch(client):
+    switches, client.tenant = client.tenant != "acme", "acme"
+    client.total += 10
+    return switches
+
+
+@pytest.fixture
+def run(monkeypatch):
+    """Returns a workflow's result and its warnings. `fail_once` has the role replayed."""
+    warnings = []
+    monkeypatch.setattr(Link, "warn", lambda _, text: warnings.append(text))
+    return lambda edition, workflow: (play(edition, workflow), warnings)
+
+
+def play(edition, workflow):
+    app, failures = rekindle.App("books", edition=edition), []
+
+    def fail_once():
+        if not failures:
+            failures.append(1)
+            raise RuntimeError("restart")
+
+    @app.workflow
+    async def main(ctx):
+        return await workflow(ctx, fail_once)
+
+    return testing.run(main, replay=False)
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+@pytest.mark.parametrize("cls", [Record, Model])
+def test_a_declared_field_is_neither_restored_nor_compared(run, edition, cls):
+    async def workflow(ctx, fail_once):
+        client = cls()
+        switches = [await ctx.step("switch", switch, client) for _ in range(2)]
+        fail_once()
+        return [*switches, await ctx.step("switch", switch, client), client.total]
+
+    assert run(edition, workflow) == ([True, False, True, 30], [])
+
+
+@pytest.mark.parametrize(
+    ("edition", "cls", "switches", "warning"),
+    [
+        (1, Books, True, "does not repeat that change"),
+        (3, Books, False, "restored `_Books__count`, `_seen`, `_tenant`, `total`"),
+        (2, Declared, True, None),
+        (3, Declared, True, None),
+    ],
+)
+def test_only_an_undeclared_class_gets_a_warning(run, edition, cls, switches, warning):
+    async def workflow(ctx, fail_once):
+        books = cls()
+        await ctx.step("book", books.book, "acme")
+        fail_once()
+        return [await ctx.step("book", books.book, "acme"), books.total]
+
+    result, warnings = run(edition, workflow)
+    assert result == [switches, 20]
+    assert any(warning in it and "connection_state" in it for it in warnings) if warning else not warnings
+
+
+@pytest.mark.parametrize("misuse", [lambda: rekindle.connection_state(Books), lambda: rekindle.connection_state("a")(switch)])
+def test_a_wrong_declaration_is_refused(misuse):
+    with pytest.raises(rekindle.UsageError, match="connection_state"):
+        misuse()
+
+
+@pytest.mark.parametrize("edition", [1, 3])
+def test_the_first_run_reports_what_concurrent_steps_assign(run, edition):
+    async def workflow(ctx, _):
+        total, phase, books = 0, "open", AllData()
+
+        async def add(amount):
+            nonlocal total
+            total += amount
+
+        async def read():
+            return phase
+
+        await asyncio.gather(ctx.step("add", add, 300), ctx.step("add", add, 400))
+        await asyncio.gather(ctx.step("book", books.book, "a"), ctx.sleep("1ms"))
+        reading = asyncio.create_task(ctx.step("read", read))
+        phase = "closed"
+        await reading
+        return total
+
+    result, (variable, attribute) = run(edition, workflow)
+    assert result == 700
+    assert "`nonlocal` variable `total`" in variable and "in `self`" in attribute
