@@ -10,6 +10,7 @@ from typing import Any
 
 import plans
 import stops
+from bookings import booking
 from purchases import purchase
 from world import TIMEOUT, Op, World, act, act_in_thread, look_up, undo
 
@@ -68,6 +69,8 @@ class Scope:
                 return await self._step(op, token)
             case "purchase":
                 return await purchase(ctx, world, op)
+            case "booking":
+                return await booking(ctx, world, op)
             case "halt":
                 world.note("halt", op["id"])
                 await ctx.signal("halt")

@@ -54,7 +54,8 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 200 in a comparison, 100 with --stops, 10 sweeps or 2 batches)")
     parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
     parser.add_argument("--stops", action="store_true", help="compare stopped workflows with plain asyncio instead")
-    parser.add_argument("--edition", type=int, choices=(1, 2, 3), help="of the app (default: 3 for --stops, and otherwise none)")
+    parser.add_argument("--edition", type=int, choices=(1, 2, 3), help="of the app, for --oracle, --edits and --stops (default: $TEST_EDITION, or 3)")
+    parser.add_argument("--no-edition", action="store_true", help="name none, for a release that lacks it")
     parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
     parser.add_argument("--every-pair", action="store_true", help="fail unless each feature of plans has met each fault")
     parser.add_argument("--nodes", type=int, default=3, help="the size of the oracle's cluster")
@@ -80,6 +81,12 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
         parser.error("the Rust interpreter cannot cut or freeze itself; pass --faults kill")
     if options.edition and not (options.stops or options.oracle or options.edits):
         parser.error("--edition needs --stops, --oracle or --edits")
+    if options.no_edition and (options.edition or options.stops):
+        parser.error("--no-edition excludes --edition and --stops")
+    if (options.oracle or (options.edits and not options.basic)) and not (options.edition or options.no_edition):
+        if (edition := os.environ.get("TEST_EDITION") or "3") not in ("1", "2", "3"):
+            parser.error(f"TEST_EDITION must be 1, 2 or 3, but is {edition!r}")
+        options.edition = int(edition)
     if options.stops:
         if options.oracle or options.edits or options.record or options.compare or options.attached:
             parser.error("--stops excludes the other modes and --attached")

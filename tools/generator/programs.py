@@ -77,6 +77,18 @@ class Purchase(Op):
 
 
 @dataclass
+class Booking(Op):
+    """Two steps use an object that holds a connection, and the role is replayed between them.
+
+    Attributes:
+        memory: The private attribute in which the object notes that its connection is on a tenant: a `number`, a `token`
+            or a `list`. With `data` it selects the tenant each time, and adds to a public total, which is the value.
+    """
+
+    memory: str
+
+
+@dataclass
 class Sleep(Op):
     """A timer. The longer ones evict the session."""
 
@@ -157,7 +169,7 @@ def _parse_op(data: dict[str, Any]) -> Op:
             return Round(**{**data, "ops": list(map(_parse_op, data["ops"]))})
         case "child":
             return Child(**{**data, "program": parse(data["program"])})
-    leaves: dict[str, type[Op]] = {"step": Step, "purchase": Purchase, "sleep": Sleep, "checkpoint": Checkpoint}
+    leaves: dict[str, type[Op]] = {"step": Step, "purchase": Purchase, "booking": Booking, "sleep": Sleep, "checkpoint": Checkpoint}
     return leaves.get(data["kind"], Op)(**data)
 
 

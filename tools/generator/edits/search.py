@@ -98,7 +98,7 @@ def _run_batch(seeds: list[int], setup: Setup, directory: Path) -> Counter[str]:
 def _report(session: Session, violations: list[Violation], setup: Setup, path: Path) -> None:
     case, outcome = session.case, session.outcome
     setting = f"--on-change {setup.settings.on_change}" if setup.settings.on_change else "--basic"
-    setting += f" --edition {setup.settings.edition}" * bool(setup.settings.edition)
+    setting += f" --edition {setup.settings.edition}" if setup.settings.edition else " --no-edition"
     flags = f"--language {setup.language} --hosting {setup.hosting} {setting} --build {setup.build} --seeds {case.seed}"
     summary = f"seed {case.seed} ({case.edit}): " + "; ".join(f"[{it.rule}] {it.detail}" for it in violations)
     old, new = (PROJECTS[setup.language].program(source).splitlines() for source in (case.old, case.new))

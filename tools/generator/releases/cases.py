@@ -6,12 +6,15 @@ from dataclasses import dataclass
 
 from .. import programs
 from ..dice import Dice
-from ..programs import Child, Ending, Op, Program, Purchase, Round, Sleep, Step, Tasks
+from ..programs import Booking, Child, Ending, Op, Program, Purchase, Round, Sleep, Step, Tasks
 
 HOLDERS = {
     "python": ("argument", "keyword", "partial", "closure", "variable", "receiver", "loop", "default", "result"),
     "typescript": ("closure", "variable", "receiver", "loop", "result"),
 }
+MEMORIES = ("number", "token", "list", "data")
+EDITIONS = (2, None, 2, None, 3)
+"""By the seed's remainder."""
 _FIRST_ADDED_ID = 1000
 _HOUR_MS = 3_600_000
 
@@ -27,7 +30,7 @@ class Case:
 
 def generate(seed: int, language: str, has_editions: bool = True) -> Case:
     """Returns the same case for the same arguments."""
-    return Case(seed, 2 if has_editions and seed % 2 == 0 else None, _Rewriter(seed, language).program())
+    return Case(seed, EDITIONS[seed % len(EDITIONS)] if has_editions else None, _Rewriter(seed, language).program())
 
 
 class _Rewriter(Dice):
@@ -44,6 +47,10 @@ class _Rewriter(Dice):
         program.ops, program.ending, program.cancel_ms = self._ops(program.ops), ending, 0
         for _ in range(self._pick(0, 1, 1, 2)):
             self._add_purchase()
+        # A rollback would repeat the first step, and not replay it.
+        if self._language == "python" and not program.rollback and self._chance(0.5):
+            booking = Booking("booking", self._id(), self._pick(*MEMORIES))
+            program.ops.insert(self._random.randint(0, len(program.ops)), booking)
         if ending == "cancel":
             program.ops.append(Op("halt", self._id()))
         # Only a reply shows that the setup has ended, and only a rollback or a deadline can come before that.

@@ -16,7 +16,7 @@ from ..history import History
 from ..programs import Child, Op, Program, Round, Tasks
 
 PAUSE = ["pause", 0, None]
-_PROVIDER_EVENTS = ("call", "effect", "lookup", "undo", "charge", "ship", "refund")
+_PROVIDER_EVENTS = ("call", "effect", "lookup", "undo", "charge", "ship", "refund", "book")
 _UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _DRAW = re.compile(rf'\[("{_UUID}"), [\d.e-]+, [\d.]+\]')
 """A UUID, a random number and the time."""

@@ -13,9 +13,9 @@ from tools.cluster.commands import ROOT
 from tools.generator import programs
 from tools.generator.__main__ import main
 from tools.generator.history import Event, History
-from tools.generator.programs import Program, Purchase, Step, Tasks
+from tools.generator.programs import Booking, Program, Purchase, Step, Tasks
 from tools.generator.releases import cases, intended
-from tools.generator.releases.outcomes import PAUSE, Outcome, observe
+from tools.generator.releases.outcomes import Outcome, observe
 from tools.generator.releases.recordings import Recording
 
 PREVIOUS = Path(__file__).parent / "previous"
@@ -44,7 +44,19 @@ def test_the_sample_refunds_each_kind_of_changed_object_in_each_edition():
         for op in programs.walk(case.program.ops)
         if isinstance(op, Purchase) and op.shipped and ["refund", op.id] in [it[:2] for it in sum(outcome.ledgers.values(), [])]
     }
-    assert refunded == {(edition, holder) for edition in (None, 2) for holder in cases.HOLDERS["python"]}
+    assert refunded >= {(edition, holder) for edition in (None, 2) for holder in cases.HOLDERS["python"]}
+
+
+def test_the_sample_replays_each_kind_of_object_with_a_connection():
+    runs = Recording.read(PREVIOUS / "python.json.xz").runs
+    booked = {
+        (case.edition, op.memory)
+        for case, outcome in runs
+        for op in case.program.ops
+        if isinstance(op, Booking) and [it[:2] for it in outcome.ledgers.get("main", [])].count(["book", op.id]) == 2
+    }
+    assert {edition for edition, _ in booked} == set(cases.EDITIONS)
+    assert {memory for _, memory in booked} == set(cases.MEMORIES)
 
 
 def test_a_stored_program_equals_the_generated_one():
@@ -76,35 +88,30 @@ def test_an_outcome_keeps_the_order_within_a_task_and_the_equality_of_keys():
     assert effects([1, 2, 3], "abb") != usual
 
 
-BOUGHT = [["charge", 1, 100], ["ship", 1, 60]]
-REFUNDED = Outcome({"main": [*BOUGHT, ["refund", 1, 100]]}, {"main": "failed"}, {}, None, [], [], [])
-PAUSED = replace(REFUNDED, ledgers={"main": [*BOUGHT, PAUSE]}, statuses={"main": "paused"}, reasons=["`order`: compensate_with"])
+BOOKED = [["book", 1, 7], ["call", 2, 0]]
+MISBOOKED = Outcome({"main": [*BOOKED, ["book", 1, 0]]}, {"main": "completed"}, {}, [0], [], [], [])
+CORRECTED = replace(MISBOOKED, ledgers={"main": [*BOOKED, ["book", 1, 7]]})
 
 
-def is_intended(release="0.5.0", language="python", edition=None, holder="argument", shipped=60, **changes):
-    case = cases.Case(1, edition, Program([Purchase("purchase", 1, holder, shipped)], "fail"))
-    return intended.find(Recording(release, language, []), case, REFUNDED, replace(PAUSED, **changes)) is not None
+def is_intended(release="0.6.0", language="python", edition=None, memory="number", **changes):
+    case = cases.Case(1, edition, Program([Booking("booking", 1, memory)]))
+    return intended.find(Recording(release, language, []), case, MISBOOKED, replace(CORRECTED, **changes)) is not None
 
 
 @pytest.mark.parametrize(
     "change",
     [
-        {"release": "0.4.0"},
+        {"release": "0.5.0"},
         {"language": "typescript"},
-        {"edition": 2},
-        {"holder": "default"},
-        {"shipped": 0},
-        {"reasons": ["`world`: compensate_with"]},
-        {"reasons": ["`order` does not decode"]},
-        {"statuses": {"main": "failed"}},
-        {"reports": {"main": [["main", "ship", "kept"]]}},
-        {"ledgers": {"main": [*BOUGHT, ["refund", 1, 40]]}},
-        {"ledgers": {"main": [*BOUGHT, ["refund", 1, 100], PAUSE]}},
-        {"ledgers": {"main": [BOUGHT[0], PAUSE]}},
-        {"ledgers": {"main": [["charge", 1, 99], BOUGHT[1], PAUSE]}},
-        {"ledgers": {"main": [*BOUGHT, PAUSE], "child 2.0": BOUGHT}},
+        {"edition": 3},
+        {"memory": "token"},
+        {"memory": "data"},
+        {"result": [10]},
+        {"statuses": {"main": "paused"}},
+        {"ledgers": {"main": [*BOOKED, ["book", 1, 8]]}},
+        {"ledgers": {"main": [BOOKED[0], ["book", 1, 7]]}},
     ],
 )
-def test_only_the_pause_before_a_changed_refund_is_intended(change):
+def test_only_the_corrected_tenant_is_intended(change):
     assert is_intended()
     assert not is_intended(**change)
