@@ -20,8 +20,12 @@ _SUCCESSORS = 3
 
 
 def names(member: Enum) -> list[str]:
-    """Its name, and those of the members that would take its number if it were deleted. Empty for a composite flag."""
-    return _names(type(member)).get(member._name_, [])
+    """Its name, and those of the members that would take its number if it were deleted.
+
+    Empty for a composite flag, and for a value that `_missing_` has made.
+    """
+    cls = type(member)
+    return _names(cls).get(member._name_, []) if cls.__members__.get(member._name_) is member else []
 
 
 def arguments(member: Enum) -> list[Any] | dict[Any, list[str]]:
@@ -39,7 +43,7 @@ def check(member: Enum, recorded: Sequence[str]) -> None:
         ClassChanged: It is another member, and not one that was renamed.
     """
     cls, name = type(member), recorded[0]
-    is_moved = cls.__members__[name] is not member if name in cls.__members__ else member._name_ in recorded
+    is_moved = cls.__members__[name]._name_ != member._name_ if name in cls.__members__ else member._name_ in recorded
     if is_moved:
         raise ClassChanged(
             f"a recorded `{cls.__name__}.{name}` would become `{member._name_}`, which now has its value: give all "

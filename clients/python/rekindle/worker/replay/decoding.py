@@ -202,7 +202,12 @@ def _compare(run: RoleRun, what: str, shape: Shape) -> None:
 
 def _compare_member(run: RoleRun, what: str, member: Enum) -> None:
     """A payload has only the value of an enum. Each name that a first decoding has given it has a memo."""
-    key = f"{_PREFIX}{_digest(what)}/{_digest((type(member).__name__, plain.encode(member)))}"
+    try:
+        encoded = plain.encode(member)
+    except PayloadError:
+        # No payload can have this value, so it is a default.
+        return
+    key = f"{_PREFIX}{_digest(what)}/{_digest((type(member).__name__, encoded))}"
     readings = [json.loads(str(it)) for it in takewhile(bool, (run.memos.get(f"{key}/{number}") for number in count()))]
     consent = f"{key}/{_digest(member.name)}/accepted"
     if any(names[0] == member.name for names in readings) or run.memos.get(consent) or _is_unchecked(run, what):
