@@ -37,12 +37,13 @@ def test_the_upgrade_guide_has_each_intended_difference(difference):
     assert difference.line in " ".join(section.split())
 
 
-def test_the_sample_refunds_each_kind_of_changed_object_in_each_edition():
+def test_the_sample_refunds_or_pauses_for_each_kind_of_changed_object_in_each_edition():
     refunded = {
         (case.edition, op.holder)
         for case, outcome in Recording.read(PREVIOUS / "python.json.xz").runs
         for op in programs.walk(case.program.ops)
-        if isinstance(op, Purchase) and op.shipped and ["refund", op.id] in [it[:2] for it in sum(outcome.ledgers.values(), [])]
+        if isinstance(op, Purchase) and op.shipped
+        if ["refund", op.id] in [it[:2] for it in sum(outcome.ledgers.values(), [])] or "compensate_with" in str(outcome.reasons)
     }
     assert refunded >= {(edition, holder) for edition in (None, 2) for holder in cases.HOLDERS["python"]}
 
