@@ -13,7 +13,6 @@ mod payloads;
 mod safety;
 mod sequence;
 mod system;
-mod unused;
 mod wording;
 mod worst_case;
 
@@ -32,9 +31,8 @@ use crate::local::determinise::{determinise, must_guess};
 use crate::local::minimise::minimise;
 use crate::local::project::{Presence, project};
 use crate::network::Network;
-use crate::program::{Dialect, Program, ProtocolId};
+use crate::program::{Dialect, Participation, Program, ProtocolId};
 use implementability::{Decision, Implementability};
-use unused::Participation;
 use wording::FindingFormatter;
 
 /// Total number of states, over all machines, from which minimising them first pays off.
@@ -168,9 +166,22 @@ impl Program {
         checked.err().map(|findings| self.report(findings).errors()).unwrap_or_default()
     }
 
-    /// Checks one protocol at each of its [sizings](Program::sizings), up to the first at which it is invalid. Returns the
-    /// warnings too.
+    /// Checks one protocol, also with its patches off. Returns the warnings too.
     fn accepted(
+        &self,
+        id: ProtocolId,
+        participation: &Participation,
+        budget: &mut CallBudget,
+        options: CheckOptions,
+    ) -> Result<(Accepted, Vec<Diagnostic>), Vec<Diagnostic>> {
+        let (accepted, mut warnings) = self.accepted_at_sizes(id, participation, budget, options)?;
+        let check = |program: &Program| program.accepted_at_sizes(id, participation, budget, options).map(drop);
+        warnings.extend(self.with_each_combination(id, check)?);
+        Ok((accepted, warnings))
+    }
+
+    /// Checks one protocol at each of its [sizings](Program::sizings), up to the first at which it is invalid.
+    fn accepted_at_sizes(
         &self,
         id: ProtocolId,
         participation: &Participation,

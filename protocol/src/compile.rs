@@ -3,6 +3,7 @@
 mod machine;
 mod network;
 mod nfa;
+mod outline;
 mod races;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,8 @@ use std::collections::BTreeMap;
 use crate::check::Valid;
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Report, listed};
+use crate::global::inline::{CallBudget, expand};
+use crate::global::sizes::Sizing;
 use crate::global::{Feature, Global, NodeKind};
 use crate::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 use crate::local::{Act, ActKind, Local};
@@ -24,6 +27,17 @@ const USE_AN_APP_HINT: &str =
 const NO_TABLE: &str =
     "a protocol with `crash` branches, `reliable` roles or on-demand roles has no recovery table of its own";
 const APPS_REPLAY: &str = "it runs as an app; pass the app's file to see the table for its roles";
+
+/// A protocol as the sessions of different releases run it.
+#[derive(Clone, Debug)]
+pub struct Releases {
+    /// With all patches on.
+    pub newest: Network,
+    /// With each valid combination in which some are off.
+    pub older: Vec<Network>,
+    /// One for each combination that is not valid.
+    pub notes: Report,
+}
 
 impl Program {
     /// Checks and compiles the protocol of that name, or the only one that is not `aux`.
@@ -51,9 +65,36 @@ impl Program {
     /// Like [`Program::compile`], for applications. A key of `sizes` names a family or a size parameter.
     pub fn compile_network(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
         // Adapt the protocol to its external roles only if it is invalid as written, so that a valid protocol's network is unchanged.
-        self.network_as_written(protocol, sizes).or_else(|report| {
+        let network = self.network_as_written(protocol, sizes).or_else(|report| {
             self.adapted().and_then(|adapted| adapted.network_as_written(protocol, sizes).ok()).ok_or(report)
-        })
+        })?;
+        let patches = self.patches(protocol).into_iter().map(|name| (name.clone(), self.is_on(&name))).collect();
+        Ok(Network { patches, ..network })
+    }
+
+    /// Like [`Program::compile_network`], and also with the protocol's patches off.
+    pub fn compile_releases(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Releases, Report> {
+        let newest = self.compile_network(protocol, sizes)?;
+        let mut older = Vec::new();
+        let notes = self.with_each_combination(self.choose(protocol)?, |program| {
+            older.push(program.compile_network(protocol, sizes).map_err(|report| report.diagnostics)?);
+            Ok(())
+        });
+        let notes = notes.map_err(|errors| self.report(errors))?;
+        Ok(Releases { newest, older, notes: self.report(notes) })
+    }
+
+    /// The machines from which typed roles are generated. A role [tests](crate::network::Node::patch) each patch that concerns it, so
+    /// they hold for every session, and cannot be run. Without patches, it is the protocol's network.
+    pub fn outline(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
+        let network = self.compile_releases(protocol, sizes)?.newest;
+        if network.patches.is_empty() {
+            return Ok(network);
+        }
+        let program = self.adapted().filter(|_| network.has_prompts()).as_ref().unwrap_or(self).with_both_blocks();
+        let global = expand(&program, self.choose(protocol)?, Sizing::exact(sizes), &mut CallBudget::default());
+        let outline = global.map_err(|finding| vec![finding]).and_then(|global| program.network(&global));
+        Ok(Network { patches: network.patches, ..outline.map_err(|findings| self.report(findings))? })
     }
 
     fn network_as_written(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {

@@ -59,9 +59,18 @@ pub(crate) struct Global {
     /// The names of the loops outside any `par` or `foreach`. A pool, which is a `par` whose parts are loops of the
     /// same name, counts as one loop.
     pub(crate) loops: BTreeMap<NodeId, Name>,
+    /// The choices that stand for patches, if both of their blocks are inlined. Their blocks may be empty, and no role chooses.
+    pub(crate) patches: BTreeMap<NodeId, Patch>,
     /// All members of each family are interchangeable: they are only named by `W[*]`, or by `W[i]` inside `par i in W`
     /// or a `foreach i in W` whose copies share no channel.
     pub(crate) symmetric: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patch {
+    pub(crate) name: Name,
+    /// Whether it makes up a whole branch of a choice. Its empty block then removes that branch.
+    pub(crate) is_branch: bool,
 }
 
 #[derive(Clone, Debug)]

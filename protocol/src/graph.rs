@@ -50,6 +50,8 @@ pub struct Graph {
     loops: Vec<String>,
     /// Per loop: whether its head is a border, where all roles can checkpoint together.
     borders: Vec<bool>,
+    /// The name of each patch that is drawn.
+    patches: Vec<String>,
     steps: Vec<Step>,
 }
 
@@ -121,6 +123,8 @@ enum FrameKind {
     /// An index into [`Graph::loops`].
     Loop(usize),
     Par,
+    /// An index into [`Graph::patches`]. The second branch, if there is one, is the `else` block.
+    Patch(usize),
 }
 
 /// Neighbouring roles, both ends included.
@@ -137,7 +141,7 @@ impl Program {
     pub fn graph(&self, protocol: Option<&str>) -> Result<Graph, Report> {
         let id = self.choose(protocol)?;
         let known = Sizing::exact(&self.sizes).all_known(self, std::slice::from_ref(self.protocol(id)));
-        let global = known.and_then(|()| inline::inline(self, id, &mut CallBudget::default()));
+        let global = known.and_then(|()| inline::inline(&self.with_both_blocks(), id, &mut CallBudget::default()));
         let graph = global.and_then(|global| build::graph(self, &global));
         graph.map_err(|finding| self.report(vec![finding]))
     }
@@ -188,6 +192,7 @@ impl Graph {
             FrameKind::Choice(at) => ("choice at", self.role(at)),
             FrameKind::Loop(index) => ("loop", &self.loops[index]),
             FrameKind::Par => ("par", ""),
+            FrameKind::Patch(index) => ("patch", &self.patches[index]),
         }
     }
 }
@@ -195,7 +200,11 @@ impl Graph {
 impl Frame {
     /// The text before each branch but the first.
     fn separator(&self, branch: usize) -> String {
-        let word = if self.kind == FrameKind::Par { "and" } else { "or" };
+        let word = match self.kind {
+            FrameKind::Par => "and",
+            FrameKind::Patch(_) => "else",
+            FrameKind::Choice(_) | FrameKind::Loop(_) => "or",
+        };
         self.triggers[branch].as_ref().map_or_else(|| word.to_owned(), |trigger| format!("{word} {trigger}"))
     }
 }

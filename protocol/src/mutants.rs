@@ -32,6 +32,20 @@ pub enum Mutant {
     AnswerToAnyQuestion,
     /// A role that approaches a limit requests no checkpoints.
     NoCheckpointBeforeLimit,
+    /// A session fits a protocol in which one of its messages has another payload type.
+    FitIgnoresPayloads,
+    /// A session fits although a role that has returned has more to do.
+    FitIgnoresReturn,
+    /// A session fits although a buffered signal has lost its label.
+    FitIgnoresSignals,
+    /// A checkpoint with several places in the new protocol takes the first.
+    FitGuessesPlace,
+    /// A session fits although the new protocol cannot reach its earliest position.
+    FitSkipsReachability,
+    /// A session fits a protocol that lacks a role which has taken part.
+    FitDropsUsedRole,
+    /// The sends in a journal keep their old numbers in the new protocol.
+    FitKeepsEdges,
     /// The next instance of an application's role starts immediately after `abort`, and frames from the old instance are attributed to it.
     AbortedInstanceHeard,
     /// A timer that has fired is left out of the journal, so replay sets it again.

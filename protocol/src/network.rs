@@ -9,6 +9,7 @@
 //! * the lanes of a fork use disjoint channels, and their nodes have neither forks nor fallbacks;
 //! * a node without edges and forks is final: it ends the role, or the lane that it is in. No lane starts at one.
 
+mod codec;
 mod cursor;
 mod pool;
 mod stranded;
@@ -29,13 +30,19 @@ pub const CRASH: &str = "crash";
 /// spell it.
 pub const PROMPT: &str = "(waiting)";
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The labels of the two edges that test a patch in an [outline](crate::Program::outline). Their payload is the patch's name.
+pub const PATCH_ON: &str = "(on)";
+pub const PATCH_OFF: &str = "(off)";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {
     /// Simple name of the global protocol.
     pub name: String,
     /// In the order of declaration, with each family expanded in place.
     pub roles: Vec<Participant>,
     pub families: Vec<Family>,
+    /// Every patch of the protocol, and whether it is on.
+    pub patches: BTreeMap<String, bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +123,11 @@ impl Network {
     /// A protocol in which these roles exchange no messages.
     pub fn without_messages(name: &str, roles: &[&str]) -> Self {
         let roles = roles.iter().map(|role| Participant::retired(role)).collect();
-        Network { name: name.to_owned(), roles, families: Vec::new() }
+        Network { name: name.to_owned(), roles, ..Network::default() }
+    }
+
+    pub fn patches_off(&self) -> BTreeSet<String> {
+        self.patches.iter().filter(|(_, is_on)| !**is_on).map(|(name, _)| name.clone()).collect()
     }
 
     pub fn has_prompts(&self) -> bool {
@@ -175,7 +186,8 @@ impl Network {
             name: family.name.clone(),
             members: family.members.iter().map(|member| ids[member.index()]).collect(),
         };
-        Network { name: self.name.clone(), roles, families: self.families.iter().map(family).collect() }
+        let families = self.families.iter().map(family).collect();
+        Network { name: self.name.clone(), roles, families, patches: self.patches.clone() }
     }
 }
 
@@ -209,7 +221,7 @@ impl From<&Image> for Network {
             let nodes = machine.states.iter().map(|state| Node { edges: state.edges.clone(), ..Node::default() });
             Participant { initial: machine.initial, nodes: nodes.collect(), ..Participant::retired(name) }
         });
-        Network { name: image.name.clone(), roles: roles.collect(), families: Vec::new() }
+        Network { name: image.name.clone(), roles: roles.collect(), ..Network::default() }
     }
 }
 
@@ -217,6 +229,11 @@ impl Participant {
     fn retired(name: &str) -> Self {
         let (nodes, loops) = (vec![Node::default()], BTreeMap::new());
         Participant { name: name.to_owned(), on_demand: false, may_crash: false, initial: StateId(0), nodes, loops }
+    }
+
+    /// Whether this is the empty machine that [`Network::renumbered`] leaves for a role that the protocol no longer has.
+    pub fn is_retired(&self) -> bool {
+        self.loops.is_empty() && matches!(&self.nodes[..], [only] if only.is_final())
     }
 
     /// An id that is out of range stands for a final node.
@@ -252,6 +269,13 @@ impl Participant {
 impl Node {
     pub fn is_final(&self) -> bool {
         self.edges.is_empty() && self.forks.is_empty()
+    }
+
+    /// If this node of an [outline](crate::Program::outline) tests a patch: its name, and the next node with it on and off.
+    pub fn patch(&self) -> Option<(&str, StateId, StateId)> {
+        let edge = |label| self.edges.iter().find(|edge| edge.action.label == label);
+        let (on, off) = (edge(PATCH_ON)?, edge(PATCH_OFF)?);
+        Some((on.action.payload.first()?, on.to, off.to))
     }
 
     /// Whether a send is the first of a branch that the runtime takes.

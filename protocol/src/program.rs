@@ -3,9 +3,11 @@
 mod families;
 mod imports;
 mod names;
+mod participation;
+mod patches;
 mod scope;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -13,6 +15,8 @@ use crate::diagnostics::{Diagnostic, Report, Severity, SourceFile, Span};
 use crate::syntax::ast::{Module, Protocol, Size};
 use crate::syntax::names::Names;
 
+pub(crate) use participation::Participation;
+use patches::Patching;
 pub(crate) use scope::{DeclarationId, ProtocolId, Scope};
 
 /// A set of modules whose names all resolve.
@@ -22,12 +26,14 @@ pub struct Program {
     pub(crate) modules: Vec<Module>,
     pub(crate) scopes: Vec<Scope>,
     sources: Vec<SourceFile>,
+    include: Vec<String>,
     dialect: Dialect,
     /// Warnings and notes about names.
     warnings: Vec<Diagnostic>,
     should_continue: ContinueCheck,
     /// By the name of a family or of a size parameter.
     pub(crate) sizes: BTreeMap<String, u16>,
+    patching: Patching,
     /// The roles and families that are known to have code.
     pub(crate) roles_with_code: Vec<String>,
     /// The roles whose messages clients send.
@@ -122,10 +128,12 @@ pub fn load_as(
         modules,
         scopes,
         sources,
+        include: include.to_vec(),
         dialect,
         warnings: Vec::new(),
         should_continue: ContinueCheck(Arc::new(|| true)),
         sizes: BTreeMap::new(),
+        patching: Patching::Off(BTreeSet::new()),
         roles_with_code: Vec::new(),
         external_roles: Vec::new(),
         prompt: None,
@@ -207,6 +215,14 @@ impl Program {
     /// Fails if the caller no longer needs the result.
     pub(crate) fn ensure_not_cancelled(&self) -> Result<(), Vec<Diagnostic>> {
         if (self.should_continue.0)() { Ok(()) } else { Err(Vec::new()) }
+    }
+
+    /// The same program with another text for each of its [sources](Program::sources), if it still loads.
+    pub(crate) fn with_texts(&self, texts: &[String]) -> Option<Program> {
+        let mut read = |path: &str| texts.get(self.sources.iter().position(|source| source.path == path)?).cloned();
+        let Program { names, modules, scopes, sources, warnings, .. } =
+            load_as(self.dialect, &self.sources.first()?.path, &self.include, &mut read).ok()?;
+        Some(Program { names, modules, scopes, sources, warnings, ..self.clone() })
     }
 
     pub(crate) fn dialect(&self) -> Dialect {

@@ -36,11 +36,11 @@ pub struct Projection {
 }
 
 impl Program {
-    /// Whether a protocol has families, runtime-taken branches or on-demand roles, and should therefore be displayed as a network.
+    /// Whether a protocol has families, runtime-taken branches, on-demand roles or patches, and should therefore be displayed as a network.
     pub fn is_extended(&self, protocol: Option<&str>) -> bool {
         let global =
             self.choose(protocol).ok().and_then(|id| inline::inline(self, id, &mut CallBudget::default()).ok());
-        global.is_some_and(|global| global.is_extended())
+        global.is_some_and(|global| global.is_extended()) || !self.patches(protocol).is_empty()
     }
 
     /// Checks a protocol (the only one that is not `aux` if none is named) and projects it to one role.

@@ -13,7 +13,7 @@ const RESERVED: &str = "arguments await break case catch class const continue de
     export extends false finally for function if implements import in instanceof interface let new null package private \
     protected public return static super switch this throw true try typed types typeof undefined var void while with yield";
 
-/// The module for all roles. `types` is the module that exports the payload types; without it they are `unknown`.
+/// The module for all roles of an [outline](crate::Program::outline). `types` is the module that exports the payload types; without it they are `unknown`.
 pub fn module(network: &Network, source: &str, types: Option<&str>) -> String {
     let mut writer = Writer { network, has_types: types.is_some(), names: BTreeSet::new(), names_members: false };
     let mut blocks = Vec::new();
@@ -55,6 +55,8 @@ enum Kind<'a> {
     Gather(&'a str, &'a Action),
     /// Any other fork.
     Lanes,
+    /// The session's answer for a patch.
+    Patch(&'a str, bool),
 }
 
 struct Writer<'a> {
@@ -88,6 +90,12 @@ impl<'a> Writer<'a> {
 
     fn moves(&mut self, role: &'a Participant, id: StateId) -> Vec<Move<'a>> {
         let (network, node) = (self.network, role.node(id));
+        if let Some((name, on, off)) = node.patch() {
+            return vec![
+                Move { kind: Kind::Patch(name, true), to: on },
+                Move { kind: Kind::Patch(name, false), to: off },
+            ];
+        }
         let mut moves = Vec::new();
         for Edge { action, to } in &node.edges {
             let peer = network.role_name(action.peer);
@@ -161,6 +169,14 @@ impl<'a> Writer<'a> {
                     format!("gather(): Promise<typed.Gathered<{}, {next}>>", self.payload(action)),
                     format!("gather({family:?}, {next})"),
                 ),
+                Kind::Patch(patch, true) => {
+                    let off = &classes[&moves[1].to];
+                    method(
+                        format!("patched(): typed.Patched<{next}, {off}>"),
+                        format!("patched({patch:?}, {next}, {off})"),
+                    );
+                }
+                Kind::Patch(_, false) => {}
                 Kind::Lanes => method(
                     format!(
                         "{}<T>(run: typed.Lanes<T>): Promise<{{ result: T; next: {next} }}>",
@@ -205,6 +221,7 @@ fn stem(moves: &[Move<'_>]) -> String {
         Kind::Receive(_, action) => ("Receive", camel(&action.label)),
         Kind::Gather(_, action) => ("Gather", camel(&action.label)),
         Kind::Lanes => ("", "Lanes".to_owned()),
+        Kind::Patch(name, _) => ("Patch", camel(name)),
     });
     let (verbs, mut labels): (Vec<&str>, Vec<String>) = words.unzip();
     labels.dedup();

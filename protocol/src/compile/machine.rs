@@ -6,18 +6,22 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::nfa::Nfa;
+use super::outline::with_tests_first;
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
-use crate::global::{Global, Group, NodeId, NodeKind, Role};
+use crate::global::{Global, Group, NodeId, NodeKind, Patch, Role};
 use crate::local::{Act, ActKind, Alphabet, Local, Move};
 use crate::network::Trigger;
 use crate::program::Program;
+use crate::syntax::names::Name;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Symbol {
     Act(Act),
     /// An index into [`Projector::forks`].
     Fork(usize),
+    /// The session's answer for a patch. Only in outlines.
+    Patch(Name, bool),
     /// The protocol, or the lane, may end in this state.
     End,
     /// The protocol may be at the head of this loop.
@@ -107,6 +111,10 @@ impl<'a> Projector<'a> {
         self.global.role_name(self.role)
     }
 
+    pub(super) fn is_outline(&self) -> bool {
+        !self.global.patches.is_empty()
+    }
+
     /// The machine of the whole protocol, or of a lane.
     pub(super) fn machine(&mut self, nodes: &[NodeId]) -> Result<Machine, Diagnostic> {
         let mut nfa = Nfa::new();
@@ -115,11 +123,16 @@ impl<'a> Projector<'a> {
         }
         for (entry, start, key) in std::mem::take(&mut nfa.triggered) {
             let (trigger, span) = self.global.triggers[&key].clone();
-            let path = self.sends(&nfa, start).map_err(|obstacle| self.impossible(span, obstacle))?;
+            let path = match self.sends(&nfa, start) {
+                Ok(path) => path,
+                // In an outline, a branch that depends on a patch is an ordinary one.
+                Err(_) if self.is_outline() => continue,
+                Err(obstacle) => return Err(self.impossible(span, obstacle)),
+            };
             nfa.mark(entry, Symbol::Fallback(self.fallbacks.len()));
             self.fallbacks.push(Fallback { trigger, path, span });
         }
-        nfa.deterministic().map_err(|_| Program::too_many_states(self.global, self.role))
+        nfa.deterministic().and_then(with_tests_first).map_err(|_| Program::too_many_states(self.global, self.role))
     }
 
     fn sequence(&mut self, nfa: &mut Nfa, nodes: &[NodeId], mut state: u32) -> Exit {
@@ -143,6 +156,9 @@ impl<'a> Projector<'a> {
 
     fn node(&mut self, nfa: &mut Nfa, id: NodeId, entry: u32) -> Exit {
         let global = self.global;
+        if let Some(patch) = global.patches.get(&id) {
+            return self.patch(nfa, *patch, global.node(id).kind.blocks(), entry);
+        }
         match &global.node(id).kind {
             NodeKind::Message { from, crash: true, .. } if *from == self.role => Ok(None),
             NodeKind::Choice { at, blocks } => {
@@ -173,6 +189,28 @@ impl<'a> Projector<'a> {
             NodeKind::Par { blocks } => self.par(nfa, id, blocks, entry),
             _ => Ok(Some(self.act(id).map_or(entry, |act| nfa.step(entry, Symbol::Act(act))))),
         }
+    }
+
+    /// Projects both blocks of a patch, after a test if they concern the role.
+    fn patch(&mut self, nfa: &mut Nfa, patch: Patch, blocks: &[Vec<NodeId>], entry: u32) -> Exit {
+        let mut is_concerned = false;
+        self.global.walk(&blocks.concat(), &mut |kind| match *kind {
+            NodeKind::Message { from, to, .. } => is_concerned |= from == self.role || to == self.role,
+            NodeKind::Continue { .. } => is_concerned = true,
+            _ => {}
+        });
+        let mut exit = None;
+        for (block, is_on) in blocks.iter().zip([true, false]) {
+            let start = if is_concerned { nfa.step(entry, Symbol::Patch(patch.name, is_on)) } else { entry };
+            if patch.is_branch && block.is_empty() {
+                continue;
+            }
+            if let Some(end) = self.sequence(nfa, block, start)? {
+                let exit = *exit.get_or_insert_with(|| nfa.state());
+                nfa.skip(end, exit);
+            }
+        }
+        Ok(exit)
     }
 
     /// Projects a `par`. For a pool, it also marks the loop head: that of the role's own part if the role is in exactly
@@ -312,7 +350,7 @@ impl<'a> Projector<'a> {
                 let steps = self.forks[fork].lanes.iter().flat_map(|lane| lane.steps(lane.initial));
                 steps.flat_map(|step| self.first_acts(step.act)).collect()
             }
-            Symbol::End | Symbol::Head(_) | Symbol::Fallback(_) => Vec::new(),
+            Symbol::Patch(..) | Symbol::End | Symbol::Head(_) | Symbol::Fallback(_) => Vec::new(),
         }
     }
 }

@@ -8,9 +8,9 @@ use super::races::Races;
 use crate::code::Code;
 use crate::diagnostics::Diagnostic;
 use crate::global::{FamilyInfo, Global, NodeId};
-use crate::image::{Action, Edge, RoleId, StateId};
+use crate::image::{Action, Direction, Edge, RoleId, StateId};
 use crate::local::ActKind;
-use crate::network::{Fallback, Family, Fork, Network, Node, Participant, Trigger, declared_name};
+use crate::network::{Fallback, Family, Fork, Network, Node, PATCH_OFF, PATCH_ON, Participant, Trigger, declared_name};
 use crate::program::Program;
 
 impl Program {
@@ -26,7 +26,9 @@ impl Program {
             let participant = |ordered| {
                 let mut projector = Projector::new(self, global, &parts, role, ordered);
                 let machine = projector.machine(&global.root)?;
-                Races { projector: &projector, reordered }.check(&machine)?;
+                if !projector.is_outline() {
+                    Races { projector: &projector, reordered }.check(&machine)?;
+                }
                 Emitter { projector: &projector, nodes: Vec::new(), heads: BTreeMap::new(), branches: Vec::new() }
                     .participant(&machine)
             };
@@ -48,7 +50,7 @@ impl Program {
             members: family.members.roles().map(RoleId).collect(),
         };
         let families = global.families.iter().map(family).collect();
-        Ok(Network { name: self.names.text(global.name).to_owned(), roles, families })
+        Ok(Network { name: self.names.text(global.name).to_owned(), roles, families, patches: BTreeMap::new() })
     }
 
     /// Fills each role's `loops` with the loops at whose head every role has a node. Later loops of the same name are
@@ -101,7 +103,7 @@ impl Emitter<'_> {
         let Projector { global, role, .. } = self.projector;
         let info = &global.roles[usize::from(*role)];
         let mut first = machine.steps(machine.initial).iter().flat_map(|step| self.projector.first_acts(step.act));
-        if info.on_demand && first.any(|act| act.kind == ActKind::Send) {
+        if info.on_demand && !self.projector.is_outline() && first.any(|act| act.kind == ActKind::Send) {
             let message = format!("`{}` is on demand, and sends before it has received anything", info.name);
             let finding = Diagnostic::new(Code::OnDemand, info.span, message).label("it would never start");
             return Err(finding.hint("send it a message first, or leave `on demand` out"));
@@ -165,16 +167,26 @@ impl Emitter<'_> {
                     let lanes = forks[fork].lanes.iter().map(|lane| self.machine(lane)).collect::<Result<_, _>>()?;
                     node.forks.push(Fork::new(lanes, forks[fork].quorum, ids[&step.to], &self.nodes));
                 }
+                Symbol::Patch(name, is_on) => {
+                    let label = if is_on { PATCH_ON } else { PATCH_OFF }.to_owned();
+                    let payload = vec![program.names.text(name).to_owned()];
+                    let action = Action { direction: Direction::Receive, peer: RoleId(0), label, payload };
+                    node.edges.push(Edge { action, to: ids[&step.to] });
+                }
                 Symbol::End => node.may_end = !node.is_final(),
                 Symbol::Head(id) if own.border => {
                     let head = (own.moves.len(), ids[&state]);
                     self.heads.entry(id).and_modify(|known| *known = head.min(*known)).or_insert(head);
                 }
                 Symbol::Head(_) => {}
-                Symbol::Fallback(fallback) => {
-                    self.branches.push((ids[&state], node.fallbacks.len(), fallback));
-                    node.fallbacks.push(self.fallback(machine, state, fallback, ids)?);
-                }
+                Symbol::Fallback(fallback) => match self.fallback(machine, state, fallback, ids) {
+                    Ok(branch) => {
+                        self.branches.push((ids[&state], node.fallbacks.len(), fallback));
+                        node.fallbacks.push(branch);
+                    }
+                    Err(_) if self.projector.is_outline() => {}
+                    Err(finding) => return Err(finding),
+                },
             }
         }
         Ok(node)
@@ -190,7 +202,7 @@ impl Emitter<'_> {
         let Projector { program, global, fallbacks, .. } = self.projector;
         let machine::Fallback { trigger, path, span } = &fallbacks[fallback];
         let to = path.iter().try_fold(state, |state, symbol| machine.after(state, *symbol));
-        let Some(to) = to.filter(|to| machine.states[*to as usize].border) else {
+        let Some(to) = to.filter(|to| machine.states[*to as usize].border || self.projector.is_outline()) else {
             let finding = self.projector.impossible(*span, "cannot tell it from another branch");
             return Err(finding.hint("begin it with a label of its own"));
         };

@@ -100,7 +100,7 @@ impl Races<'_> {
                     }
                 }
                 Symbol::End => lookahead.ends = true,
-                Symbol::Act(_) | Symbol::Head(_) | Symbol::Fallback(_) => {}
+                Symbol::Act(_) | Symbol::Patch(..) | Symbol::Head(_) | Symbol::Fallback(_) => {}
             }
             if passes && seen.insert(step.to) {
                 open.extend_from_slice(&machine.states[step.to as usize].moves);

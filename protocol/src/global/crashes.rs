@@ -53,8 +53,9 @@ impl Marker<'_> {
                     }
                 }
                 NodeKind::Choice { at, blocks } => {
+                    let chooser = if global.patches.contains_key(&id) { leading } else { Some(*at) };
                     for block in blocks {
-                        self.sequence(block, Some(*at), &crashed);
+                        self.sequence(block, chooser, &crashed);
                     }
                 }
                 NodeKind::Par { blocks } => blocks.iter().for_each(|block| self.sequence(block, None, &crashed)),

@@ -57,6 +57,14 @@ impl Adapter<'_> {
                     adapted.extend(self.ask(*from, id, asked));
                     asked.insert(*to);
                 }
+                NodeKind::Choice { blocks, .. } if self.global.patches.contains_key(&id) => {
+                    let before = std::mem::replace(asked, self.externals.clone());
+                    for block in blocks {
+                        let mut own = before.clone();
+                        *block = self.sequence(block, &mut own);
+                        asked.retain(|role| own.contains(role));
+                    }
+                }
                 NodeKind::Choice { at, blocks } => {
                     adapted.extend(self.ask(*at, id, asked));
                     let mut after = self.externals.clone();

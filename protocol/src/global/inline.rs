@@ -4,6 +4,7 @@
 //! different roles is inlined again.
 
 mod families;
+mod patches;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -13,7 +14,7 @@ use super::{Feature, Global, Messages, Node, NodeId, NodeKind, crashes};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Severity, Span};
 use crate::network::Trigger;
-use crate::program::{DeclarationId, Program, ProtocolId};
+use crate::program::{DeclarationId, Participation, Program, ProtocolId};
 use crate::syntax::ast::{
     Argument, Block, Message, ParameterKind, Payload, QName, RoleArgument, RoleReference, Statement, StatementKind,
 };
@@ -56,7 +57,8 @@ pub(crate) fn expand(
     budget: &mut CallBudget,
 ) -> Result<Global, Diagnostic> {
     let protocol = program.protocol(id);
-    let Roster { roles, reliable, families, declared } = sizing.roster(program, protocol)?;
+    let absent = Participation::absent(program, id);
+    let Roster { roles, reliable, families, declared } = sizing.roster(program, protocol, &absent)?;
     let global = Global {
         name: protocol.name.name,
         span: protocol.name.span,
@@ -73,12 +75,13 @@ pub(crate) fn expand(
         groups: BTreeMap::new(),
         triggers: BTreeMap::new(),
         loops: BTreeMap::new(),
+        patches: BTreeMap::new(),
         symmetric: true,
     };
     let (calls, continued, capped) = (HashMap::new(), HashSet::new(), sizing.cap.is_some());
     let mut inliner =
         Inliner { program, global, calls, continued, inner_loops: HashMap::new(), depth: 0, parts: 0, capped, budget };
-    for role in &protocol.roles {
+    for (role, _) in protocol.roles.iter().zip(&declared).filter(|(_, members)| members.count > 0) {
         let family = role.size.map(|_| role.name.span);
         for (feature, span) in
             [(Feature::Reliable, role.reliable), (Feature::OnDemand, role.on_demand), (Feature::Family, family)]
@@ -349,7 +352,8 @@ impl Inliner<'_> {
         match &statement.kind {
             StatementKind::Choice { at, blocks, opens, triggers } => self
                 .branches(frame, blocks, span)
-                .and_then(|branches| self.choice(frame, (at, span), opens, triggers, branches, out)),
+                .and_then(|branches| self.patched_choice(frame, (at, span), (blocks, opens, triggers), branches, out)),
+            StatementKind::Patch { name, blocks } => self.patch(frame, *name, (blocks, span), out),
             StatementKind::Par { blocks } => {
                 self.parts(frame, blocks, span).and_then(|parts| self.par(parts, span, out))
             }
@@ -475,6 +479,7 @@ impl Inliner<'_> {
             | StatementKind::Par { .. }
             | StatementKind::Each { .. }
             | StatementKind::Rec { .. }
+            | StatementKind::Patch { .. }
             | StatementKind::Do { .. } => unreachable!("constructs that hold others are not simple"),
         }
         Ok(())

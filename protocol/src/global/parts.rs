@@ -83,6 +83,7 @@ impl Global {
             groups: BTreeMap::new(),
             triggers: BTreeMap::new(),
             loops: BTreeMap::new(),
+            patches: BTreeMap::new(),
             ..*self
         };
         let roles = roles.into_iter().zip(0..).collect();

@@ -49,10 +49,15 @@ impl<'a> Sizing<'a> {
         Sizing { given, otherwise: None, cap: None }
     }
 
-    pub(super) fn roster(self, program: &Program, protocol: &Protocol) -> Result<Roster, Diagnostic> {
+    /// A declaration that is marked in `absent` gets no members.
+    pub(super) fn roster(self, program: &Program, protocol: &Protocol, absent: &[bool]) -> Result<Roster, Diagnostic> {
         let parameters = self.parameters(program, protocol)?;
         let mut roster = Roster::default();
-        for role in &protocol.roles {
+        for (place, role) in protocol.roles.iter().enumerate() {
+            if absent.get(place) == Some(&true) {
+                roster.declared.push(Members::default());
+                continue;
+            }
             let size = self.size(program, role, &parameters)?;
             if size.unwrap_or(1) > MAX_ROLES - roster.roles.len() {
                 let message = format!("the protocol has more than {MAX_ROLES} roles");
@@ -82,7 +87,7 @@ impl<'a> Sizing<'a> {
 
     /// The size of each family.
     pub(crate) fn by_family(self, program: &Program, protocol: &Protocol) -> Result<BTreeMap<String, u16>, Diagnostic> {
-        let families = self.roster(program, protocol)?.families;
+        let families = self.roster(program, protocol, &[])?.families;
         Ok(families.into_iter().map(|family| (family.name, family.members.count)).collect())
     }
 

@@ -22,6 +22,7 @@ pub(super) fn graph(program: &Program, global: &Global) -> Result<Graph, Diagnos
         source_names: loop_names(program),
         loops: Vec::new(),
         borders: Vec::new(),
+        patches: Vec::new(),
         pars: 0,
         open: Vec::new(),
         steps_left: MAX_STEPS,
@@ -33,6 +34,7 @@ pub(super) fn graph(program: &Program, global: &Global) -> Result<Graph, Diagnos
         roles,
         loops: builder.loops,
         borders: builder.borders,
+        patches: builder.patches,
         steps,
     })
 }
@@ -62,6 +64,7 @@ struct Builder<'a> {
     /// Names of the loops so far, and whether their heads are borders.
     loops: Vec<String>,
     borders: Vec<bool>,
+    patches: Vec<String>,
     /// The number of enclosing `par` blocks. Inside one, a loop head is not a border.
     pars: usize,
     /// The enclosing loops: node, name in the source, index into `loops`.
@@ -126,6 +129,11 @@ impl Builder<'_> {
             }
             NodeKind::Disconnect { left, right } => self.arrow(ArrowKind::Disconnect, *left, *right, None),
             NodeKind::Wrap { from, to } => self.arrow(ArrowKind::Wrap, *from, *to, None),
+            NodeKind::Choice { blocks, .. } if self.global.patches.contains_key(&id) => {
+                self.patches.push(self.program.names.text(self.global.patches[&id].name).to_owned());
+                let drawn = if blocks[1].is_empty() { &blocks[..1] } else { blocks };
+                self.frame(FrameKind::Patch(self.patches.len() - 1), id, drawn, depth)?
+            }
             NodeKind::Choice { at, blocks } => self.frame(FrameKind::Choice(self.column(*at)), id, blocks, depth)?,
             NodeKind::Par { blocks } => {
                 self.pars += 1;
@@ -166,7 +174,7 @@ impl Builder<'_> {
         }
         let mut columns = match kind {
             FrameKind::Choice(at) => Some(Columns::of(at, at)),
-            FrameKind::Loop(_) | FrameKind::Par => None,
+            FrameKind::Loop(_) | FrameKind::Par | FrameKind::Patch(_) => None,
         };
         let mut branches = Vec::with_capacity(blocks.len());
         for block in blocks {
@@ -220,7 +228,9 @@ fn collect(block: &Block, names: &mut HashMap<Span, Name>) {
             StatementKind::Do { protocol, .. } => {
                 names.extend(protocol.parts.last().map(|part| (statement.span, part.name)));
             }
-            StatementKind::Choice { blocks, .. } | StatementKind::Par { blocks } => {
+            StatementKind::Choice { blocks, .. }
+            | StatementKind::Par { blocks }
+            | StatementKind::Patch { blocks, .. } => {
                 for block in blocks {
                     collect(block, names);
                 }

@@ -107,17 +107,22 @@ impl Flow<'_> {
                 self.node(&format!("shape=ellipse{border}, label={title}"), from)
             }
             FrameKind::Par => self.node(BAR, from),
+            FrameKind::Patch(_) => self.node(&format!("shape=hexagon, label={title}"), from),
         };
         if let FrameKind::Loop(index) = frame.kind {
             self.loops[index] = head;
         }
         let mut ends = Vec::new();
-        for (branch, trigger) in frame.branches.iter().zip(&frame.triggers) {
-            let start = match trigger {
+        let is_patch = matches!(frame.kind, FrameKind::Patch(_));
+        for (index, (branch, trigger)) in frame.branches.iter().zip(&frame.triggers).enumerate() {
+            let start = match trigger.as_deref().or((is_patch && index > 0).then_some("else")) {
                 Some(trigger) => self.node(&format!("shape=plaintext, label={}", quoted(trigger)), vec![head]),
                 None => head,
             };
             ends.extend(self.steps(branch, vec![start]));
+        }
+        if is_patch && frame.branches.len() == 1 {
+            ends.push(head);
         }
         if frame.kind == FrameKind::Par && !ends.is_empty() {
             ends = vec![self.node(BAR, ends)];

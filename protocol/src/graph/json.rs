@@ -69,6 +69,10 @@ impl Named<'_> {
                     object.serialize_entry("triggers", &frame.triggers)?;
                 }
             }
+            FrameKind::Patch(index) => {
+                object.serialize_entry("kind", "patch")?;
+                object.serialize_entry("name", &self.graph.patches[index])?;
+            }
             FrameKind::Par => object.serialize_entry("kind", "par")?,
             FrameKind::Loop(index) => {
                 object.serialize_entry("kind", "loop")?;

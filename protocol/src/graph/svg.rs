@@ -69,6 +69,7 @@ fn outline(out: &mut String, frame: &FrameBox) {
     let FrameBox { x, y, width, height, tab, keyword, .. } = frame;
     let class = match frame.kind {
         FrameKind::Choice(_) => "choice",
+        FrameKind::Patch(_) => "choice patch",
         FrameKind::Loop(_) if frame.is_border => "loop border",
         FrameKind::Loop(_) => "loop",
         FrameKind::Par => "par",

@@ -33,6 +33,11 @@ impl Transition<'_> {
     pub fn is_in_lane(&self) -> bool {
         self.lane.is_some()
     }
+
+    /// The indices of its fork and its lane.
+    pub(crate) fn lane(&self) -> Option<(usize, u16)> {
+        self.lane
+    }
 }
 
 impl Cursor {
@@ -57,6 +62,24 @@ impl Cursor {
         let is_back =
             |open: &OpenFork| node.edges.is_empty() && matches!(&node.forks[..], [it] if it.lanes == open.lanes);
         self.open.as_deref().is_none_or(is_back).then_some(self.node)
+    }
+
+    /// The same position, outside its fork if [`Cursor::head`] allows that.
+    pub(crate) fn normalized(&self, role: &Participant) -> Cursor {
+        self.head(role).map_or_else(|| self.clone(), Cursor::at)
+    }
+
+    /// The node of each lane; empty outside a fork.
+    pub(crate) fn lanes(&self) -> &[StateId] {
+        self.open.as_ref().map_or(&[], |open| &open.lanes)
+    }
+
+    /// Whether the other methods can be given this role.
+    pub(crate) fn is_of(&self, role: &Participant) -> bool {
+        let is_known = |open: &OpenFork| {
+            role.node(self.node).forks.get(open.fork).is_some_and(|fork| fork.lanes.len() == open.lanes.len())
+        };
+        self.open.as_deref().is_none_or(is_known)
     }
 
     /// Whether the role is inside a fork of `node`, and a lane that involves `peer` is not at its start.

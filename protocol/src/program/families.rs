@@ -62,7 +62,9 @@ impl<'a> Checker<'a> {
                         self.block(block);
                     }
                 }
-                StatementKind::Par { blocks } => blocks.iter().for_each(|block| self.block(block)),
+                StatementKind::Par { blocks } | StatementKind::Patch { blocks, .. } => {
+                    blocks.iter().for_each(|block| self.block(block));
+                }
                 StatementKind::Rec { body, .. } => self.block(body),
                 StatementKind::Each { variable, range, body, .. } => self.each(*variable, range, body),
                 StatementKind::Do { protocol, roles, .. } => {

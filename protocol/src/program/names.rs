@@ -124,7 +124,9 @@ impl<'a> Checker<'a> {
                         self.block(block);
                     }
                 }
-                StatementKind::Par { blocks } => blocks.iter().for_each(|block| self.block(block)),
+                StatementKind::Par { blocks } | StatementKind::Patch { blocks, .. } => {
+                    blocks.iter().for_each(|block| self.block(block));
+                }
                 StatementKind::Each { body, .. } => self.block(body),
                 StatementKind::Rec { variable, body } => {
                     self.loops.push(variable.name);

@@ -32,6 +32,7 @@ pub(crate) struct Module {
     /// The module's `@"…"` annotations, in text order. Scribble dialects use them for conditions; here they are
     /// ignored.
     pub(crate) annotations: Vec<Span>,
+    pub(crate) has_patches: bool,
 }
 
 /// `import a.b.C as D;`
@@ -89,6 +90,8 @@ pub(crate) struct RoleDeclaration {
     /// Only for a family.
     pub(crate) size: Option<Size>,
     pub(crate) on_demand: Option<Span>,
+    /// The whole declaration.
+    pub(crate) span: Span,
 }
 
 /// The size in the declaration of a family.
@@ -165,6 +168,8 @@ pub(crate) struct Statement {
     pub(crate) kind: StatementKind,
     /// The whole statement for simple ones, the keyword for those with blocks.
     pub(crate) span: Span,
+    /// The whole statement, with its blocks.
+    pub(crate) extent: Span,
 }
 
 /// The kinds of statement.
@@ -218,6 +223,24 @@ pub(crate) enum StatementKind {
         range: Range,
         body: Block,
     },
+    /// `blocks` has two entries. The second is the `else` block, and is empty if there is none.
+    Patch {
+        name: Ident,
+        blocks: Vec<Block>,
+    },
+}
+
+impl StatementKind {
+    /// The blocks nested directly in this statement.
+    pub(crate) fn blocks(&self) -> &[Block] {
+        match self {
+            StatementKind::Choice { blocks, .. }
+            | StatementKind::Par { blocks }
+            | StatementKind::Patch { blocks, .. } => blocks,
+            StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => std::slice::from_ref(body),
+            _ => &[],
+        }
+    }
 }
 
 /// A role that a `do` passes: `A`, or `A as X` for the role that is declared as `X`.

@@ -33,9 +33,11 @@ pub(crate) fn parse(file: u32, text: &str, names: &mut Names, findings: &mut Vec
         last_error: None,
         refused: refused::Refused::default(),
         annotations: Vec::new(),
+        has_patches: false,
     };
     let mut module = parser.module();
     module.annotations = std::mem::take(&mut parser.annotations);
+    module.has_patches = parser.has_patches;
     parser.drop_skipped_findings(first);
     module
 }
@@ -51,6 +53,7 @@ struct Parser<'a> {
     last_error: Option<usize>,
     refused: refused::Refused,
     annotations: Vec<Span>,
+    has_patches: bool,
 }
 
 /// A finding has been reported, and the parser is somewhere inside the invalid construct.

@@ -20,7 +20,7 @@ impl Inliner<'_> {
     /// The size parameters of a protocol that is called with `roles`.
     pub(super) fn sizes(&self, protocol: &Protocol, roles: &[Members], span: Span) -> Inlined<Vec<Variable>> {
         let mut sizes: Vec<Variable> = Vec::new();
-        for (role, members) in protocol.roles.iter().zip(roles) {
+        for (role, members) in protocol.roles.iter().zip(roles).filter(|(_, members)| members.count > 0) {
             let value = i64::from(members.count);
             let wanted = match role.size {
                 Some(Size::Fixed(size, _)) if !self.capped => size,
@@ -48,6 +48,8 @@ impl Inliner<'_> {
         let all = frame.members(role.name);
         let (first, last) = match role.index.as_deref() {
             None | Some(Index::All) => return Ok(all),
+            // A `do` may pass a member of a family that exists only with a patch.
+            Some(_) if all.count == 0 => return Ok(all),
             Some(Index::At(index)) => {
                 let is_lane = |ident| frame.variable(ident).is_some_and(|variable| variable.lanes == Some(all.count));
                 self.global.symmetric &= matches!(index.terms[..], [Term::Variable(ident)] if is_lane(ident));

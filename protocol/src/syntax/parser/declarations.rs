@@ -23,6 +23,7 @@ impl Parser<'_> {
             declarations: Vec::new(),
             protocols: Vec::new(),
             annotations: Vec::new(),
+            has_patches: false,
         };
         if self.word_at(0, "module") {
             match self.module_name() {
@@ -188,6 +189,7 @@ impl Parser<'_> {
     }
 
     fn role_declaration(&mut self) -> Parsed<RoleDeclaration> {
+        let start = self.token().span;
         // Older nuscr files use `safe` for `reliable`.
         let reliable = self.eat_word("reliable").or_else(|| self.eat_word("safe"));
         self.expect_word("role", "before the name of a role")?;
@@ -201,7 +203,7 @@ impl Parser<'_> {
             Some(on) => Some(on.to(self.expect_word("demand", "after `on`")?)),
             None => None,
         };
-        Ok(RoleDeclaration { name, public, reliable, size, on_demand })
+        Ok(RoleDeclaration { name, public, reliable, size, on_demand, span: start.to(self.previous()) })
     }
 
     /// Skips to the next token that can start a declaration.

@@ -202,7 +202,7 @@ impl Parser<'_> {
     /// Rejects and skips the current statement if it is known but unsupported. Returns whether it did.
     pub(super) fn refused_statement(&mut self) -> bool {
         let span = self.token().span;
-        if self.word(0) == "foreach" && self.variable_ahead() {
+        if self.word(0) == "foreach" && self.variable_ahead() || self.patch_ahead() {
             return false;
         }
         let feature = if let Some(feature) = by_first_word(self.word(0)).filter(|_| !self.message_ahead()) {

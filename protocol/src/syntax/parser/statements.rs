@@ -65,7 +65,8 @@ impl Parser<'_> {
     fn statement(&mut self) -> Parsed<Statement> {
         let start = self.token().span;
         // A keyword followed by `(` is a label.
-        if self.token().kind == TokenKind::Word && !self.mark_at(1, b'(') && !self.word_at(1, "from") {
+        let is_label = self.mark_at(1, b'(') || self.word_at(1, "from") && !self.patch_ahead();
+        if self.token().kind == TokenKind::Word && !is_label {
             let keyword = self.text_of(self.token()).to_owned();
             let kind = match keyword.as_str() {
                 "choice" => Some(self.choice()),
@@ -74,6 +75,7 @@ impl Parser<'_> {
                 "do" => Some(self.call()),
                 "par" | "foreach" if self.variable_ahead() => Some(self.each()),
                 "par" => Some(self.par()),
+                "patch" if self.patch_ahead() || self.mark_at(1, b'{') => Some(self.patch()),
                 "connect" => Some(self.connect(None)),
                 "disconnect" => Some(self.disconnect()),
                 "wrap" => Some(self.wrap()),
@@ -81,20 +83,15 @@ impl Parser<'_> {
             };
             if let Some(kind) = kind {
                 let kind = kind?;
-                let with_blocks = matches!(
-                    kind,
-                    StatementKind::Choice { .. }
-                        | StatementKind::Rec { .. }
-                        | StatementKind::Par { .. }
-                        | StatementKind::Each { .. }
-                );
-                let span = if with_blocks { start } else { start.to(self.previous()) };
-                return Ok(Statement { kind, span });
+                let extent = start.to(self.previous());
+                let span = if kind.blocks().is_empty() { extent } else { start };
+                return Ok(Statement { kind, span, extent });
             }
         }
         let message = self.message()?;
         let kind = if self.word_at(0, "connect") { self.connect(Some(message))? } else { self.transfer(message)? };
-        Ok(Statement { kind, span: start.to(self.previous()) })
+        let span = start.to(self.previous());
+        Ok(Statement { kind, span, extent: span })
     }
 
     pub(super) fn previous(&self) -> Span {
@@ -123,6 +120,21 @@ impl Parser<'_> {
             blocks.push(self.block("a branch")?);
         }
         Ok(StatementKind::Par { blocks })
+    }
+
+    pub(super) fn patch_ahead(&self) -> bool {
+        self.word_at(0, "patch") && self.peek(1).kind == TokenKind::Word && self.mark_at(2, b'{')
+    }
+
+    fn patch(&mut self) -> Parsed<StatementKind> {
+        self.advance();
+        self.has_patches = true;
+        let name = self.ident("the name of the patch")?;
+        let on = self.block("the patch")?;
+        // A message may have the label `else`.
+        let has_else = self.word_at(0, "else") && self.mark_at(1, b'{');
+        let off = if has_else && self.eat_word("else").is_some() { self.block("`else`")? } else { Vec::new() };
+        Ok(StatementKind::Patch { name, blocks: vec![on, off] })
     }
 
     fn rec(&mut self) -> Parsed<StatementKind> {
@@ -226,7 +238,7 @@ impl Parser<'_> {
                 TokenKind::Mark(b'{') => {
                     self.skip_group();
                     let goes_on =
-                        ["or", "and", "with"].iter().any(|word| self.word_at(0, word)) || self.mark_at(0, b')');
+                        ["or", "and", "with", "else"].iter().any(|word| self.word_at(0, word)) || self.mark_at(0, b')');
                     if !goes_on {
                         return;
                     }

@@ -18,9 +18,23 @@ pub(crate) struct Participation {
 }
 
 impl Participation {
-    /// Computes the participating roles of all protocols.
+    /// Computes the participating roles of all protocols. Both blocks of a patch count.
     pub(crate) fn of(program: &Program) -> Self {
-        let calls = Calls::of(program);
+        Participation::through(Calls::of(program))
+    }
+
+    /// For each role of a protocol, whether it occurs only in blocks of patches that are not taken. Such a role does not exist.
+    pub(crate) fn absent(program: &Program, id: ProtocolId) -> Vec<bool> {
+        if !program.has_patches() {
+            return Vec::new();
+        }
+        let own = |all: Participation| all.takes_part[all.first[id.module] + id.index].clone();
+        let taken = own(Participation::through(Calls { only_taken: true, ..Calls::of(program) }));
+        let has_roles = taken.contains(&true);
+        own(Participation::of(program)).into_iter().zip(taken).map(|(any, taken)| has_roles && any && !taken).collect()
+    }
+
+    fn through(calls: Calls<'_>) -> Self {
         let silent = calls.silent();
         let mut walk =
             Walk { calls: &calls, silent, sites: vec![Vec::new(); calls.protocols.len()], found: Vec::new() };
@@ -54,16 +68,25 @@ struct Calls<'a> {
     /// The number of the first protocol of each module.
     first: Vec<usize>,
     protocols: Vec<ProtocolId>,
+    /// Whether to leave out the blocks of patches that inlining does not take.
+    only_taken: bool,
 }
 
 impl<'a> Calls<'a> {
     fn of(program: &'a Program) -> Self {
-        let mut calls = Calls { program, first: Vec::new(), protocols: Vec::new() };
+        let mut calls = Calls { program, first: Vec::new(), protocols: Vec::new(), only_taken: false };
         for (module, ast) in program.modules.iter().enumerate() {
             calls.first.push(calls.protocols.len());
             calls.protocols.extend((0..ast.protocols.len()).map(|index| ProtocolId { module, index }));
         }
         calls
+    }
+
+    fn blocks<'b>(&self, kind: &'b StatementKind) -> &'b [Block] {
+        match kind {
+            StatementKind::Patch { name, blocks } if self.only_taken => self.program.taken(*name, blocks),
+            _ => kind.blocks(),
+        }
     }
 
     fn body(&self, number: usize) -> &'a Block {
@@ -80,13 +103,7 @@ impl<'a> Calls<'a> {
         for statement in block {
             match &statement.kind {
                 StatementKind::Do { protocol, .. } => out.extend(self.called(caller, protocol)),
-                StatementKind::Choice { blocks, .. } | StatementKind::Par { blocks } => {
-                    for block in blocks {
-                        self.callees(caller, block, out);
-                    }
-                }
-                StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => self.callees(caller, body, out),
-                _ => {}
+                kind => self.blocks(kind).iter().for_each(|block| self.callees(caller, block, out)),
             }
         }
     }
@@ -122,11 +139,8 @@ impl<'a> Calls<'a> {
     fn is_silent(&self, caller: usize, block: &Block, silent: &[bool]) -> bool {
         block.iter().all(|statement| match &statement.kind {
             StatementKind::Do { protocol, .. } => self.called(caller, protocol).is_none_or(|called| silent[called]),
-            StatementKind::Choice { blocks, .. } | StatementKind::Par { blocks } => {
-                blocks.iter().all(|block| self.is_silent(caller, block, silent))
-            }
-            StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => self.is_silent(caller, body, silent),
-            _ => false,
+            kind if kind.blocks().is_empty() => false,
+            kind => self.blocks(kind).iter().all(|block| self.is_silent(caller, block, silent)),
         })
     }
 }
@@ -180,9 +194,11 @@ impl<'a> Walk<'a> {
                         self.block(caller, positions, block);
                     }
                 }
-                StatementKind::Par { blocks } => blocks.iter().for_each(|block| self.block(caller, positions, block)),
-                StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => {
-                    self.block(caller, positions, body);
+                kind @ (StatementKind::Par { .. }
+                | StatementKind::Rec { .. }
+                | StatementKind::Each { .. }
+                | StatementKind::Patch { .. }) => {
+                    self.calls.blocks(kind).iter().for_each(|block| self.block(caller, positions, block));
                 }
                 StatementKind::Do { protocol, roles, .. } => {
                     if let Some(called) = self.calls.called(caller, protocol) {

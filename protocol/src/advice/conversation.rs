@@ -1,0 +1,138 @@
+//! Plays a compiled protocol one statement at a time, with every message delivered at once.
+
+use std::collections::BTreeSet;
+
+use crate::image::{Action, Direction, RoleId, StateId};
+use crate::network::{Cursor, Network, PROMPT, Participant, Transition, declared_name};
+
+/// One message of a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Message<'a> {
+    pub(super) from: RoleId,
+    pub(super) to: RoleId,
+    pub(super) label: &'a str,
+    pub(super) payload: &'a [String],
+    /// Nothing is sent: the receiver detects a crash.
+    pub(super) is_crash: bool,
+}
+
+/// Where each role is.
+pub(super) type Cursors = Vec<Cursor>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Conversation<'a> {
+    pub(super) network: &'a Network,
+}
+
+impl<'a> Conversation<'a> {
+    pub(super) fn start(self) -> Cursors {
+        self.network.roles.iter().map(|role| Cursor::at(role.initial)).collect()
+    }
+
+    pub(super) fn has_ended(self, cursors: &Cursors) -> bool {
+        cursors.iter().zip(&self.network.roles).all(|(cursor, role)| cursor.may_end(role))
+    }
+
+    /// Whether every role can do what it can at the head of a loop. A loop that has no label here is not compared.
+    pub(super) fn is_at_head(self, cursors: &Cursors, label: &str) -> bool {
+        cursors.iter().zip(&self.network.roles).all(|(cursor, role)| {
+            role.loops.get(label).is_none_or(|head| {
+                let can = |it: Transition<'_>| {
+                    let Action { direction, peer, label, .. } = &it.edge.action;
+                    cursor.find(role, *direction, *peer, label).is_some()
+                };
+                Cursor::at(*head).transitions(role).all(can)
+            })
+        })
+    }
+
+    /// The cursors after the messages of one statement, if the protocol allows them here.
+    pub(super) fn after(self, cursors: &Cursors, messages: &[Message<'_>]) -> Option<Cursors> {
+        let mut cursors = cursors.clone();
+        let mut discarded = Vec::new();
+        for message in messages {
+            let Message { from, to, .. } = *message;
+            if !message.is_crash && self.take(&mut cursors, (from, Direction::Send, to), message).is_none() {
+                let prompt = Message { label: PROMPT, payload: &[], ..*message };
+                self.take(&mut cursors, (to, Direction::Send, from), &prompt)?;
+                self.take(&mut cursors, (from, Direction::Receive, to), &prompt)?;
+                self.take(&mut cursors, (from, Direction::Send, to), message)?;
+            }
+            if !discarded.contains(&from) {
+                discarded.extend(self.take(&mut cursors, (to, Direction::Receive, from), message)?);
+            }
+        }
+        Some(cursors)
+    }
+
+    fn take(
+        self,
+        cursors: &mut Cursors,
+        (role, direction, peer): (RoleId, Direction, RoleId),
+        message: &Message<'_>,
+    ) -> Option<Vec<RoleId>> {
+        let (machine, cursor) = (self.network.roles.get(role.index())?, cursors.get_mut(role.index())?);
+        let transition = cursor.find(machine, direction, peer, message.label)?;
+        (transition.edge.action.payload == message.payload).then(|| cursor.take(machine, transition))
+    }
+
+    /// The statements that could come next, each with its text. Equal messages of the members of a family form one statement.
+    pub(super) fn statements(self, cursors: &Cursors) -> Vec<(String, Vec<Message<'a>>)> {
+        let mut sends = Vec::new();
+        for ((from, role), cursor) in self.network.role_ids().zip(&self.network.roles).zip(cursors) {
+            let actions = cursor.transitions(role).map(|it| &it.edge.action);
+            let actions = actions.filter(|it| it.direction == Direction::Send && it.label != PROMPT);
+            sends.extend(actions.map(|it| Message {
+                from,
+                to: it.peer,
+                label: &it.label,
+                payload: &it.payload,
+                is_crash: false,
+            }));
+        }
+        let name = |role: RoleId| self.network.role_name(role);
+        let key = |it: &Message<'a>| (declared_name(name(it.from)), declared_name(name(it.to)), it.label, it.payload);
+        sends.sort_by_key(key);
+        let statement = |messages: &[Message<'a>]| {
+            let (from, to, label, payload) = key(&messages[0]);
+            let all =
+                |name: &str| if self.network.family(name).is_some() { format!("{name}[*]") } else { name.to_owned() };
+            (format!("{label}({}) from {} to {};", payload.join(", "), all(from), all(to)), messages.to_vec())
+        };
+        sends.chunk_by(|one, next| key(one) == key(next)).map(statement).collect()
+    }
+}
+
+/// Whether a role has the same traces in two networks with the same role ids.
+pub(super) fn is_equivalent(one: &Participant, other: &Participant) -> bool {
+    let mut seen = BTreeSet::from([(one.initial, other.initial)]);
+    let mut open = vec![(one.initial, other.initial)];
+    while let Some((own, its)) = open.pop() {
+        let (own, its) = (steps(one, own), steps(other, its));
+        if !own.iter().map(|(name, _)| name).eq(its.iter().map(|(name, _)| name)) {
+            return false;
+        }
+        let next = own.iter().zip(&its).flat_map(|((_, own), (_, its))| own.iter().copied().zip(its.iter().copied()));
+        open.extend(next.filter(|pair| seen.insert(*pair)));
+    }
+    true
+}
+
+/// An edge or a fork: its first actions and its quorum.
+type StepName<'a> = (Vec<&'a Action>, Option<u16>);
+
+/// The edges and forks of a node, sorted, each with the nodes that follow it.
+fn steps(role: &Participant, id: StateId) -> Vec<(StepName<'_>, Vec<StateId>)> {
+    let firsts = |lane: &StateId| role.node(*lane).edges.iter().map(|edge| &edge.action).min();
+    let mut steps: Vec<_> =
+        role.node(id).edges.iter().map(|edge| ((vec![&edge.action], None), vec![edge.to])).collect();
+    for fork in &role.node(id).forks {
+        let mut lanes = fork.lanes.clone();
+        lanes.sort_by_key(firsts);
+        let name = (lanes.iter().filter_map(firsts).collect(), fork.quorum);
+        lanes.push(fork.join);
+        steps.push((name, lanes));
+    }
+    steps.sort();
+    steps
+}

@@ -1,0 +1,161 @@
+//! Writes the patch under which a changed protocol still contains an earlier one.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::alignment::{self, Difference, Side};
+use super::conversation::{Conversation, is_equivalent};
+use crate::diagnostics::Span;
+use crate::global::inline::{CallBudget, expand};
+use crate::global::sizes::Sizing;
+use crate::network::Network;
+use crate::program::{Program, ProtocolId};
+use crate::syntax::ast::Statement;
+
+/// One `patch` block.
+struct Place {
+    /// The added statements. It is empty if there are none.
+    span: Span,
+    removed: Vec<String>,
+}
+
+impl Program {
+    /// The `patch` blocks, each after a comment with its place, with which this protocol equals `old` while the patch is off. `None` if
+    /// they are equal already, or no such patch was found.
+    pub fn suggest_patch(&self, old: &Network, protocol: Option<&str>) -> Option<String> {
+        self.patch_for(old, protocol).map(|(text, _)| text)
+    }
+
+    /// Like [`Program::suggest_patch`], and also returns the text of each source with the patch.
+    pub fn patch_for(&self, old: &Network, protocol: Option<&str>) -> Option<(String, Vec<String>)> {
+        let id = self.choose(protocol).ok()?;
+        let patches = self.patches_of(id);
+        let mut off: BTreeSet<String> =
+            patches.iter().filter(|name| old.patches.get(*name) != Some(&true)).cloned().collect();
+        let mut sizes = self.typical_sizes(protocol).unwrap_or_else(|| self.sizes.clone());
+        let families = self.families(protocol);
+        for (name, size) in old.sizes() {
+            let Some(family) = families.iter().find(|family| family.name == name) else { continue };
+            sizes.extend(families.iter().filter(|it| it.size == family.size).map(|it| (it.name.clone(), size)));
+        }
+        let program = self.clone().with_patches_off(off.clone());
+        let global = expand(&program, id, Sizing::exact(&sizes), &mut CallBudget::default()).ok()?;
+        let places = self.places(alignment::differences(&program, &global, Conversation { network: old })?)?;
+        let new_role = global.roles.iter().map(|role| role.public.as_str()).find(|role| old.role(role).is_none());
+        let name = self.patch_name(new_role, places.first()?, &patches);
+
+        let mut texts: Vec<String> = self.sources().iter().map(|source| source.text.clone()).collect();
+        let blocks: Vec<String> = places.iter().map(|place| self.block(place, &name)).collect();
+        let dropped = self.dropped_roles(id, old, &mut sizes);
+        let header = self.protocol(id).roles.last()?.span;
+        let declarations =
+            (Span { start: header.end, ..header }, dropped.iter().map(|role| format!(", {role}")).collect());
+        let mut edits: Vec<(Span, String)> =
+            places.iter().map(|it| it.span).zip(blocks.clone()).chain([declarations]).collect();
+        edits.sort();
+        for (span, text) in edits.iter().rev() {
+            texts[span.file as usize].replace_range(span.start as usize..span.end as usize, text);
+        }
+        off.insert(name);
+        let restored =
+            self.with_texts(&texts)?.with_patches_off(off).compile_network(protocol, &sizes).ok()?.renumbered(old);
+        let is_same = |(role, old)| is_equivalent(role, old);
+        if restored.roles.len() != old.roles.len() || !restored.roles.iter().zip(&old.roles).all(is_same) {
+            return None;
+        }
+        let kept = dropped.iter().map(|role| format!("// keep `{role}` among the protocol's roles"));
+        let shown =
+            places.iter().zip(blocks).map(|(place, block)| format!("// {}\n{block}", self.place_text(place.span)));
+        Some((kept.chain(shown).collect::<Vec<_>>().join("\n"), texts))
+    }
+
+    /// Joins the differences that are next to each other in the text. `None` if they overlap.
+    fn places(&self, differences: Vec<Difference>) -> Option<Vec<Place>> {
+        let mut extents = HashMap::new();
+        let protocols = self.modules.iter().flat_map(|module| &module.protocols);
+        let mut open: Vec<&Statement> = protocols.flat_map(|protocol| &protocol.body).collect();
+        while let Some(statement) = open.pop() {
+            extents.insert(statement.span, statement.extent);
+            open.extend(statement.kind.blocks().iter().flatten());
+        }
+        let mut pieces = Vec::new();
+        for difference in differences {
+            pieces.push(match difference {
+                Difference::Added(span) => (*extents.get(&span)?, std::cmp::Reverse(0), None),
+                Difference::Removed(span, side, later, text) => {
+                    let extent = *extents.get(&span)?;
+                    let at = if side == Side::Before { extent.start } else { extent.end };
+                    (Span { start: at, end: at, ..extent }, std::cmp::Reverse(later), Some(text))
+                }
+            });
+        }
+        pieces.sort();
+        let mut places: Vec<Place> = Vec::new();
+        for (span, _, removed) in pieces {
+            match places.last_mut().filter(|last| last.span.file == span.file) {
+                Some(last) if last.span.end > span.start => return None,
+                Some(last)
+                    if self.text_at(Span { start: last.span.end, end: span.start, ..span }).trim().is_empty() =>
+                {
+                    last.span.end = span.end;
+                    last.removed.extend(removed);
+                }
+                _ => places.push(Place { span, removed: Vec::from_iter(removed) }),
+            }
+        }
+        Some(places)
+    }
+
+    /// That of a new role, or else the first word of the change.
+    fn patch_name(&self, new_role: Option<&str>, first: &Place, taken: &[String]) -> String {
+        let added = Some(self.text_at(first.span).trim()).filter(|text| !text.is_empty());
+        let text = new_role.or(added).or(first.removed.first().map(String::as_str)).unwrap_or_default();
+        let word =
+            text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').next().unwrap_or_default();
+        let word = if word.is_empty() { "change" } else { word };
+        let stem = if new_role.or(added).is_some() { word.to_owned() } else { format!("no_{word}") };
+        let numbered = (2..taken.len() + 2).map(|number| format!("{stem}{number}"));
+        std::iter::once(stem.clone()).chain(numbered).find(|name| !taken.contains(name)).unwrap_or_default()
+    }
+
+    fn block(&self, place: &Place, name: &str) -> String {
+        let mut lines = self.text_at(place.span).trim().lines();
+        let first = lines.next();
+        let indent = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
+        let margin = lines.clone().filter(|line| !line.trim().is_empty()).map(indent).min().unwrap_or(0);
+        let added = first.into_iter().chain(lines.map(|line| line.get(margin..).unwrap_or_default()));
+        let mut text = format!("patch {name} {{\n{}}}", added.map(|line| format!("  {line}\n")).collect::<String>());
+        if !place.removed.is_empty() {
+            text +=
+                &format!(" else {{\n{}}}", place.removed.iter().map(|line| format!("  {line}\n")).collect::<String>());
+        }
+        text
+    }
+
+    fn place_text(&self, span: Span) -> String {
+        let line = |offset: u32| 1 + self.text_at(Span { start: 0, end: offset, ..span }).matches('\n').count();
+        let (path, first, last) = (&self.sources()[span.file as usize].path, line(span.start), line(span.end));
+        match last - first {
+            _ if self.text_at(span).trim().is_empty() => format!("{path}, at line {first}"),
+            0 => format!("{path}, instead of line {first}"),
+            _ => format!("{path}, instead of lines {first} to {last}"),
+        }
+    }
+
+    /// The declarations of the roles that only `old` has. Adds their sizes.
+    fn dropped_roles(&self, id: ProtocolId, old: &Network, sizes: &mut BTreeMap<String, u16>) -> Vec<String> {
+        let declared = &self.protocol(id).roles;
+        let mut dropped = Vec::new();
+        for name in old.declared() {
+            let first = old.family(name).map_or(old.role(name), |family| family.members.first().copied());
+            let role = first.map(|role| &old.roles[role.index()]).filter(|role| !role.is_retired());
+            let Some(role) = role.filter(|_| declared.iter().all(|it| self.names.text(it.public.name) != name)) else {
+                continue;
+            };
+            let size = old.sizes().remove_entry(name);
+            let index = if size.is_some() { format!("[{}_SIZE]", name.to_uppercase()) } else { String::new() };
+            dropped.push(format!("role {name}{index}{}", if role.on_demand { " on demand" } else { "" }));
+            sizes.extend(size);
+        }
+        dropped
+    }
+}
