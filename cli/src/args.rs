@@ -152,7 +152,7 @@ pub(crate) enum Command {
     /// List, pause, trigger and backfill the schedules of apps
     #[command(subcommand)]
     Schedule(schedules::Schedule),
-    /// Check an app's protocol, and compare the code of its Python roles with it, without running them
+    /// Check a protocol as the runtime does; for an app, also compare the code of its Python roles with it
     ///
     /// It warns about a message, a test of a label or a return that is wrong on every path, and names the roles that it cannot
     /// follow. The exit status is 1 if the protocol is invalid or there is a warning. `test`, `dev` and `deploy` print the same

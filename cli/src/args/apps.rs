@@ -11,7 +11,7 @@ use rekindle_files::{parse_duration, parse_duration_or_seconds};
 use rekindle_proto::v1::AppStatus;
 
 use super::run::own_address;
-use super::variable;
+use super::{Sizes, variable};
 
 /// `deploy`
 #[derive(Args, Clone, Debug)]
@@ -36,8 +36,19 @@ pub(crate) struct AppSource {
 /// `check`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Check {
-    /// The app file (.py, .ts, .js or an executable), or a Python MODULE:VARIABLE such as shop.flow:app
+    /// A protocol (.scr), an app file (.py, .ts, .js or an executable), or a Python MODULE:VARIABLE such as shop.flow:app
     pub(crate) file: PathBuf,
+    /// Edit the protocol's file: declare the fewest roles `on demand` that make it valid
+    #[arg(long)]
+    pub(crate) fix: bool,
+    /// For a protocol: a role that its app declares external; may be repeated
+    #[arg(long, value_name = "ROLE")]
+    pub(crate) external: Vec<String>,
+    /// For a protocol: a directory to search for imported modules; may be repeated
+    #[arg(short = 'I', long = "include")]
+    pub(crate) include: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) sizes: Sizes,
     /// Environment variable with which the app is imported; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,

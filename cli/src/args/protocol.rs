@@ -113,6 +113,9 @@ pub(crate) struct ProtocolProject {
     /// The role to print; by default all roles, in JSON as one object keyed by role
     #[arg(long)]
     pub(crate) role: Option<String>,
+    /// Print the machines from which the SDKs generate typed roles, in which each patch is a test
+    #[arg(long, hide = true)]
+    pub(crate) outline: bool,
 }
 
 /// `protocol table`

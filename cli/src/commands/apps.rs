@@ -8,6 +8,7 @@ mod embedded;
 pub(crate) mod init;
 pub(crate) mod lint;
 pub(crate) mod mcp;
+mod protocol_check;
 pub(super) mod python;
 pub(super) mod run;
 pub(crate) mod schedules;

@@ -50,3 +50,7 @@ def test_members_that_a_resize_adds_enter_at_the_loop(cluster: Dev, tmp_path: Pa
 def test_a_scatter_needs_one_value_for_each_member(cluster: Dev, tmp_path: Path) -> None:
     with pytest.raises(rekindle.SessionFailed, match="each of the 2 members of `voter`, but got 7"):
         result(workflow(cluster, tmp_path, "poll").start("miscount", sizes={"voter": 2}))
+
+
+def test_a_new_session_takes_a_patch(cluster: Dev, tmp_path: Path) -> None:
+    assert result(workflow(cluster, tmp_path, "release").start("release")) == "vetted draft"

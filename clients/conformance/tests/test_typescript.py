@@ -185,6 +185,34 @@ def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
 
 
 @pytest.mark.slow
+def test_typed_states_take_either_block_of_a_patch(cluster, project):
+    protocol = "global protocol P(role a, role b) { patch greet { hello(int) from a to b; } bye() from a to b; }"
+    source = """
+        import { App } from "rekindle";
+        import * as states from "./greeting.states.js";
+        export const app = new App("greeting", { protocol: "greeting.scr" })
+          .role("a", states.a(async (start) => {
+            const patch = start.patched();
+            const state = patch.on ? await patch.next.sendHello(7) : patch.next;
+            return (await state.sendBye()).done(patch.on);
+          }))
+          .role("b", states.b(async (start) => {
+            const patch = start.patched();
+            const state = patch.on ? (await patch.next.receive()).next : patch.next;
+            return (await state.receive()).next.done();
+          }));
+    """
+    unguarded = source.replace("patch.on ? await patch.next.sendHello(7) : patch.next", "await patch.next.sendHello(7)")
+    options = {"strict": True, "noEmit": True, "target": "es2022", "module": "node16", "types": []}
+    config = {"compilerOptions": options | {"skipDefaultLibCheck": True}, "files": ["greeting.ts", "unguarded.ts"]}
+    write(project, {"greeting.scr": protocol, "greeting.ts": source, "unguarded.ts": unguarded, "tsconfig.json": config})
+    run(cluster, BINARY, "protocol", "codegen", "greeting.scr", "--lang", "typescript", "-d", ".", cwd=project)
+    errors = run(cluster, "tsc", cwd=project, status=2).stdout
+    assert {line.partition(".ts(")[0] for line in errors.splitlines() if ".ts(" in line} == {"unguarded"}
+    assert result(cluster.admin.start(cluster.deploy(str(project / "greeting.ts")))) is True
+
+
+@pytest.mark.slow
 def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
     run(cluster, BINARY, "init", tmp_path, "--template", "typescript-protocol")
     assert "pass 2" in run(cluster, BINARY, "test", "app.test.ts", cwd=tmp_path).stdout

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 
 from .errors import AppError
-from .machines import Edge, Machine, fold
+from .machines import PATCH, PATCH_ON, Edge, Machine, fold
 
 _BUILT_IN = {
     **{name: name for name in ("bool", "bytes", "float", "int", "str")},
@@ -71,11 +71,14 @@ class _RoleWriter:
     def blocks(self) -> Iterator[str]:
         for state, name in self._states.items():
             edges = self._machine.edges.get(state, [])
-            received = {edge: self._name(f"Got{_camel(edge.label)}") for edge in edges if not edge.sends}
+            messages = [edge for edge in edges if edge.peer != PATCH]
+            received = {edge: self._name(f"Got{_camel(edge.label)}") for edge in messages if not edge.sends}
             yield from (self._message(edge, message) for edge, message in received.items())
             methods = [method for edge in edges if edge.sends for method in self._sends(edge, edges)]
             if received:
                 methods.append(self._receive(received))
+            if messages != edges:
+                methods.append(self._patched(edges))
             base = "State" if edges else "End"
             summary = f'    """`{self._role}` must {self._machine.expected(state)}."""'
             yield "\n\n".join([f"@typing.final\nclass {name}(rekindle.typed.{base}):\n{summary}", *methods])
@@ -108,6 +111,8 @@ class _RoleWriter:
             return "End"
         if not edges[0].peer:
             return "Lanes"
+        if edges[0].peer == PATCH:
+            return "Patch" + _camel(edges[0].payload)
         labels = list(dict.fromkeys(_camel(edge.label) for edge in edges))
         return ("Send" if edges[0].sends else "Receive") + "Or".join(labels[:3])
 
@@ -166,6 +171,16 @@ class _RoleWriter:
                 f'        await self._once(self._scatter, "{edge.peer[:-3]}", "{edge.label}", payloads)\n'
                 f"        return {after}(self.ctx)"
             )
+
+    def _patched(self, edges: list[Edge]) -> str:
+        on, off = (self._states[edge.target] for edge in sorted(edges, key=lambda edge: edge.label != PATCH_ON))
+        return (
+            f"    async def patched(self) -> rekindle.typed.On[{on}] | rekindle.typed.Off[{off}]:\n"
+            f'        """Returns whether the session has the patch `{edges[0].payload}`, with the next state."""\n'
+            f'        if await self._once(self.ctx.patched, "{edges[0].payload}"):\n'
+            f"            return rekindle.typed.On({on}(self.ctx))\n"
+            f"        return rekindle.typed.Off({off}(self.ctx))"
+        )
 
     def _receive(self, received: dict[Edge, str]) -> str:
         senders = {_peer(edge) for edge in received}

@@ -14,6 +14,10 @@ from typing import Any, NamedTuple
 
 from .errors import AppError
 
+PATCH = "(patch)"
+"""The peer of the two edges that test a patch. Their payload is its name."""
+PATCH_ON, PATCH_OFF = "(on)", "(off)"
+
 
 class Edge(NamedTuple):
     """A message that a role may send or receive in some state.
@@ -31,6 +35,8 @@ class Edge(NamedTuple):
     def __str__(self) -> str:
         if not self.peer:
             return "run the lanes of a `par`"
+        if self.peer == PATCH:
+            return f"ask whether the session has the patch `{self.payload}`"
         return f"send `{self.label}` to `{self.peer}`" if self.sends else f"receive `{self.label}` from `{self.peer}`"
 
 
@@ -47,7 +53,7 @@ class Machine:
 
     def expected(self, state: int) -> str:
         """Describes what the role must do next."""
-        return " or ".join(map(str, self.edges.get(state, ()))) or "return"
+        return " or ".join(dict.fromkeys(map(str, self.edges.get(state, ())))) or "return"
 
 
 def find_binary() -> str:
@@ -76,14 +82,9 @@ def project(file: str, global_protocol: str | None, sizes: Sequence[str] = ()) -
     command = [binary, "protocol", "project", file, "-o", "json", *(f"--size={size}" for size in sizes)]
     if global_protocol:
         command += ["--protocol", global_protocol]
-    try:
-        process = subprocess.run(command, capture_output=True, text=True, check=False)
-    except OSError as error:
-        raise AppError(f"cannot run {binary}: {error.strerror}") from None
-    if process.returncode:
-        raise AppError(f"the protocol {file} is invalid:\n{process.stderr or process.stdout}")
-
-    document = json.loads(process.stdout)
+    document = _run(command, file)
+    if isinstance(document.get("roles"), list) and "patches" in document:
+        document = _run([*command, "--outline"], file)
     if isinstance(document.get("roles"), list):
         return {role["name"]: _from_network(document, role) for role in document["roles"]}
     machines = {}
@@ -97,12 +98,23 @@ def project(file: str, global_protocol: str | None, sizes: Sequence[str] = ()) -
     return machines
 
 
+def _run(command: list[str], file: str) -> dict[str, Any]:
+    try:
+        process = subprocess.run(command, capture_output=True, text=True, check=False)
+    except OSError as error:
+        raise AppError(f"cannot run {command[0]}: {error.strerror}") from None
+    if process.returncode:
+        raise AppError(f"the protocol {file} is invalid:\n{process.stderr or process.stdout}")
+    document: dict[str, Any] = json.loads(process.stdout)
+    return document
+
+
 def _from_network(network: dict[str, Any], role: dict[str, Any]) -> Machine:
     nodes = role["nodes"]
 
     def message(edge: dict[str, Any]) -> Edge:
         action = edge["action"]
-        peer = network["roles"][action["peer"]]["name"]
+        peer = PATCH if action["label"] in (PATCH_ON, PATCH_OFF) else network["roles"][action["peer"]]["name"]
         return Edge(peer, action["direction"] == "Send", action["label"], ",".join(action["payload"]), edge["to"])
 
     def whole(fork: dict[str, Any]) -> Edge:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from .errors import UsageError
 from .roles import Done
@@ -13,10 +14,26 @@ if TYPE_CHECKING:
     from .context import Context
     from .message import Message
 
-__all__ = ["Done", "End", "State", "adapt"]
+__all__ = ["Done", "End", "Off", "On", "State", "adapt"]
 
 V = TypeVar("V")
 S = TypeVar("S", bound="State")
+
+
+@dataclass(frozen=True)
+class On(Generic[S]):
+    """The session has a patch of the protocol, and continues in the state `then`."""
+
+    then: S
+    on: Literal[True] = True
+
+
+@dataclass(frozen=True)
+class Off(Generic[S]):
+    """The session is older than a patch of the protocol, and continues in the state `then`."""
+
+    then: S
+    on: Literal[False] = False
 
 
 class State:

@@ -1,6 +1,7 @@
 //! Generates the module of a protocol. Its types only name the states; `rekindle_sdk::typed` does the work.
 
 mod entry;
+mod patch;
 mod receive;
 mod role;
 mod send;
@@ -28,7 +29,8 @@ pub(crate) fn module(arguments: &Arguments, source: &Source) -> TokenStream {
 
     let mut namespace = Namespace::default();
     let mut peers: BTreeMap<&str, Ident> = BTreeMap::new();
-    for peer in source.network.declared().into_iter().chain(moves().map(|step| step.message.peer.as_str())) {
+    let named = moves().map(|step| step.message.peer.as_str());
+    for peer in source.network.declared().into_iter().chain(named.filter(|peer| !peer.is_empty())) {
         peers.entry(peer).or_insert_with(|| namespace.claim(&pascal(peer)));
     }
     let roles = source.roles.iter().zip(&machines).map(|(name, machine)| {
@@ -87,17 +89,19 @@ fn typed(role: &Role<'_>, namespace: Namespace) -> TokenStream {
     let mut choices = Choices::new(namespace);
     let mut items = entry::items(role);
     for (id, (state, name)) in role.machine.states.iter().zip(&role.states).enumerate() {
-        let moves: Vec<String> = state.moves.iter().map(|step| describe(&step.message)).collect();
+        let mut moves: Vec<String> = state.moves.iter().map(|step| describe(&step.message)).collect();
+        moves.dedup();
         let doc = format!("`{}` must {}.", role.name, moves.join(", or "));
         let sends = send::methods(role, state);
         let receives = receive::methods(role, id, &mut choices);
+        let test = patch::method(role, state);
         items.extend(quote! {
             #[doc = #doc]
             #[must_use = #doc]
             #[derive(Debug)]
             pub struct #name<Saved = __sdk::NoCheckpoints>(__sdk::Channel<Saved>);
 
-            impl<Saved> #name<Saved> { #sends #receives }
+            impl<Saved> #name<Saved> { #sends #receives #test }
         });
     }
     let enums = choices.into_definitions();

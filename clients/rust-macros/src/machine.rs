@@ -18,6 +18,7 @@ const LANES: Untyped = "it takes part in several lanes of a `par`, as the dispat
 const PART_OF_FAMILY: Untyped = "it multicasts to, or gathers from, only a part of a family";
 const MIXED_GATHER: Untyped = "it waits for a gather and for another sender at once";
 const MIXED_PROMPT: Untyped = "it waits for an unprompted external role and for another sender at once";
+const PATCHED_PROMPT: Untyped = "a patch changes the answers of an unprompted external role";
 const UNEQUAL_MEMBERS: Untyped = "its members follow different protocols, as in a ring";
 const SIZE_DEPENDENT: Untyped = "its states depend on the size of a family, as with `foreach`";
 const TOO_LARGE: Untyped = "it has more than 1,000 states";
@@ -63,6 +64,8 @@ pub(crate) enum Scope {
     Family,
     /// The members of a family that answer first.
     Quorum,
+    /// No role: the move is the session's answer for the patch that the label names.
+    Patch(bool),
 }
 
 impl Machine {
@@ -113,7 +116,15 @@ impl Machine {
 
 impl State {
     pub(crate) fn moves(&self, direction: Direction) -> Vec<&Move> {
-        self.moves.iter().filter(|step| step.message.direction == direction).collect()
+        self.moves.iter().filter(|step| step.message.direction == direction && self.patch().is_none()).collect()
+    }
+
+    /// The moves with a patch on and off, if the state tests one.
+    pub(crate) fn patch(&self) -> Option<(&Move, &Move)> {
+        match &self.moves[..] {
+            [on, off] if on.message.scope == Scope::Patch(true) => Some((on, off)),
+            _ => None,
+        }
     }
 }
 
@@ -150,10 +161,23 @@ impl Reducer<'_> {
     }
 
     fn transitions(&self, node: &Node) -> Result<Vec<(Message, StateId)>, Untyped> {
+        if let Some((name, on, off)) = node.patch() {
+            let answer = |is_on| Message {
+                direction: Direction::Receive,
+                label: name.to_owned(),
+                peer: String::new(),
+                scope: Scope::Patch(is_on),
+                payload: Vec::new(),
+            };
+            return Ok(vec![(answer(true), on), (answer(false), off)]);
+        }
         let mut transitions = Vec::new();
         let mut has_prompt = false;
         for edge in node.edges.iter().filter(|edge| !node.starts_fallback(&edge.action)) {
             if edge.action.label == PROMPT {
+                if self.role.node(edge.to).patch().is_some() {
+                    return Err(PATCHED_PROMPT);
+                }
                 // The runtime sends the prompt when the role begins to receive.
                 let answers = self.role.node(edge.to).edges.iter().map(|answer| self.single(answer));
                 transitions.extend(answers.filter(|(message, _)| message.direction == Direction::Receive));

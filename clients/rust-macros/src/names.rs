@@ -64,6 +64,9 @@ fn state(state: &State) -> String {
     if let Some(label) = state.loops.first() {
         return pascal(label);
     }
+    if let Some((on, _)) = state.patch() {
+        return format!("Patch{}", pascal(&on.message.label));
+    }
     let mut parts = Vec::new();
     for (direction, verb) in [(Direction::Send, "Send"), (Direction::Receive, "Receive")] {
         let moves = state.moves(direction);

@@ -20,7 +20,7 @@ pub(crate) struct Source {
     /// The paths of the program's sources are relative to it, as in a revision.
     pub(crate) directory: PathBuf,
     pub(crate) program: Program,
-    /// The protocol at the typical sizes of its families.
+    /// The protocol's outline at the typical sizes of its families.
     pub(crate) network: Network,
     /// The protocol at other sizes, since each session chooses its own.
     pub(crate) resized: Vec<Network>,
@@ -65,7 +65,11 @@ impl Source {
         roles.retain(|role| arguments.roles.as_ref().is_none_or(|selected| lists(selected, role)));
 
         let sizes = program.typical_sizes(global).unwrap_or_default();
-        let network = program.compile_network(global, &sizes).map_err(invalid)?;
+        let network =
+            program.outline(global, &sizes).map_err(|report| match program.on_demand_fix(global, &sizes) {
+                Some(fix) => invalid(fix.explain(report)),
+                None => invalid(report),
+            })?;
         let resized = resized(&program, global, &sizes);
         Ok(Source { directory, program, network, resized, roles })
     }
@@ -111,7 +115,7 @@ fn resized(program: &Program, global: Option<&str>, typical: &BTreeMap<String, u
         let mut sizes = typical.clone();
         for _ in 0..LARGER_SIZES {
             sizes.iter_mut().filter(|(family, _)| families.contains(family)).for_each(|(_, size)| *size += 1);
-            networks.extend(program.compile_network(global, &sizes).ok());
+            networks.extend(program.outline(global, &sizes).ok());
         }
     }
     networks

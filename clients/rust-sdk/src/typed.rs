@@ -6,9 +6,9 @@ mod channel;
 mod entry;
 mod role;
 
-pub use self::channel::End;
 #[doc(hidden)]
 pub use self::channel::{Branch, Channel, Peer, Received};
+pub use self::channel::{End, Patched};
 pub use self::entry::{Entrance, NoCheckpoints, Savable};
 #[doc(hidden)]
 pub use self::entry::{Launch, Origin};

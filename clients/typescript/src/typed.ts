@@ -34,6 +34,9 @@ export interface Gathered<Payload, Next> {
   readonly next: Next;
 }
 
+/** The session's answer for a patch of the protocol, and the state after it. */
+export type Patched<On, Off> = { readonly on: true; readonly next: On } | { readonly on: false; readonly next: Off };
+
 /** Takes independent lanes to their end, for example with `ctx.dispatch`. Only the runtime checks it. */
 export type Lanes<Result> = (ctx: Context) => Promise<Result>;
 
@@ -80,13 +83,23 @@ export abstract class State {
     return { result: await this.#once(() => run(this.ctx)), next: new next(this.ctx) };
   }
 
+  protected $patched<On, Off>(name: string, on: StateClass<On>, off: StateClass<Off>): Patched<On, Off> {
+    const isOn = this.ctx.patched(name);
+    this.#use();
+    return isOn ? { on: true, next: new on(this.ctx) } : { on: false, next: new off(this.ctx) };
+  }
+
   /** A type checker cannot see that a state is used twice. */
-  async #once<T>(call: () => Promise<T>): Promise<T> {
+  #use(): void {
     if (this.#used)
       throw new UsageError(
         `the state \`${this.constructor.name}\` was already used; continue with the one it returned`,
       );
     this.#used = true;
+  }
+
+  async #once<T>(call: () => Promise<T>): Promise<T> {
+    this.#use();
     try {
       return await call();
     } catch (error) {

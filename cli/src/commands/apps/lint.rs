@@ -1,6 +1,6 @@
 //! `rekindle check`, and its warnings in other commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -9,13 +9,17 @@ use anyhow::{Result, anyhow, bail};
 use rekindle_console::apps::app_file::{self, AppFile, is_app_file};
 use rekindle_console::apps::lint::{Finding, Lint, Report};
 use rekindle_console::exit;
+use rekindle_console::protocols::InvalidProtocol;
 use rekindle_console::terminal::output::{Output, Tone, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_node::apps::service_revision;
+use rekindle_protocol::Releases;
+use rekindle_protocol::network::Network;
 use rekindle_statemachine::printable;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::protocol_check;
 use crate::args::apps::Check;
 use crate::commands::block_on;
 
@@ -36,18 +40,40 @@ struct Checked<'a> {
 }
 
 pub(crate) fn run(args: &Check, output: &Output) -> Result<ExitCode> {
+    if rekindle_files::has_extension(&args.file, "scr") {
+        return protocol_check::run(args, output);
+    }
     if args.file.exists() && !is_app_file(&args.file) {
         return Err(exit::usage(
-            "`check` takes an app file, such as app.py\nhint: `rekindle protocol check` takes a protocol or a deployment file",
+            "`check` takes a protocol (.scr) or an app file, such as app.py\nhint: `rekindle protocol check` takes a deployment file",
         ));
     }
-    let app = block_on(AppFile::read_local(&args.file, &args.env, Lint::Full))?;
+    if !(args.external.is_empty() && args.include.is_empty() && args.sizes.size.is_empty()) {
+        return Err(exit::usage(
+            "--external, --include and --size apply only to a protocol (.scr); an app declares these itself",
+        ));
+    }
+    let app = read(args)?;
     let checked = judge(&app)?;
     if let Some(failure) = &app.lint.failure {
         bail!("cannot check the roles: {failure}");
     }
     output.value(&checked, |checked| text(checked, output))?;
     Ok(if checked.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Loads the app. With `--fix`, it first edits each protocol that needs it.
+fn read(args: &Check) -> Result<AppFile> {
+    let mut written = BTreeSet::new();
+    loop {
+        let app = block_on(AppFile::read_local(&args.file, &args.env, Lint::Full));
+        match app.as_ref().err().and_then(anyhow::Error::downcast_ref) {
+            Some(InvalidProtocol { fix: Some(fix), file, .. }) if args.fix && written.insert(fix.text.clone()) => {
+                protocol_check::apply(file, fix)?;
+            }
+            _ => return app,
+        }
+    }
 }
 
 /// Validates the manifest as a node does, and lists the roles that the lint has left out.
@@ -121,7 +147,16 @@ pub(super) fn warn(app: &AppFile, output: &Output) {
 
 /// `rekindle stand-in networks`, from which the lint gets the state machines.
 pub(in crate::commands) fn print_networks(directory: &Path) -> Result<ExitCode> {
+    #[derive(Serialize)]
+    struct Printed {
+        #[serde(flatten)]
+        newest: Network,
+        /// With some patches off.
+        older: Vec<Network>,
+    }
     let networks = app_file::networks(directory, &std::io::read_to_string(std::io::stdin())?)?;
+    let printed = |(name, Releases { newest, older, .. })| (name, Printed { newest, older });
+    let networks: BTreeMap<String, Printed> = networks.into_iter().map(printed).collect();
     let mut stdout = std::io::stdout().lock();
     serde_json::to_writer(&mut stdout, &networks)?;
     stdout.flush()?;

@@ -52,7 +52,7 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> R
     let program = protocols::read(&args.file, &args.include)?.map_err(protocols::invalid)?;
     let program = program.with_sizes(args.sizes.by_family());
     let sizes = program.typical_sizes(args.protocol.as_deref()).into_iter().flatten().chain(program.sizes().clone());
-    let network = program.compile_network(args.protocol.as_deref(), &sizes.collect()).map_err(protocols::invalid)?;
+    let network = program.outline(args.protocol.as_deref(), &sizes.collect()).map_err(protocols::invalid)?;
     let source = args.file.file_name().unwrap_or_default().to_string_lossy();
     let code = typescript::module(&network, &source, args.types.as_deref());
     let name = format!("{}.states.ts", args.file.file_stem().unwrap_or_default().display());

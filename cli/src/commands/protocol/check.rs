@@ -21,7 +21,7 @@ use rekindle_protocol::program::{Dialect, Program};
 use rekindle_statemachine::printable;
 use serde::Serialize;
 
-use self::runtime::RunsAsApp;
+use self::runtime::{RunsAsApp, SecondOpinion};
 use crate::args::{Deny, ProtocolCheck};
 
 /// Maximum size of a manifest or a baseline.
@@ -79,18 +79,21 @@ fn not_run(program: &Program, accepted: &[Accepted]) -> Vec<NotRun> {
 fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
     let options = CheckOptions { fair: args.fair, complete: args.complete };
     let dialect = if args.strict { Dialect::Strict } else { Dialect::Lenient };
-    let mut runs_as_app = Vec::new();
+    let mut opinion = SecondOpinion::default();
     let (Verdict { mut report, accepted }, not_run) = match protocols::read_as(dialect, file, &args.include) {
         Ok(Ok(program)) => {
             let program = program.with_sizes(args.sizes.by_family());
-            let verdict = program.verdict(options);
+            let mut verdict = program.verdict(options);
             let not_run = not_run(&program, &verdict.accepted);
-            if verdict.report.has_errors() {
-                runs_as_app = runtime::runs_as_app(program, &verdict.accepted);
-            }
+            opinion = SecondOpinion::of(&program, &verdict.accepted, &mut verdict.report);
             (verdict, not_run)
         }
-        Ok(Err(report)) => (Verdict { report, accepted: Vec::new() }, Vec::new()),
+        Ok(Err(report)) => {
+            if let Ok(Ok(lenient)) = protocols::read(file, &args.include) {
+                opinion = SecondOpinion::of(&lenient.with_sizes(args.sizes.by_family()), &[], &mut Report::default());
+            }
+            (Verdict { report, accepted: Vec::new() }, Vec::new())
+        }
         // An unreadable file does not stop the other files from being checked.
         Err(error) => (Verdict { report: unreadable(file, &error), accepted: Vec::new() }, Vec::new()),
     };
@@ -101,6 +104,7 @@ fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
     let (errors, warnings): (Vec<_>, Vec<_>) =
         report.located().into_iter().partition(|finding| finding.severity == Severity::Error);
     let more_errors = report.count(Severity::Error) - errors.len();
+    let reservation = if not_run.is_empty() { opinion.reservation() } else { "" };
     let verdict = FileVerdict {
         file: file.to_owned(),
         verdict: if valid { "valid" } else { "invalid" },
@@ -110,9 +114,9 @@ fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
         warnings,
         accepted,
         not_run,
-        runs_as_app,
+        runs_as_app: opinion.runs_as_app,
     };
-    output.value(&verdict, |verdict| text(verdict, &report, output))?;
+    output.value(&verdict, |verdict| text(verdict, &report, reservation, output))?;
     Ok(valid)
 }
 
@@ -159,7 +163,7 @@ fn unreadable(file: &Path, error: &anyhow::Error) -> Report {
     Report::new(vec![finding], vec![source])
 }
 
-fn text(verdict: &FileVerdict, report: &Report, output: &Output) -> String {
+fn text(verdict: &FileVerdict, report: &Report, reservation: &str, output: &Output) -> String {
     let file = verdict.file.display();
     let mut text = report.render(if output.colour() { Colour::On } else { Colour::Off });
     for NotRun { protocol, why } in &verdict.not_run {
@@ -168,7 +172,7 @@ fn text(verdict: &FileVerdict, report: &Report, output: &Output) -> String {
     }
     if verdict.verdict == "invalid" {
         text.extend(verdict.runs_as_app.iter().map(RunsAsApp::note));
-        text.push_str(&format!("{file}: {}", output.paint(Tone::Bad, "invalid")));
+        text.push_str(&format!("{file}: {}{reservation}", output.paint(Tone::Bad, "invalid")));
         return text;
     }
     text.push_str(&format!("{file}: {}", output.paint(Tone::Good, "valid")));

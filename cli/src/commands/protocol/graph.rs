@@ -20,7 +20,7 @@ pub(super) fn run(source: &ProtocolFile, output: &Output) -> Result<()> {
         Format::Text | Format::Json => output.value(&graph, Graph::to_text)?,
     }
     // An invalid protocol is still drawn, since that helps to fix it.
-    if !program.flaws(wanted, CheckOptions::default()).diagnostics.is_empty() {
+    if !program.flaws(wanted, CheckOptions { fair: true, complete: true }).diagnostics.is_empty() {
         say(&note(source, &graph, output));
     }
     Ok(())

@@ -15,6 +15,10 @@ use crate::args::ProtocolProject;
 pub(super) fn run(args: &ProtocolProject, output: &Output) -> Result<()> {
     let protocol = args.source.protocol.as_deref();
     let program = super::read(&args.source.file, &args.source.include, protocol, &args.source.sizes)?;
+    if args.outline {
+        let outline = program.outline(protocol, program.sizes()).map_err(protocols::invalid)?;
+        return print_network(&outline, args.role.as_deref(), output);
+    }
     if program.is_extended(protocol) || !program.families(protocol).is_empty() {
         let network = program.compile_network(protocol, program.sizes()).map_err(protocols::invalid)?;
         return print_network(&network, args.role.as_deref(), output);

@@ -1,21 +1,23 @@
-//! Typed roles with checkpoints, timeouts, an external role and a family. Each protocol of `typed.scr` is a workflow.
+//! Typed roles with checkpoints, timeouts, an external role, a family and a patch. Each protocol of `typed.scr` is a workflow.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rekindle_sdk::typed::End;
+use rekindle_sdk::typed::{End, Patched};
 use rekindle_sdk::{App, Context, Result, RoleSettings, protocol};
 
 use self::approval::{Archive, Clerk, archive, clerk};
 use self::metering::{Meter, Sensor, meter, sensor};
 use self::poll::{Chair, Voter, chair, voter};
+use self::release::{Author, Lawyer, Printer, author, lawyer, printer};
 use crate::edition::Tested;
 use crate::job::Job;
 
 protocol!(mod metering = "../conformance/apps/rust/typed.scr", global = Meter);
 protocol!(mod approval = "../conformance/apps/rust/typed.scr", global = Approval, external = [manager]);
 protocol!(mod poll = "../conformance/apps/rust/typed.scr", global = Poll);
+protocol!(mod release = "../conformance/apps/rust/typed.scr", global = Release);
 
 /// Adds up the readings, and bills the sum in instalments. Crashes once in each loop, and records where it resumed.
 async fn meter(ctx: Context, entry: meter::Entry<u64>, job: Job) -> Result<End> {
@@ -142,6 +144,24 @@ async fn voter(_: Context, entry: voter::Entry<u64>) -> Result<End> {
     }
 }
 
+/// Both answers for the patch lead to one state.
+async fn author(_: Context, start: author::Start) -> Result<End<String>> {
+    let (text, printing) = match start.patched()? {
+        Patched::On(vetting) => vetting.send_vet(Lawyer, "draft").await?.receive().await?,
+        Patched::Off(printing) => ("draft".to_owned(), printing),
+    };
+    Ok(printing.send_print(Printer, &text).await?.with(text))
+}
+
+async fn lawyer(_: Context, start: lawyer::Start) -> Result<End> {
+    let (text, reply) = start.receive().await?;
+    Ok(reply.send_cleared(Author, &format!("vetted {text}")).await?)
+}
+
+async fn printer(_: Context, start: printer::Start) -> Result<End> {
+    Ok(start.receive().await?.1)
+}
+
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     let settings = RoleSettings::default;
@@ -150,6 +170,7 @@ pub(crate) async fn main() -> ExitCode {
         .add_workflow(metering::app("meter").play(sensor).play_with(meter, settings().checkpoint_every(1)))
         .add_workflow(approval::app("approval").play(clerk).play_with(archive, settings().own_process()))
         .add_workflow(poll::app("poll").play(chair).play_with(voter, settings().count(1)))
+        .add_workflow(release::app("release").play(author).play(lawyer).play(printer))
         .run()
         .await
 }

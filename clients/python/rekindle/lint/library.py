@@ -119,6 +119,8 @@ def _context(frame: Frame, place: Place, path: Path, call: Call, name: str) -> O
         return [(path, call.argument(0, "work", UNKNOWN))]
     if name == "checkpoint":
         frame.walk.graph.note_checkpoint(path)
+    if name == "patched" and (patch := text_of(call.argument(0, "name"))) in frame.walk.machine.patches:
+        return [(path, Pending(Known(frame.walk.machine.patches[patch])))]
     if name == "size":
         machine = frame.walk.machine
         family = text_of(call.argument(0, "family", Known(machine.name)))

@@ -24,6 +24,8 @@ Network = dict[str, Any]
 def compile_networks(app: App, timeout_s: float | None = None) -> dict[str, Network]:
     """Returns the compiled protocols by workflow. The app's own has the empty name.
 
+    Each has all its patches on, and lists the networks with some of them off under `older`.
+
     Raises:
         AppError: A protocol is invalid.
     """
@@ -76,6 +78,7 @@ class Machine:
         self.families: dict[str, list[str]] = {
             family["name"]: [self.roles[member] for member in family["members"]] for family in network["families"]
         }
+        self.patches: dict[str, bool] = network.get("patches", {})
         self._is_on_demand: bool = role["on_demand"]
         self._nodes: list[dict[str, Any]] = role["nodes"]
         self._edges = [[self._move(at, edge) for edge in node["edges"]] for at, node in enumerate(self._nodes)]

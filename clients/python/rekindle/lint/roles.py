@@ -46,23 +46,38 @@ def check(app: App, networks: dict[str, Network], deadline: float = math.inf) ->
     """Checks every role that has code. Those that are unfinished at `deadline`, a CPU time, are not followed."""
     comparisons = Comparisons()
     vocabulary = {CRASH}
-    checks: list[_RoleCheck] = []
+    checks: list[tuple[_RoleCheck, list[str]]] = []
     for workflow, roles in own_roles(app).items():
-        network = networks[workflow]
-        vocabulary.update(role["name"] for role in network["roles"])
-        vocabulary.update(label for role in network["roles"] for node in _shape(role["nodes"]) for label in node)
-        peers: dict[str, _RoleCheck] = {}
-        for role in roles:
-            if machines := _members(network, role.name):
-                name = f"{workflow}.{role.name}" if workflow else role.name
-                peers[role.name] = _RoleCheck(role, Walk(name, _entry(role), machines, comparisons, deadline, True))
-        for own in peers.values():
-            own.follow()
-        for own in peers.values():
-            own.judge(peers)
-        checks += peers.values()
+        for network in (networks[workflow], *networks[workflow].get("older", ())):
+            vocabulary.update(role["name"] for role in network["roles"])
+            vocabulary.update(label for role in network["roles"] for node in _shape(role["nodes"]) for label in node)
+            peers: dict[str, _RoleCheck] = {}
+            for role in roles:
+                if machines := _members(network, role.name):
+                    name = f"{workflow}.{role.name}" if workflow else role.name
+                    peers[role.name] = _RoleCheck(role, Walk(name, _entry(role), machines, comparisons, deadline, True))
+            for own in peers.values():
+                own.follow()
+            for own in peers.values():
+                own.judge(peers)
+            off = [patch for patch, is_on in network.get("patches", {}).items() if not is_on]
+            checks += [(own, off) for own in peers.values()]
     tests = list(comparisons.mistakes(vocabulary))
-    return [own.verdict(tests) for own in checks]
+    verdicts: dict[str, Verdict] = {}
+    # One combination of patches suffices to explain a mistake, and the one with the fewest off explains it best.
+    for own, off in sorted(checks, key=lambda it: len(it[1])):
+        verdict = own.verdict(tests)
+        first = verdicts.setdefault(verdict.role, verdict)
+        if first is not verdict:
+            first.warnings = first.warnings or [_with_patches_off(it, off) for it in verdict.warnings]
+            first.obstacle = first.obstacle or verdict.obstacle
+    return list(verdicts.values())
+
+
+def _with_patches_off(finding: Finding, off: list[str]) -> Finding:
+    names = " and ".join(f"`{name}`" for name in off)
+    message = f"{finding.message}, in a session without the patch{'es' if len(off) > 1 else ''} {names}"
+    return Finding(finding.place, message, f'choose the messages with `if await ctx.patched("{off[0]}"):`')
 
 
 class _RoleCheck:

@@ -124,6 +124,6 @@ fn value(role: &Role<'_>, message: &Message) -> (TokenStream, TokenStream) {
         Scope::Quorum => (quote!(::std::collections::BTreeMap<usize, #owned>,), quote!(received.by_index()?,)),
         _ if message.payload.is_empty() => Default::default(),
         Scope::Family => (quote!(::std::vec::Vec<#owned>,), quote!(received.all()?,)),
-        Scope::Role | Scope::Partner => (quote!(#owned,), quote!(received.one()?,)),
+        Scope::Role | Scope::Partner | Scope::Patch(_) => (quote!(#owned,), quote!(received.one()?,)),
     }
 }

@@ -33,7 +33,7 @@ impl Role<'_> {
 /// The message's peer, as a value of the SDK.
 pub(super) fn peer(Message { peer, scope, .. }: &Message) -> TokenStream {
     match scope {
-        Scope::Role => quote!(__sdk::Peer::Role(#peer)),
+        Scope::Role | Scope::Patch(_) => quote!(__sdk::Peer::Role(#peer)),
         Scope::Partner => quote!(__sdk::Peer::Partner(#peer)),
         Scope::Family | Scope::Quorum => quote!(__sdk::Peer::Family(#peer)),
     }
@@ -61,6 +61,7 @@ pub(super) fn describe(Message { direction, label, peer, scope, payload }: &Mess
         Scope::Partner => format!("the `{peer}` with its own index"),
         Scope::Family => format!("every `{peer}`"),
         Scope::Quorum => format!("a quorum of `{peer}`"),
+        Scope::Patch(_) => return format!("ask whether the session has the patch `{label}`"),
     };
     match direction {
         Direction::Send => format!("send `{label}({})` to {peer}", payload.join(", ")),

@@ -28,6 +28,16 @@ impl End {
     }
 }
 
+/// The session's answer for a patch of the protocol, with the role's next state.
+#[derive(Debug)]
+#[must_use = "it holds the role's next state"]
+pub enum Patched<On, Off> {
+    /// The session takes the patch's first block.
+    On(On),
+    /// The session is older than the patch, and takes its `else` block.
+    Off(Off),
+}
+
 /// The other end of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
@@ -87,6 +97,17 @@ impl<Saved> Channel<Saved> {
     #[allow(clippy::unused_self, reason = "no move may follow")]
     pub fn end(self) -> End {
         End(())
+    }
+
+    /// Asks for the session's answer for a patch.
+    #[track_caller]
+    pub fn patched<On, Off>(
+        self,
+        name: &str,
+        on: fn(Self) -> On,
+        off: fn(Self) -> Off,
+    ) -> Result<Patched<On, Off>, Error> {
+        Ok(if self.context.patched(name)? { Patched::On(on(self)) } else { Patched::Off(off(self)) })
     }
 
     /// Sends a message or a multicast.

@@ -9,7 +9,7 @@ use rekindle_files::format_size;
 use rekindle_launch::python::{Dependencies, Project, Variables};
 use rekindle_launch::{WORKING_DIRECTORY_FILE, dotenv};
 use rekindle_proto::v1;
-use rekindle_protocol::network::Network;
+use rekindle_protocol::Releases;
 use rekindle_protocol::program::{Program, load};
 use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
@@ -20,7 +20,7 @@ use super::describe::{Description, Language, Manifest, describe};
 use super::lint::{Lint, Report};
 use super::target::Target;
 use crate::deployment::as_app;
-use crate::protocols;
+use crate::protocols::{self, InvalidProtocol};
 use crate::terminal::output::shown;
 use crate::terminal::stderr_log::say;
 
@@ -276,20 +276,22 @@ fn load_protocol(directory: &Path, manifest: &Manifest) -> Result<Option<Program
 fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<String, String>> {
     let Some(program) = load_protocol(directory, manifest)? else { return Ok(BTreeMap::new()) };
     let inline = manifest.get::<String>("protocol_text").and(manifest.get::<String>("protocol"));
-    compile(&program, manifest)?;
+    compile(&program, manifest).map_err(|mut invalid| {
+        // `--fix` edits the first source, which has to be a file.
+        invalid.fix.take_if(|_| inline.is_some());
+        invalid.file = directory.join(&program.sources()[0].path);
+        invalid
+    })?;
     let files = program.sources().iter().filter(|source| inline.as_ref() != Some(&source.path));
     Ok(files.map(|source| (source.path.clone(), source.text.clone())).collect())
 }
 
-fn compile(program: &Program, manifest: &Manifest) -> Result<Network> {
-    let name = manifest.get::<String>("global_protocol");
-    // A family without a `count` gets its size when a session starts, so compile with a typical size.
-    let sizes = program.typical_sizes(name.as_deref()).unwrap_or_else(|| program.sizes().clone());
-    program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)
+fn compile(program: &Program, manifest: &Manifest) -> Result<Releases, InvalidProtocol> {
+    protocols::compile(program, manifest.get::<String>("global_protocol").as_deref())
 }
 
 /// The compiled protocols of a manifest, by workflow. The empty name stands for the app's own protocol.
-pub fn networks(directory: &Path, manifest: &str) -> Result<BTreeMap<String, Network>> {
+pub fn networks(directory: &Path, manifest: &str) -> Result<BTreeMap<String, Releases>> {
     let own: Manifest = serde_json::from_str(manifest).context("the manifest is not a JSON object")?;
     let mut manifests: BTreeMap<String, Manifest> = own.get("workflows").unwrap_or_default();
     manifests.insert(String::new(), own);

@@ -1,15 +1,10 @@
 //! The runtime's verdict on protocols that Scribble's rules reject.
 
-use std::time::{Duration, Instant};
-
+use rekindle_console::protocols;
 use rekindle_protocol::check::Accepted;
+use rekindle_protocol::diagnostics::{Report, Severity};
 use rekindle_protocol::program::{Program, ProtocolSummary};
 use serde::Serialize;
-
-/// Each attempt repeats the whole check, and the result is only a note.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// External roles are tried alone and in pairs, if the protocol has at most so many roles.
-const MAX_SEARCHED_ROLES: usize = 6;
 
 /// An invalid protocol that an app can run.
 #[derive(Serialize)]
@@ -31,33 +26,45 @@ impl RunsAsApp {
     }
 }
 
-/// Finds them among the protocols that are not `accepted`.
-pub(super) fn runs_as_app(program: Program, accepted: &[Accepted]) -> Vec<RunsAsApp> {
-    let started = Instant::now();
-    let has_time = move || started.elapsed() < SEARCH_TIMEOUT;
-    let program = program.with_continue_check(has_time);
-    let search = |ProtocolSummary { name, roles, .. }| {
-        let sizes = program.typical_sizes(Some(&name)).unwrap_or_else(|| program.sizes().clone());
-        let runs = |external: &Vec<String>| {
-            has_time()
-                && program.clone().with_external(external.clone()).compile_network(Some(&name), &sizes).is_ok()
-                && has_time()
-        };
-        let external = candidates(&roles).into_iter().find(runs)?;
-        Some(RunsAsApp { protocol: name, external })
-    };
-    let is_rejected = |it: &ProtocolSummary| !it.aux && accepted.iter().all(|valid| valid.protocol != it.name);
-    program.protocols().filter(is_rejected).filter_map(search).collect()
+/// The runtime's verdict on the protocols of a file that are not accepted.
+#[derive(Default)]
+pub(super) struct SecondOpinion {
+    pub(super) runs_as_app: Vec<RunsAsApp>,
+    /// Whether an app would run every one of them.
+    runs_all: bool,
 }
 
-/// The sets of external roles to try, smallest first. An app needs one role with code.
-fn candidates(roles: &[String]) -> Vec<Vec<String>> {
-    let mut sets = vec![Vec::new()];
-    if roles.len() <= MAX_SEARCHED_ROLES {
-        sets.extend(roles.iter().map(|role| vec![role.clone()]));
-        for (at, first) in roles.iter().enumerate().filter(|_| roles.len() > 2) {
-            sets.extend(roles[at + 1..].iter().map(|second| vec![first.clone(), second.clone()]));
+impl SecondOpinion {
+    /// Also adds the edits that would make the others valid to `report`.
+    pub(super) fn of(program: &Program, accepted: &[Accepted], report: &mut Report) -> Self {
+        let is_rejected = |it: &ProtocolSummary| !it.aux && accepted.iter().all(|valid| valid.protocol != it.name);
+        let rejected: Vec<ProtocolSummary> = program.protocols().filter(is_rejected).collect();
+        let mut runs_as_app = Vec::new();
+        for protocol in &rejected {
+            match protocols::on_demand_fix(program, Some(&protocol.name)) {
+                // The errors of several protocols cannot be told apart.
+                Some(fix) if rejected.len() == 1 => *report = fix.explain(std::mem::take(report)),
+                Some(fix) => {
+                    let errors = report.count(Severity::Error);
+                    report.diagnostics.insert(errors, fix.finding);
+                }
+                None => {}
+            }
+            let external = protocols::needed_external_roles(program, protocol);
+            runs_as_app.extend(external.map(|external| RunsAsApp { protocol: protocol.name.clone(), external }));
+        }
+        SecondOpinion {
+            runs_all: program.protocols().any(|it| !it.aux) && runs_as_app.len() == rejected.len(),
+            runs_as_app,
         }
     }
-    sets
+
+    /// The words that follow "invalid".
+    pub(super) fn reservation(&self) -> &'static str {
+        match (self.runs_all, self.runs_as_app.iter().all(|it| it.external.is_empty())) {
+            (false, _) => "",
+            (true, true) => " by the stricter rules of this command, but Rekindle runs it; use `rekindle check`",
+            (true, false) => " as written, but Rekindle runs it with external roles",
+        }
+    }
 }

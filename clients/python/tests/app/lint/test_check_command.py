@@ -79,8 +79,9 @@ def test_an_app_that_the_runtime_rejects(file, name, text, error):
     assert error in process.stderr
 
 
-def test_a_protocol_is_not_an_app(file):
-    process = cli("check", file.with_suffix(".scr"), status=2)
+def test_a_deployment_file_is_not_an_app(file):
+    file.with_suffix(".toml").touch()
+    process = cli("check", file.with_suffix(".toml"), status=2)
     assert "rekindle protocol check" in process.stderr
 
 
@@ -103,7 +104,7 @@ def test_a_failure_of_the_lint_raises_nothing(solo, monkeypatch):
 def test_protocol_check_says_when_an_app_would_run(example):
     process = cli("protocol", "check", ROOT / "examples" / example / "protocol.scr", status=1)
     *_, note, verdict = process.stdout.splitlines()
-    assert verdict.endswith(": invalid")
+    assert ": invalid " in verdict and "but Rekindle runs it" in verdict
     assert note.startswith("note: an app would run protocol")
 
 

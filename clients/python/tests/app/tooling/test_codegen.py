@@ -193,3 +193,56 @@ def test_the_states_of_a_family_hold_for_any_size(tmp_path):
     assert process.stdout.replace(" ", "") == "[0,1,4,9]\n", process.stderr
     output = python(tmp_path, "-m", "mypy", "--strict", "--follow-imports=silent", ".").stdout
     assert {line.partition(".py")[0] for line in output.splitlines() if ": error:" in line} == {"wrong"}, output
+
+
+PATCHED_PROTOCOL = "global protocol P(role a, role b, role c) { patch greet { hello() from a to c; } else { hi() from a to b; } bye() from a to b; }"
+PATCHED_APP = """
+import rekindle
+import states
+from rekindle.typed import Done
+
+app = rekindle.App("greeting", protocol="greeting.scr")
+
+
+@app.role("a")
+@states.a
+async def a(start: states.AStart) -> Done[bool]:
+    patch = await start.patched()
+    state = await patch.then.send_hello() if patch.on else await patch.then.send_hi()
+    return (await state.send_bye()).done(patch.on)
+
+
+@app.role("b")
+@states.b
+async def b(start: states.BStart) -> Done[None]:
+    patch = await start.patched()
+    state = patch.then if patch.on else (await patch.then.receive()).then
+    return (await state.receive()).then.done()
+
+
+@app.role("c")
+@states.c
+async def c(start: states.CStart) -> Done[None]:
+    return (await start.receive()).then.done()
+"""
+
+
+@pytest.fixture
+def patched_project(tmp_path):
+    (tmp_path / "greeting.scr").write_text(PATCHED_PROTOCOL)
+    (tmp_path / "greeter.py").write_text(PATCHED_APP)
+    process = python(tmp_path, "-m", "rekindle", "codegen", "greeting.scr", "--out", "states.py")
+    assert process.returncode == 0, process.stderr
+    return tmp_path
+
+
+def test_a_typed_role_asks_for_a_patch(patched_project):
+    process = python(patched_project, "-c", "import greeter, rekindle; print(rekindle.testing.run(greeter.app))")
+    assert process.stdout == "True\n", process.stderr
+
+
+@pytest.mark.slow
+def test_mypy_rejects_the_wrong_block_of_a_patch(patched_project):
+    (patched_project / "swapped.py").write_text(PATCHED_APP.replace("send_hello() if patch.on", "send_hello() if not patch.on"))
+    report = python(patched_project, "-m", "mypy", "--strict", "--follow-imports=silent", "greeter.py", "states.py", "swapped.py")
+    assert {line.partition(":")[0] for line in report.stdout.splitlines() if ": error:" in line} == {"swapped.py"}, report.stdout
