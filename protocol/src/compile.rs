@@ -35,7 +35,7 @@ pub struct Releases {
     pub newest: Network,
     /// With each valid combination in which some are off.
     pub older: Vec<Network>,
-    /// One for each combination that is not valid.
+    /// The warnings, and a note for each combination that is not valid.
     pub notes: Report,
 }
 
@@ -75,12 +75,15 @@ impl Program {
     /// Like [`Program::compile_network`], and also with the protocol's patches off.
     pub fn compile_releases(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Releases, Report> {
         let newest = self.compile_network(protocol, sizes)?;
+        let id = self.choose(protocol)?;
         let mut older = Vec::new();
-        let notes = self.with_each_combination(self.choose(protocol)?, |program| {
+        let notes = self.with_each_combination(id, |program| {
             older.push(program.compile_network(protocol, sizes).map_err(|report| report.diagnostics)?);
             Ok(())
         });
-        let notes = notes.map_err(|errors| self.report(errors))?;
+        let mut notes = notes.map_err(|errors| self.report(errors))?;
+        let global = expand(self, id, Sizing::exact(sizes), &mut CallBudget::default());
+        notes.extend(global.map(|global| global.warnings).unwrap_or_default());
         Ok(Releases { newest, older, notes: self.report(notes) })
     }
 

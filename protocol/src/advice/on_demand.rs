@@ -48,9 +48,9 @@ impl Program {
         let is_valid = |places: &[usize]| errors(places).is_none() && self.ensure_not_cancelled().is_ok();
         let candidates = self.waiting_roles(id, sizes)?;
         let places = if candidates.len() <= MAX_EXHAUSTIVE {
-            let mut sets: Vec<usize> = (1..1 << candidates.len()).collect();
+            let mut sets: Vec<usize> = (1..(1 << candidates.len())).collect();
             sets.sort_by_key(|bits| bits.count_ones());
-            let members = |bits: usize| candidates.iter().enumerate().filter(move |(at, _)| bits >> at & 1 == 1);
+            let members = |bits: usize| candidates.iter().enumerate().filter(move |(at, _)| (bits >> at) & 1 == 1);
             let mut sets = sets.into_iter().map(|bits| members(bits).map(|(_, place)| *place).collect::<Vec<_>>());
             sets.find(|places| is_valid(places))?
         } else {

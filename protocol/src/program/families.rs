@@ -63,7 +63,9 @@ impl<'a> Checker<'a> {
                     }
                 }
                 StatementKind::Par { blocks } | StatementKind::Patch { blocks, .. } => {
-                    blocks.iter().for_each(|block| self.block(block));
+                    for block in blocks {
+                        self.block(block);
+                    }
                 }
                 StatementKind::Rec { body, .. } => self.block(body),
                 StatementKind::Each { variable, range, body, .. } => self.each(*variable, range, body),

@@ -125,7 +125,9 @@ impl<'a> Checker<'a> {
                     }
                 }
                 StatementKind::Par { blocks } | StatementKind::Patch { blocks, .. } => {
-                    blocks.iter().for_each(|block| self.block(block));
+                    for block in blocks {
+                        self.block(block);
+                    }
                 }
                 StatementKind::Each { body, .. } => self.block(body),
                 StatementKind::Rec { variable, body } => {

@@ -110,8 +110,8 @@ fn combinations(names: &[String]) -> Vec<BTreeSet<String>> {
     let all: BTreeSet<String> = names.iter().cloned().collect();
     let mut sets = Vec::new();
     if names.len() <= MAX_COMBINED {
-        let members = |bits: usize| names.iter().enumerate().filter(move |(at, _)| bits >> at & 1 == 1);
-        sets.extend((1..1 << names.len()).map(|bits| members(bits).map(|(_, name)| name.clone()).collect()));
+        let members = |bits: usize| names.iter().enumerate().filter(move |(at, _)| (bits >> at) & 1 == 1);
+        sets.extend((1..(1 << names.len())).map(|bits| members(bits).map(|(_, name)| name.clone()).collect()));
     } else {
         sets.extend(names.iter().map(|name| BTreeSet::from([name.clone()])));
         sets.extend(names.iter().map(|name| all.iter().filter(|other| *other != name).cloned().collect()));

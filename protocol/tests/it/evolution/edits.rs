@@ -127,7 +127,7 @@ impl Generator<'_> {
 
     fn edit(&mut self, body: &mut Block, peers: &[&'static str]) -> &'static str {
         if self.rng.chance(8) {
-            drop_role(body, self.rng.pick(peers));
+            drop_role(body, peers[self.rng.below(peers.len())]);
             return "drop a role";
         }
         let (mut block, mut peers) = (body, peers);
