@@ -2,19 +2,19 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { type IncomingHttpHeaders, type ServerHttp2Stream, createServer } from "node:http2";
+import http2, { type IncomingHttpHeaders, type ServerHttp2Stream, type Settings, createServer } from "node:http2";
 import type { AddressInfo } from "node:net";
 
 import { type Fields, Reply, encodeMessage } from "../src/client/protobuf.js";
-import { Client, InvalidRequest, QueueFull, Timeout, Unavailable } from "../src/index.js";
+import { Client, Forbidden, InvalidRequest, QueueFull, Timeout, Unavailable, UsageError } from "../src/index.js";
 import { test } from "./limit.js";
 
 for (const name of Object.keys(process.env)) if (name.startsWith("REKINDLE_")) delete process.env[name];
 
 type Handler = (stream: ServerHttp2Stream, request: Reply, headers: IncomingHttpHeaders) => void;
 
-async function node(handle: Handler): Promise<string> {
-  const server = createServer().unref();
+async function node(handle: Handler, settings: Settings = {}): Promise<string> {
+  const server = createServer({ settings }).unref();
   server.on("session", (session) => session.unref());
   server.on("stream", (stream, headers) => {
     stream.on("error", () => undefined);
@@ -90,4 +90,59 @@ test("a refused `signal` names `send`", async () => {
   const handle = new Client({ endpoints: await node((stream) => reject(stream, "INVALID")) }).session("s");
   for (const label of ["yes", true, undefined])
     await assert.rejects(handle.signal("approve", label as string), { code: "INVALID", message: /call `handle\.send/ });
+});
+
+test("a proxy's refusal is reported, and its outage is retried", async () => {
+  const statuses = [503, 403];
+  const endpoints = await node((stream) => {
+    stream.respond({ ":status": statuses.shift() });
+    stream.end(Buffer.alloc(9));
+  });
+  await assert.rejects(new Client({ endpoints }).session("s").cancel(), (error) => error instanceof Forbidden && error.message.includes("403"));
+  assert.deepEqual(statuses, []);
+});
+
+test("waits do not hold up other calls behind a proxy with few streams", async () => {
+  const calls = 130;
+  const open = new Set<ServerHttp2Stream>();
+  const answerAll: Handler = (stream) => {
+    open.add(stream.once("close", () => open.delete(stream)));
+    if (open.size === calls) for (const each of open) reply(each, [{}]);
+  };
+  const client = new Client({ endpoints: await node(answerAll, { maxConcurrentStreams: 32 }) });
+  await Promise.all(Array.from({ length: calls }, () => client.session("s").upgrade()));
+});
+
+test("a connection without further stream ids is replaced", async () => {
+  const { connect } = http2;
+  const sessions: http2.ClientHttp2Session[] = [];
+  const handle = new Client({ endpoints: await node((stream) => reply(stream, [{}])) }).session("s");
+  http2.connect = ((...values: Parameters<typeof connect>) => sessions[sessions.push(connect(...values)) - 1]) as typeof connect;
+  await handle.cancel();
+  (sessions[0] as unknown as { setNextStreamID(id: number): void }).setNextStreamID(2 ** 31 - 1);
+  for (let count = 0; count < 3; count += 1) await handle.cancel();
+  http2.connect = connect;
+  assert.deepEqual(sessions.map(({ destroyed }) => destroyed), [true, false]);
+});
+
+test("`close` ends a wait on a connection that takes no new calls", async () => {
+  let isDraining = (): void => undefined;
+  const endpoints = await node((stream, _request, headers) => {
+    if (!headers[":path"]?.endsWith("Wait")) return reply(stream, [{}]);
+    stream.session?.goaway();
+    stream.session?.ping(() => isDraining());
+  });
+  const client = new Client({ endpoints });
+  const waiting = client.session("s").result();
+  await new Promise<void>((resolve) => (isDraining = resolve));
+  await client.session("s").cancel();
+  client.close();
+  await assert.rejects(waiting, UsageError);
+});
+
+test("a range ends even if the node ignores that", async () => {
+  const endpoints = await node((stream) => reply(stream, [{ 1: [3000, 2000, 1999].map((ms) => ({ 1: String(ms), 6: ms })) }]));
+  const ids = [];
+  for await (const { id } of new Client({ endpoints }).list({ until: new Date(2000) })) ids.push(id);
+  assert.deepEqual(ids, ["1999"]);
 });

@@ -21,8 +21,10 @@ from .settings import Settings
 
 _SERVICE = apps_pb2.DESCRIPTOR.services_by_name["Applications"]
 _STREAMING = ("Outputs", "Stream", "Logs", "Watch")
-# A node allows 1,024 streams per connection, and as many calls on a `Batch` stream. Each wait holds one or the other.
-_CALLS_PER_CHANNEL = 900
+# Each wait holds a stream, or a place on the connection's one `Batch` stream, of which a node allows 1,024.
+_BATCHED_CALLS_PER_CHANNEL = 900
+# gRPC does not reveal a proxy's limit on streams. RFC 9113 recommends at least 100, and `Batch` takes one.
+_STREAMS_PER_CHANNEL = 99
 _ATTEMPT_TIMEOUT = 10.0
 # A session with its input and its result.
 _MESSAGE_BYTES = 2 * VALUE_BYTES + (16 << 20)
@@ -45,9 +47,16 @@ _OPTIONS = [
 class _Channel:
     def __init__(self, channel: Any) -> None:
         self.channel = channel
-        self.calls = 0
+        self.streams = 0
+        self.batched_calls = 0
         self.batcher: Batcher | None = None
         self._methods: dict[str, Any] = {}
+
+    def count(self, is_batched: bool, change: int) -> None:
+        if is_batched:
+            self.batched_calls += change
+        else:
+            self.streams += change
 
     def method(self, name: str) -> Any:
         if name == "Batch":
@@ -79,8 +88,8 @@ class Router:
         # Reentrant, because the garbage collector may close an abandoned stream at any point.
         self._lock = threading.RLock()
 
-    def reserve(self, endpoint: str) -> _Channel:
-        """Reserves a stream on a connection to `endpoint`, until `release`."""
+    def reserve(self, endpoint: str, is_batched: bool) -> _Channel:
+        """Reserves a stream, or a place on the `Batch` stream, on a connection to `endpoint` until `release`."""
         with self._lock:
             if self._closed:
                 raise UsageError("the client is closed")
@@ -89,18 +98,18 @@ class Router:
                 self._loop, self._channels = loop, {}
             channels = self._channels.setdefault(endpoint, [])
             for channel in channels:
-                if channel.calls < _CALLS_PER_CHANNEL:
+                if channel.batched_calls < _BATCHED_CALLS_PER_CHANNEL if is_batched else channel.streams < _STREAMS_PER_CHANNEL:
                     break
             else:
                 channel = self._connect(endpoint)
                 channels.append(channel)
-            channel.calls += 1
+            channel.count(is_batched, 1)
         return channel
 
-    def release(self, channel: _Channel) -> None:
-        """Frees a stream."""
+    def release(self, channel: _Channel, is_batched: bool) -> None:
+        """Frees what `reserve` has taken."""
         with self._lock:
-            channel.calls -= 1
+            channel.count(is_batched, -1)
 
     def leave(self, endpoint: str, leader: str | None) -> None:
         """Moves away from a node that failed a call, unless another call has done so."""
@@ -153,13 +162,13 @@ class _Attempt:
         self._place = place
 
     def __enter__(self) -> tuple[Any, dict[str, Any]]:
-        self._channel = self._router.reserve(self._endpoint)
+        self._channel = self._router.reserve(self._endpoint, self._name == "Batch")
         if self._place is not None:
             self._place.vacate()
         return self._channel.method(self._name), {"timeout": self._timeout, "metadata": self._router.settings.metadata}
 
     def __exit__(self, *_exception: object) -> None:
-        self._router.release(self._channel)
+        self._router.release(self._channel, self._name == "Batch")
         if self._place is not None:
             self._place.occupy()
 

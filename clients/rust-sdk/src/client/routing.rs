@@ -15,8 +15,8 @@ use crate::error::{Error, ErrorKind, summary};
 use crate::grants::running::without_place;
 use crate::payload::VALUE_BYTES;
 
-/// A node allows 1,024 streams per connection, and each wait holds one.
-const CALLS_PER_CHANNEL: usize = 900;
+/// Each wait holds a stream. tonic does not reveal the limit of a proxy, for which RFC 9113 recommends at least this.
+const CALLS_PER_CHANNEL: usize = 100;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A session with its input and its result.

@@ -12,11 +12,19 @@ const SESSION_MEMORY_MB = 256;
 const CONNECT_TIMEOUT_MS = 3000;
 /** Pings end a wait on a node that has frozen or lost its network. */
 const PING_INTERVAL_MS = 10_000;
+/** The limit on streams until the peer names its own. RFC 9113 recommends at least this. */
+const ASSUMED_STREAMS = 100;
+const MAX_STREAMS = 900;
 
 /** It keeps the process alive only while it has calls. */
 export class Channel {
-  calls = 0;
+  /** Resolves once the peer's limit on streams is known, or the connection has failed. */
+  readonly opening: Promise<void>;
   readonly #session: ClientHttp2Session;
+  #calls = 0;
+  #maxStreams: number | undefined;
+  /** It has run out of stream ids, and ends with its last call. */
+  #isSpent = false;
 
   constructor(
     endpoint: string,
@@ -34,7 +42,7 @@ export class Channel {
     let awaitsPong = false;
     const pings = setInterval(() => {
       if (awaitsPong) return giveUp();
-      if (session.destroyed || this.calls === 0) return;
+      if (session.destroyed || this.#calls === 0) return;
       awaitsPong = true;
       session.ping(() => (awaitsPong = false));
     }, PING_INTERVAL_MS).unref();
@@ -42,6 +50,10 @@ export class Channel {
       clearTimeout(connecting);
       session.setLocalWindowSize(WINDOW_BYTES);
     });
+    session.on("remoteSettings", ({ maxConcurrentStreams = MAX_STREAMS }) => {
+      this.#maxStreams = Math.max(1, Math.min(maxConcurrentStreams, MAX_STREAMS));
+    });
+    this.opening = new Promise((resolve) => session.once("remoteSettings", () => resolve()).once("close", resolve));
     session.once("close", () => {
       clearTimeout(connecting);
       clearInterval(pings);
@@ -50,8 +62,23 @@ export class Channel {
     session.on("error", () => undefined);
   }
 
+  /** Whether it takes new calls, now or once others have ended. */
   get isOpen(): boolean {
-    return !this.#session.closed && !this.#session.destroyed;
+    return !this.#session.closed && !this.#session.destroyed && !this.#isSpent;
+  }
+
+  /** Whether no call can be running on it. After a GOAWAY, the earlier calls continue. */
+  get hasEnded(): boolean {
+    return this.#session.destroyed;
+  }
+
+  get isOpening(): boolean {
+    return this.isOpen && this.#maxStreams === undefined;
+  }
+
+  /** Whether another call would wait for the end of one, which may be a wait for a session. */
+  get isFull(): boolean {
+    return this.#calls >= (this.#maxStreams ?? ASSUMED_STREAMS);
   }
 
   close(): void {
@@ -64,7 +91,7 @@ export class Channel {
     prefix.writeUInt32BE(body.length, 1);
     let status: IncomingHttpHeaders = {};
     let cancel: (() => void) | undefined;
-    this.calls += 1;
+    this.#calls += 1;
     this.#session.ref();
     try {
       const path = `/rekindle.v1.Applications/${method}`;
@@ -74,18 +101,23 @@ export class Channel {
       // A call that fails at once has its status in the headers.
       stream
         .on("response", (received) => (status = received))
-        .on("trailers", (received: IncomingHttpHeaders) => (status = received));
+        .on("trailers", (received: IncomingHttpHeaders) => (status = { ...status, ...received }));
       stream.end(Buffer.concat([prefix, body]));
-      for await (const message of splitMessages(stream)) yield new Reply(message);
+      for await (const message of splitMessages(stream)) {
+        // The body of another status is the error page of a proxy.
+        if (Number(status[":status"] ?? 200) === 200) yield new Reply(message);
+      }
     } catch (error) {
-      const { cause, message } = error as Error;
-      // A node may reset the stream after its answer, if it has not read the whole request.
-      if (status["grpc-status"] === undefined)
+      const { cause, code, message } = error as NodeJS.ErrnoException;
+      this.#isSpent ||= code === "ERR_HTTP2_OUT_OF_STREAMS";
+      // A node or a proxy may reset the stream after its answer, if it has not read the whole request.
+      if (status["grpc-status"] === undefined && Number(status[":status"] ?? 200) === 200)
         throw new Rejection((cause instanceof Error && cause.message) || message);
     } finally {
       cancel?.();
-      this.calls -= 1;
-      if (this.calls === 0) this.#session.unref();
+      this.#calls -= 1;
+      if (this.#calls === 0) this.#session.unref();
+      if (this.#calls === 0 && this.#isSpent) this.close();
     }
     if (status["grpc-status"] !== "0") throw Rejection.fromTrailers(status);
   }

@@ -18,6 +18,13 @@ const REASONS = new Map([
   [16, "UNAUTHENTICATED"],
 ]);
 
+/** By HTTP status, for the answers of a proxy that have no gRPC status. As in gRPC's own clients, the others are retried. */
+const PROXY_REASONS = new Map([
+  [401, "UNAUTHENTICATED"],
+  [403, "FORBIDDEN"],
+  [404, "UNIMPLEMENTED"],
+]);
+
 /** Why an attempt failed. */
 export class Rejection extends Error {
   reason = "UNAVAILABLE";
@@ -25,6 +32,12 @@ export class Rejection extends Error {
   retryAfterMs: number | undefined;
 
   static fromTrailers(trailers: IncomingHttpHeaders): Rejection {
+    const httpStatus = Number(trailers[":status"] ?? 200);
+    if (trailers["grpc-status"] === undefined && httpStatus !== 200) {
+      const refusal = new Rejection(`a proxy or another server answered with HTTP status ${httpStatus}`);
+      refusal.reason = PROXY_REASONS.get(httpStatus) ?? refusal.reason;
+      return refusal;
+    }
     const rejection = new Rejection(
       unescape(String(trailers["grpc-message"] ?? "the connection ended without a gRPC status")),
     );

@@ -10,8 +10,6 @@ import { Rejection } from "./rejection.js";
 import { type Method, type ReplyOf, type RequestOf, decodeReply, encodeRequest } from "./schema.js";
 import type { Settings } from "./settings.js";
 
-/** A node allows 1,024 streams per connection, and each wait holds one. */
-const CALLS_PER_CHANNEL = 900;
 const ATTEMPT_TIMEOUT_MS = 10_000;
 /** A large request gets the time that it needs at this rate. */
 const SLOW_BYTES_PER_MS = 1000;
@@ -58,7 +56,12 @@ export class Router {
     for (let failures = 1; ; failures += 1) {
       if (signal?.aborted) throw signal.reason;
       const endpoint = this.#endpoint;
-      const channel = this.#channel(endpoint);
+      let channel = this.#channel(endpoint);
+      while (channel.isOpening && channel.isFull) {
+        await channel.opening;
+        if (channel.isOpen) channel = this.#channel(endpoint);
+      }
+      if (signal?.aborted) throw signal.reason;
       const startedAt = performance.now();
       const attempt = new AbortController();
       const abort = (): void => attempt.abort(new Error(`${endpoint} did not answer in time`));
@@ -83,6 +86,7 @@ export class Router {
         clearTimer?.();
         signal?.removeEventListener("abort", abort);
       }
+      if (this.#closed) throw closedError();
       if (!rejection.isTransient) throw rejection.toError();
       if (waits && performance.now() - startedAt > ATTEMPT_TIMEOUT_MS / 2) reachedAt = performance.now();
       if (!rejection.isThrottled) this.#leave(endpoint, rejection.leader);
@@ -106,11 +110,15 @@ export class Router {
     for (const channel of [...this.#channels.values()].flat()) channel.close();
   }
 
+  /** Returns a connection with a free stream, or one that may turn out to allow more. */
   #channel(endpoint: string): Channel {
-    if (this.#closed) throw new UsageError("the client is closed");
-    const open = (this.#channels.get(endpoint) ?? []).filter((channel) => channel.isOpen);
-    const channel = open.find(({ calls }) => calls < CALLS_PER_CHANNEL) ?? new Channel(endpoint, this.settings);
-    this.#channels.set(endpoint, [...new Set([...open, channel])]);
+    if (this.#closed) throw closedError();
+    const live = (this.#channels.get(endpoint) ?? []).filter((channel) => !channel.hasEnded);
+    const channel =
+      live.find(({ isOpen, isFull }) => isOpen && !isFull) ??
+      live.find(({ isOpening }) => isOpening) ??
+      new Channel(endpoint, this.settings);
+    this.#channels.set(endpoint, [...new Set([...live, channel])]);
     return channel;
   }
 
@@ -125,4 +133,8 @@ export class Router {
     this.#next = (this.#next + 1) % endpoints.length;
     this.#endpoint = endpoints[this.#next] ?? endpoints[0];
   }
+}
+
+function closedError(): UsageError {
+  return new UsageError("the client is closed");
 }

@@ -1,0 +1,53 @@
+"""The clients behind a server that allows fewer streams than a node, as a proxy does."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+import rekindle
+from rekindle.client import apps_pb2 as pb
+from tools.cluster import TIMEOUT
+
+WAITS = 130
+
+
+@pytest.fixture
+def endpoint():
+    """Its waits end only once all of them and another call have arrived."""
+    everyone = threading.Barrier(WAITS + 1, timeout=TIMEOUT)
+
+    def answering(reply):
+        def answer(_request, _context):
+            everyone.wait()
+            return reply.SerializeToString()
+
+        return grpc.unary_unary_rpc_method_handler(answer)
+
+    finished = pb.AppSession(status=pb.APP_STATUS_COMPLETED, finished_ms=1)
+    handlers = {"Wait": answering(finished), "Control": answering(pb.AppControlReply())}
+    service = grpc.method_handlers_generic_handler("rekindle.v1.Applications", handlers)
+    server = grpc.server(ThreadPoolExecutor(2 * WAITS), [service], options=[("grpc.max_concurrent_streams", 100)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    yield f"127.0.0.1:{port}"
+    everyone.abort()
+    server.stop(0).wait()
+
+
+def test_waits_of_threads_do_not_hold_up_other_calls(endpoint):
+    with ThreadPoolExecutor(WAITS) as threads, rekindle.Client(endpoint) as client:
+        waits = [threads.submit(client.session("s").result, TIMEOUT) for _ in range(WAITS)]
+        client.session("s").upgrade()
+        assert [wait.result() for wait in waits] == [None] * WAITS
+
+
+def test_waits_of_tasks_do_not_hold_up_other_calls(endpoint):
+    async def main():
+        async with rekindle.AsyncClient(endpoint) as client:
+            handle = client.session("s")
+            return await asyncio.gather(*(handle.result(TIMEOUT) for _ in range(WAITS)), handle.upgrade())
+
+    assert asyncio.run(main()) == [None] * (WAITS + 1)
