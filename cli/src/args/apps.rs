@@ -175,6 +175,9 @@ pub(crate) struct SessionFilter {
     /// Only sessions that started within this time, such as 2h, or since this UTC time, such as 2030-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = past_ms)]
     pub(crate) since: Option<u64>,
+    /// Only sessions that started longer ago than this, such as 30d, or before this UTC time
+    #[arg(long, value_name = "TIME", value_parser = past_ms)]
+    pub(crate) until: Option<u64>,
     /// Maximum number of app sessions, newest first [default: 100 for `list`, otherwise all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,

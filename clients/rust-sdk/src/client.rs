@@ -149,6 +149,12 @@ impl Filter {
         self
     }
 
+    /// Only sessions that started before this time.
+    pub fn until(mut self, time: SystemTime) -> Self {
+        self.0.until_ms = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()).max(1);
+        self
+    }
+
     /// How many sessions one request fetches: at most 1,000. Default: 100.
     pub fn page_size(mut self, sessions: u32) -> Self {
         self.0.limit = sessions;
@@ -230,7 +236,9 @@ impl Client {
             let attempts = Attempts::new(&router);
             async move {
                 let Some(request) = request else { return Ok::<_, Error>(None) };
-                let page = attempts.call(&request, |mut api, it| async move { api.list(it).await }).await?;
+                let mut page = attempts.call(&request, |mut api, it| async move { api.list(it).await }).await?;
+                // An older node ignores the end of the range.
+                page.sessions.retain(|session| request.until_ms == 0 || session.started_ms < request.until_ms);
                 let page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
                 let next = page_token.map(|page_token| v1::AppListRequest { page_token, ..request });
                 Ok(Some((stream::iter(page.sessions).map(SessionInfo::try_from), next)))

@@ -24,6 +24,7 @@ pub(super) struct Filter {
     /// Phases, separated by commas.
     status: String,
     since_ms: u64,
+    until_ms: Option<u64>,
     offset: usize,
     limit: Option<usize>,
 }
@@ -37,6 +38,7 @@ pub(super) async fn deployments(UserClient(client): UserClient, Query(filter): Q
     rows.retain(|row| {
         (filter.status.is_empty() || filter.status.split(',').any(|phase| phase == row.phase))
             && row.started_at_ms >= filter.since_ms
+            && filter.until_ms.is_none_or(|until_ms| row.started_at_ms < until_ms)
             && row.session.to_ascii_lowercase().contains(&search)
     });
     let is_finished = |row: &Row| matches!(row.phase, "completed" | "failed" | "cancelled");

@@ -36,7 +36,10 @@ impl Client {
     pub async fn list_sessions_with(&self, apps: v1::AppListRequest) -> Result<v1::ListSessionsReply, ClientError> {
         let request = v1::ListSessionsRequest { stale: false, apps: Some(apps.clone()) };
         let mut reply = self.read(false, request, rpc!(list_sessions)).await?;
-        if reply.apps.is_none() {
+        if let Some(page) = &mut reply.apps {
+            // An older node ignores the end of the range.
+            page.sessions.retain(|session| apps.is_early_enough(session.started_ms));
+        } else {
             // An older node has ignored the field.
             reply.sessions.retain(|_| !apps.is_only_for_apps());
             let page = self.list_app_sessions(apps).await;

@@ -36,6 +36,11 @@ impl v1::AppListRequest {
     pub fn is_only_for_apps(&self) -> bool {
         !self.app.is_empty() || !self.labels.is_empty() || !self.page_token.is_empty() || self.stranded || self.retrying
     }
+
+    /// Whether a session that started at this time precedes `until_ms`.
+    pub fn is_early_enough(&self, started_ms: u64) -> bool {
+        self.until_ms == 0 || started_ms < self.until_ms
+    }
 }
 
 pub fn payload(wire: Option<v1::Payload>) -> Payload {

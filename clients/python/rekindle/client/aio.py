@@ -119,13 +119,14 @@ class AsyncClient:
         status: Status | StatusName | Iterable[Status | StatusName] | None = None,
         labels: Mapping[str, object] | None = None,
         since: datetime | Duration | None = None,
+        until: datetime | Duration | None = None,
         page_size: int = 200,
     ) -> Items[SessionInfo]:
         """Yields the sessions that match all filters, newest first.
 
-        `since` is a time or an age. Pages are fetched on demand.
+        The sessions have started at or after `since`, and before `until`. Each is a time or an age. Pages are fetched on demand.
         """
-        return Items(_pages(self._router, messages.listing(app, status, labels, since, page_size)))
+        return Items(_pages(self._router, messages.listing(app, status, labels, since, until, page_size)))
 
     async def close(self) -> None:
         """Closes the connections. Sessions continue."""
@@ -382,8 +383,8 @@ async def _call(attempts: Attempts, method: str, request: Any) -> Any:
 async def _pages(router: Router, request: pb.AppListRequest) -> AsyncGenerator[SessionInfo, None]:
     while True:
         page = await _call(Attempts(router), "List", request)
-        for session in page.sessions:
-            yield messages.session_info(session)
+        for session in messages.listed(request, page):
+            yield session
         if not page.next_page_token:
             return
         request.page_token = page.next_page_token

@@ -107,6 +107,7 @@ def listing(
     status: str | Iterable[str] | None,
     labels: Mapping[str, object] | None,
     since: datetime | Duration | None,
+    until: datetime | Duration | None,
     page_size: int,
 ) -> pb.AppListRequest:
     """Builds the request for the first page of `list`."""
@@ -115,17 +116,27 @@ def listing(
         statuses = [f"APP_STATUS_{Status(name.lower().replace('-', '_')).name}" for name in names]
     except ValueError:
         raise InvalidRequest(f"{status!r} is not a status: use {', '.join(Status)}") from None
-    if since is not None and not isinstance(since, datetime):
-        # No session is 30 years old, so a larger number is a Unix time.
-        age = seconds(since)
-        since = _EPOCH + timedelta(seconds=age) if age > 1e9 else datetime.now(timezone.utc) - timedelta(seconds=age)
     return pb.AppListRequest(
         app=None if app is None else _app_name(app),
         status=statuses,
         labels=_labels(labels),
-        since_ms=max(0, int(since.timestamp() * 1000)) if since else 0,
+        since_ms=0 if since is None else max(0, _past_ms(since)),
+        until_ms=0 if until is None else max(1, _past_ms(until)),
         limit=page_size,
     )
+
+
+def _past_ms(time: datetime | Duration) -> int:
+    if not isinstance(time, datetime):
+        # No session is 30 years old, so a larger number is a Unix time.
+        age = seconds(time)
+        time = _EPOCH + timedelta(seconds=age) if age > 1e9 else datetime.now(timezone.utc) - timedelta(seconds=age)
+    return round(time.timestamp() * 1e6) // 1000
+
+
+def listed(request: pb.AppListRequest, page: pb.AppListReply) -> list[SessionInfo]:
+    """The sessions of a page. An older node ignores the end of the range."""
+    return [session_info(it) for it in page.sessions if not request.until_ms or it.started_ms < request.until_ms]
 
 
 @contextlib.contextmanager

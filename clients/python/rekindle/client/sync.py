@@ -132,13 +132,14 @@ class Client:
         status: Status | StatusName | Iterable[Status | StatusName] | None = None,
         labels: Mapping[str, object] | None = None,
         since: datetime | Duration | None = None,
+        until: datetime | Duration | None = None,
         page_size: int = 200,
     ) -> Iterator[SessionInfo]:
         """Yields the sessions that match all filters, newest first.
 
-        `since` is a time or an age. Pages are fetched on demand.
+        The sessions have started at or after `since`, and before `until`. Each is a time or an age. Pages are fetched on demand.
         """
-        return _pages(self._router, messages.listing(app, status, labels, since, page_size))
+        return _pages(self._router, messages.listing(app, status, labels, since, until, page_size))
 
     def close(self) -> None:
         """Closes the connections. Sessions continue."""
@@ -425,7 +426,7 @@ def _call(attempts: Attempts, method: str, request: Any) -> Any:
 def _pages(router: Router, request: pb.AppListRequest) -> Iterator[SessionInfo]:
     while True:
         page = _call(Attempts(router), "List", request)
-        yield from map(messages.session_info, page.sessions)
+        yield from messages.listed(request, page)
         if not page.next_page_token:
             return
         request.page_token = page.next_page_token

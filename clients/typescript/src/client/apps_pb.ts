@@ -115,6 +115,7 @@ export const MESSAGES = {
     search: [7, "string"],
     stranded: [8, "bool"],
     retrying: [230, "bool"],
+    untilMs: [240, "uint64"],
   },
   AppListReply: {
     sessions: [1, "AppSession", "repeated"],

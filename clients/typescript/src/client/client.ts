@@ -61,6 +61,8 @@ export interface ListOptions {
   labels?: Readonly<Record<string, string>>;
   /** The earliest start, as a time or an age. */
   since?: Date | Duration;
+  /** Only sessions that started before this time, or longer ago than this. */
+  until?: Date | Duration;
 }
 
 /**
@@ -140,23 +142,24 @@ export class Client {
   }
 
   /** Yields the sessions that match all filters, newest first. Pages are fetched on demand. */
-  async *list({ app = "", status = [], labels, since }: ListOptions = {}): AsyncGenerator<
+  async *list({ app = "", status = [], labels, since, until }: ListOptions = {}): AsyncGenerator<
     SessionInfo,
     void,
     undefined
   > {
-    const sinceMs =
-      since === undefined ? 0 : since instanceof Date ? since.getTime() : Date.now() - milliseconds(since);
+    const untilMs = until === undefined ? 0 : Math.max(1, pastMs(until));
     const filters = {
       app: appName(app),
       status: [status].flat().map(statusNumber),
       labels: labelTexts(labels),
-      sinceMs: milliseconds(sinceMs),
+      sinceMs: since === undefined ? 0 : pastMs(since),
+      untilMs,
     };
     let pageToken = "";
     do {
       const page = await this.#router.unary("List", { ...filters, limit: PAGE_SIZE, pageToken });
-      yield* page.sessions.map(sessionInfo);
+      // An older node ignores the end of the range.
+      yield* page.sessions.filter(({ startedMs }) => untilMs === 0 || startedMs < untilMs).map(sessionInfo);
       pageToken = page.nextPageToken;
     } while (pageToken !== "");
   }
@@ -165,6 +168,11 @@ export class Client {
   close(): void {
     this.#router.close();
   }
+}
+
+/** The Unix time of a time or an age. */
+function pastMs(time: Date | Duration): number {
+  return milliseconds(Math.max(0, time instanceof Date ? time.getTime() : Date.now() - milliseconds(time)));
 }
 
 function appName(app: App | string): string {

@@ -12,7 +12,7 @@ import { explanation, statusBadge } from "./status.js";
  * @typedef {import("./api.js").Summary} Summary
  * @typedef {import("./api.js").DeploymentSession} DeploymentSession
  * @typedef {import("./api.js").Act} Act
- * @typedef {{search: string, app: string, status: string, label: string, since: string}} Filter
+ * @typedef {{search: string, app: string, status: string, label: string, since: string, from: string, until: string}} Filter
  * @typedef {{sessions: Summary[], next_page_token: string | null}} AppPage
  * @typedef {{sessions: DeploymentSession[], count: number}} DeploymentPage
  * @typedef {{status: string, started: number, cells: import("../elements.js").Child[]}} Row
@@ -54,7 +54,7 @@ export class Search {
   /** @param {URLSearchParams} query */
   constructor(query) {
     const value = (/** @type {string} */ name) => query.get(name) ?? "";
-    this.#filter = { search: value("search"), app: value("app"), status: value("status"), label: value("label"), since: value("since") };
+    this.#filter = { search: value("search"), app: value("app"), status: value("status"), label: value("label"), since: value("since"), from: value("from"), until: value("until") };
   }
 
   async look() {
@@ -136,6 +136,7 @@ export class Search {
     };
     const input = (/** @type {keyof Filter} */ name, /** @type {string} */ placeholder) =>
       html("input", { id: name, type: "search", value: filter[name], placeholder, autocomplete: "off", oninput: set(name) });
+    const time = (/** @type {keyof Filter} */ name) => html("input", { id: name, type: "datetime-local", value: filter[name], onchange: set(name) });
     const select = (/** @type {keyof Filter} */ name, /** @type {string[][]} */ choices) => {
       const other = choices.some(([value]) => value === filter[name]) ? [] : [[filter[name]]];
       return html("select", { id: name, onchange: set(name) }, options([...choices, ...other], filter[name]));
@@ -149,16 +150,20 @@ export class Search {
       field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...CONDITIONS.map((name) => [name]), ...statuses])),
       field("Labels", input("label", "name=value, …")),
       field("Started", select("since", PERIODS)),
+      field("Started from", time("from")),
+      field("Started before", time("until")),
     );
   }
 }
 
 /** @param {Filter} filter */
 function criteria(filter) {
-  const since_ms = Number(filter.since) > 0 ? Math.max(0, Math.round(Date.now() - Number(filter.since) * 1000)) : "";
+  const recent = Number(filter.since) > 0 ? Math.round(Date.now() - Number(filter.since) * 1000) : 0;
+  const since_ms = Math.max(0, recent, Date.parse(filter.from) || 0) || "";
+  const until_ms = Number.isNaN(Date.parse(filter.until)) ? "" : Math.max(1, Date.parse(filter.until));
   // A comma starts another label only before `name=`. A name without a value is ignored, because it is still being typed.
   const label = filter.label.split(/,(?=[^,]*=)/).map((pair) => pair.trim()).filter((pair) => pair.includes("="));
-  return { search: filter.search.trim(), app: filter.app, since_ms, label };
+  return { search: filter.search.trim(), app: filter.app, since_ms, until_ms, label };
 }
 
 /**
@@ -188,13 +193,13 @@ async function listSessions(filter, status, limit, page_token = "") {
  * @param {number} offset
  */
 async function load(filter, token, offset) {
-  const { search, since_ms, label } = criteria(filter);
+  const { search, since_ms, until_ms, label } = criteria(filter);
   const ofApps = listSessions.bind(null, filter);
   /** @type {(status: string, limit: number, offset?: number) => Promise<DeploymentPage>} */
   const ofFiles = async (status, limit, offset = 0) => {
     if (filter.app || label.length > 0 || CONDITIONS.includes(status)) return { sessions: [], count: 0 };
     const phases = status.replace("running", "running,starting,recovering");
-    return get(["sessions"], { search, status: phases, since_ms, limit, offset });
+    return get(["sessions"], { search, status: phases, since_ms, until_ms, limit, offset });
   };
   const attention = async () => {
     if (filter.status || search || token || offset > 0) return [];

@@ -166,6 +166,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             "search" => request.search = value,
             "page_token" => request.page_token = value,
             "since_ms" => request.since_ms = value.parse().map_err(|_| invalid("a number"))?,
+            "until_ms" => request.until_ms = value.parse::<u64>().map_err(|_| invalid("a number"))?.max(1),
             "limit" => request.limit = value.parse().map_err(|_| invalid("a number"))?,
             "stranded" => request.stranded = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "retrying" => request.retrying = value.parse().map_err(|_| invalid("`true` or `false`"))?,
@@ -179,7 +180,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
                 request.labels.insert(key.to_owned(), text.to_owned());
             }
             _ => {
-                let known = "app, status, label, search, since_ms, limit, page_token, stranded, retrying";
+                let known = "app, status, label, search, since_ms, until_ms, limit, page_token, stranded, retrying";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }

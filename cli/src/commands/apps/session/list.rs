@@ -69,6 +69,7 @@ impl Matches {
             let has_status = filter.status.is_empty() || filter.status.iter().any(|it| status_name(*it) == row.phase);
             has_status
                 && row.started_at_ms >= filter.since.unwrap_or(0)
+                && filter.until.is_none_or(|until| row.started_at_ms < until)
                 && row.session.to_ascii_lowercase().contains(&search)
         });
         Ok(Matches { deployments: rows, apps: reply.apps.unwrap_or_default(), revision: reply.revision })
@@ -88,6 +89,7 @@ pub(crate) async fn matches(
             status: statuses.iter().map(|status| i32::from(*status)).collect(),
             labels: filter.label.iter().cloned().collect(),
             since_ms: filter.since.unwrap_or(0),
+            until_ms: filter.until.map_or(0, |until| until.max(1)),
             search: filter.search.clone().unwrap_or_default(),
             stranded: filter.stranded,
             retrying: filter.retrying,

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
 
 import grpc
 import pytest
@@ -199,3 +200,15 @@ def test_the_async_client_outlives_an_event_loop(serve):
 def test_both_clients_have_the_same_methods():
     for blocking, asynchronous in [(rekindle.Client, rekindle.AsyncClient), (rekindle.Handle, rekindle.AsyncHandle)]:
         assert {n for n in vars(blocking) if n[0] != "_"} == {n for n in vars(asynchronous) if n[0] != "_"}
+
+
+def test_a_range_ends_even_if_the_node_ignores_that(serve):
+    page = pb.AppListReply(sessions=[pb.AppSession(id=str(ms), started_ms=ms, status=pb.APP_STATUS_RUNNING) for ms in (3000, 2000, 1999)])
+    endpoint, until = serve(List=lambda *_: page), datetime.fromtimestamp(2, timezone.utc)
+
+    async def listed():
+        async with rekindle.AsyncClient(endpoint) as client:
+            return await client.list(until=until)
+
+    with rekindle.Client(endpoint) as client:
+        assert [it.id for it in client.list(until=until)] == [it.id for it in asyncio.run(listed())] == ["1999"]

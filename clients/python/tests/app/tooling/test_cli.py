@@ -2,14 +2,16 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
 from helpers.shop import Shop, write_app
 
-from tools.cluster import ROOT, TIMEOUT, binary, cli, until
+from tools.cluster import ROOT, TIMEOUT, Commands, binary, cli, until
 
 CHECKOUT = ROOT / "examples" / "checkout"
 
@@ -151,6 +153,41 @@ def test_list_filters_and_pages(dev):
     assert dev.json("session", "list", "--label", "batch=7", "--status", "running")["sessions"] == []
     everything = dev.json("session", "list")
     assert everything["revision"] > 0 and everything["sessions"][0]["phase"] == "delayed"
+
+
+def test_a_list_and_a_bulk_command_take_a_range_of_time(dev):
+    with dev.client() as client:
+        for number in range(4):
+            client.start("shop", {}, id=f"ranged-{number}", delay="1h", labels={"batch": 8})
+            # Each starts in a later millisecond than the one before.
+            until(lambda: datetime.now(timezone.utc) - next(client.list(labels={"batch": 8})).started > timedelta(milliseconds=50))
+        client.session("ranged-1").terminate()
+        last, _, second, _ = (it.started for it in client.list(labels={"batch": 8}))
+        found = client.list(labels={"batch": 8}, since=second, until=last, page_size=1)
+        assert [it.id for it in found] == ["ranged-2", "ranged-1"]
+    since, before = (it.isoformat().replace("+00:00", "Z") for it in (second, last))
+    filters = ["--label", "batch=8", "--since", since, "--until", before]
+    assert [row["session"] for row in dev.json("session", "list", *filters)["sessions"]] == ["ranged-2", "ranged-1"]
+    assert re.findall(r"ranged-\d", dev.cli("session", "cancel", *filters, "--dry-run").stdout) == ["ranged-2"]
+    assert dev.json("session", "list", "--until", "1d")["sessions"] == []
+
+
+@pytest.mark.parametrize(("text", "cause"), [("", "is not JSON: it is empty"), ('{"a": 1,\n', "line 2"), (None, "No such file")])
+def test_a_bad_input_file_is_named_with_the_cause(tmp_path, text, cause):
+    if text is not None:
+        (tmp_path / "order.json").write_text(text)
+    process = Commands().run("test", write_app(tmp_path), "--input", f"@{tmp_path}/order.json")
+    assert process.returncode and "order.json" in process.stderr and cause in process.stderr, process.stderr
+
+
+def test_a_crash_test_shows_the_warning_about_a_misspelt_field(tmp_path):
+    (tmp_path / "greet.py").write_text(
+        "import dataclasses, rekindle\napp = rekindle.App('greet', edition=3)\n"
+        "@dataclasses.dataclass\nclass Order:\n    count: int\n    colour: str = 'red'\n"
+        "@app.workflow\nasync def greet(ctx, order: Order):\n    return order.count\n"
+    )
+    process = cli("test", tmp_path / "greet.py", "--input", '{"count": 3.0, "color": "blue"}')
+    assert process.stdout == "3\n" and process.stderr.count("`Order` ignores `color`") == 1, process.stderr
 
 
 @pytest.mark.slow

@@ -135,7 +135,8 @@ impl Search {
             if !found.admits(session.generation, self.limit) {
                 break;
             }
-            if let Some(revision) = self.apps.revision(session.revision)
+            if self.request.is_early_enough(session.lifecycle.started.0)
+                && let Some(revision) = self.apps.revision(session.revision)
                 && self.stranded.as_ref().is_none_or(|stranded| stranded.contains(&session.generation))
                 && self.matches(
                     &session.id,
@@ -201,7 +202,8 @@ impl Search {
             return Ok(false);
         }
         // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
-        if self.matches(&summary.id, (&summary.app, &summary.workflow), summary.status, &summary.labels)
+        if self.request.is_early_enough(summary.started.0)
+            && self.matches(&summary.id, (&summary.app, &summary.workflow), summary.status, &summary.labels)
             && self.apps.session(summary.generation).is_none()
             && store.find(&self.apps, &summary.id)?.is_some_and(|known| known.generation == summary.generation)
         {
