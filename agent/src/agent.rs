@@ -191,6 +191,7 @@ impl Agent {
         let (reports, reported) = mpsc::channel(REPORT_QUEUE_CAPACITY);
         let (leader, led) = watch::channel(None);
         let hook = config.hook;
+        tasks.spawn(stop.clone().run_until_cancelled_owned(crate::heap::trim_at_rest()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
         let (log, limits, launcher) = (Arc::clone(&config.log), config.limits, Launcher::new(keeper.clone(), records));

@@ -15,6 +15,7 @@ pub mod agent;
 mod apps;
 mod dispatch;
 mod error;
+mod heap;
 pub mod json_lines;
 mod link;
 

@@ -20,6 +20,7 @@ pub mod priority;
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 #[cfg(target_os = "linux")]
 pub use kill_switch::KillSwitch;
@@ -38,6 +39,18 @@ pub fn exit(status: u8) -> ! {
 /// The effective user id of this process.
 pub fn user_id() -> u32 {
     rustix::process::geteuid().as_raw()
+}
+
+/// The CPU time that the threads of this process have used.
+#[allow(unsafe_code, reason = "`clock_gettime` has no safe wrapper")]
+pub fn cpu_time() -> Duration {
+    // SAFETY: zeros are a valid `timespec`, and the call only writes into it.
+    let time = unsafe {
+        let mut time: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time);
+        time
+    };
+    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
 /// Whether this process ignores the signal, as it does `SIGHUP` under `nohup`.
