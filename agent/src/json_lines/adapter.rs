@@ -362,7 +362,13 @@ impl Adapter {
         match line {
             WorkerLine::Send { to, label, payload } => {
                 self.out.frame(
-                    FromWorker::Send { to: to.clone(), label: label.clone(), content_type: json(), place: None },
+                    FromWorker::Send {
+                        to: to.clone(),
+                        label: label.clone(),
+                        content_type: json(),
+                        place: None,
+                        digest: None,
+                    },
                     Some(&payload),
                 );
                 self.saved.sent += 1;

@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn a_frame_is_read_however_it_is_cut() {
         let whole = bytes_of(r#"{"type":"send","to":"b","label":"x","later":1}"#, b"\0\xff");
-        let header = FromWorker::Send { to: "b".into(), label: "x".into(), content_type: None, place: None };
+        let header =
+            FromWorker::Send { to: "b".into(), label: "x".into(), content_type: None, place: None, digest: None };
         let expected = Frame { instance: InstanceId(7), header, body: Bytes::from_static(b"\0\xff") };
         for cut in 0..whole.len() {
             let mut buffer = BytesMut::from(&whole[..cut]);

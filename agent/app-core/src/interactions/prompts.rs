@@ -27,6 +27,6 @@ pub(crate) fn queue(track: &Track, instance: &mut Instance, env: &Env) {
             && request_for(&instance.receives, network, action.peer).is_some()
     });
     if let Some(to) = prompt.map(|action| network.role_name(action.peer).to_owned()) {
-        requests::send((track.role, instance), env, (to, PROMPT.to_owned(), None), Payload::default());
+        requests::send((track.role, instance), env, (to, PROMPT.to_owned(), None), (Payload::default(), None));
     }
 }

@@ -37,9 +37,9 @@ pub(crate) fn send(
     (from, instance): (RoleId, &mut Instance),
     env: &Env,
     (to, label, place): (String, String, Option<String>),
-    payload: Payload,
+    (payload, declared_digest): (Payload, Option<u64>),
 ) {
-    let (network, digest) = (&*env.network, digest(&payload, env.rules.extensions));
+    let (network, digest) = (&*env.network, declared_digest.unwrap_or_else(|| digest(&payload, env.rules.extensions)));
     let Some(members) = members_named(network, &to) else {
         return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1, place });
     };

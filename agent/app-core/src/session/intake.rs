@@ -218,8 +218,8 @@ fn dispatch(
         FromWorker::Abandon { .. } | FromWorker::Rejoin { .. } | FromWorker::Omitted { .. } | FromWorker::Stopped => {
             return accept_stop(role, track, env, (reporter, calls), header);
         }
-        FromWorker::Send { to, label, content_type, place } => {
-            requests::send((track.role, instance), env, (to, label, place), payload(content_type));
+        FromWorker::Send { to, label, content_type, place, digest } => {
+            requests::send((track.role, instance), env, (to, label, place), (payload(content_type), digest));
             return Ok(());
         }
         FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),

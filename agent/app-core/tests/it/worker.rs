@@ -179,7 +179,8 @@ impl Instance {
 
     /// Breaks the protocol once, ahead of what it was about to send.
     pub(crate) fn glitch(&mut self) {
-        let send = FromWorker::Send { to: "bank".into(), label: GLITCH.into(), content_type: None, place: None };
+        let send =
+            FromWorker::Send { to: "bank".into(), label: GLITCH.into(), content_type: None, place: None, digest: None };
         self.out.push_front((send, Bytes::new()));
     }
 
@@ -212,7 +213,7 @@ impl Instance {
 
     fn send(&mut self, to: &str, label: &str) {
         self.emit(
-            FromWorker::Send { to: to.into(), label: label.into(), content_type: None, place: None },
+            FromWorker::Send { to: to.into(), label: label.into(), content_type: None, place: None, digest: None },
             self.state.amount,
         );
     }

@@ -30,6 +30,9 @@ pub enum FromWorker {
         /// The line of the app that sends, for the error if a replay differs.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         place: Option<String>,
+        /// Stands for the payload in a replay's comparison, because equal values have different encodings.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        digest: Option<u64>,
     },
     Receive {
         request: u64,

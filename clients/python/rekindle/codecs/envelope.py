@@ -85,6 +85,8 @@ class Writer:
         self.names_members = has_notes
         self.substitute = substitute
         self.set_order = set_order
+        self.is_for_digest = False
+        self.has_registered_codec = False
         self.tags = 0
         self._parts: list[Part] = []
         self._length = 0

@@ -31,13 +31,23 @@ _TEXT = frozenset({str})
 Encoder = Callable[[Any, Writer], Any]
 
 
+class UnrepeatableEncoding(PayloadError):
+    """No digest can stand for the value, because its codec adds something such as a random nonce."""
+
+
 def encode(
-    value: Any, set_order: bool = False, substitute: Substitute | None = None, notes: bool = True, member_names: bool = True
+    value: Any,
+    set_order: bool = False,
+    substitute: Substitute | None = None,
+    notes: bool = True,
+    member_names: bool = True,
+    is_for_digest: bool = False,
 ) -> Encoded:
     """Encodes a value with its types. With `set_order`, its sets also keep their order.
 
     A digest that is stored needs `notes=False`, to equal that of earlier releases. With `member_names=False`, the result
-    is that of release 0.5, which had notes, but only the values of enums.
+    is that of release 0.5, which had notes, but only the values of enums. With `is_for_digest`, a value is refused if its
+    codec gives it another encoding each time.
 
     Raises:
         PayloadError: It would not come back equal and of the same type.
@@ -49,6 +59,7 @@ def encode(
             return JSON, (envelope.dump(value),)
         writer = Writer(set_order, substitute, notes)
         writer.names_members &= member_names
+        writer.is_for_digest = is_for_digest
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
@@ -241,7 +252,20 @@ def _custom(codec: Codec, value: Any, writer: Writer) -> Any:
     # A saved call uses the process's own table or generator, and not a copy.
     if codec.assign is not None and writer.substitute is not None and callable(call := writer.substitute(value)):
         return _walk(Rebuilt(call), writer)
-    return writer.tag("codec", codec.name, _walk(codec.encode(value), writer))
+    encoded = repeatable_state(codec, value) if writer.is_for_digest else codec.encode(value)
+    return writer.tag("codec", codec.name, _walk(encoded, writer))
+
+
+def repeatable_state(codec: Codec, value: Any) -> Any:
+    """What a codec makes of a value.
+
+    Raises:
+        UnrepeatableEncoding: It differs each time.
+    """
+    encoded = codec.encode(value)
+    if codec.varies(value, encoded, encode):
+        raise UnrepeatableEncoding(f"the codec of `{codec.name}` gives equal values different encodings")
+    return encoded
 
 
 def _validation_fields(error: Any) -> Iterable[Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections import deque
-from collections.abc import Callable, Mapping, MappingView, Set
+from collections.abc import Callable, Mapping, MappingView, Sequence, Set
 from datetime import date, time, timedelta
 from enum import Enum
 from functools import lru_cache, partial
@@ -13,7 +13,8 @@ from typing import Any
 
 from ..errors import PayloadError, summary
 from . import custom, envelope
-from .envelope import JSON, TAG, Body, Encoded, Writer, dump_pieces
+from .custom.codec import Codec
+from .envelope import JSON, TAG, Body, Encoded, Part, Writer, dump_pieces
 
 BYTES = "application/octet-stream"
 BINARY = "application/vnd.rekindle.binary"
@@ -38,6 +39,39 @@ def encode(value: Any) -> Encoded:
     Raises:
         PayloadError: Its type is not supported.
     """
+    return _encode(value, Writer)
+
+
+class VaryingParts(list[Part]):
+    """A body that differs each time that its value is encoded."""
+
+    repeatable: Sequence[Part]
+    """The same body without the values whose codecs cause that."""
+
+
+def encode_message(value: Any) -> Encoded:
+    """Like `encode`, for a payload that a replay compares. The body may be `VaryingParts`."""
+    if not custom.has_registered():
+        return _encode(value, Writer)
+    writers: list[Writer] = []
+
+    def create_writer(is_for_digest: bool = False) -> Writer:
+        writers.append(Writer())
+        writers[-1].is_for_digest = is_for_digest
+        return writers[-1]
+
+    encoded = _encode(value, create_writer)
+    if not (writers and writers[-1].has_registered_codec):
+        return encoded
+    repeatable = _encode(value, partial(create_writer, True))
+    if envelope.join(repeatable) == envelope.join(encoded):
+        return encoded
+    parts = VaryingParts(encoded[1])
+    parts.repeatable = repeatable[1]
+    return encoded[0], parts
+
+
+def _encode(value: Any, create_writer: Callable[[], Writer]) -> Encoded:
     if value is None:
         return _NO_VALUE
     if type(value) is int and value.bit_length() < 64:
@@ -53,13 +87,13 @@ def encode(value: Any) -> Encoded:
         return JSON, (value.encode(errors="backslashreplace"),)
     try:
         try:
-            writer = Writer()
+            writer = create_writer()
             document = envelope.dump(value, lambda item: _converter(item.__class__)(item, writer))
         except PayloadError:
             raise
         except (TypeError, ValueError):
             # The C encoder has no hook for unusual keys and numbers.
-            writer = Writer()
+            writer = create_writer()
             document = envelope.dump(_normalise(value, writer))
     except RecursionError:
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
@@ -119,7 +153,7 @@ def _sorted(items: Set[Any]) -> list[Any]:
 def _converter(cls: type) -> Callable[[Any, Writer], Any]:
     """Returns the function that takes an instance of `cls` one level closer to JSON."""
     if (codec := custom.find(cls)) and codec.plain:
-        return partial(_custom, codec.plain[0])
+        return partial(_custom, codec, codec.plain[0])
     names = lineage(cls)
     if issubclass(cls, Enum):
         return lambda value, _: value.value
@@ -160,9 +194,11 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
 custom.on_register.append(_converter.cache_clear)
 
 
-def _custom(convert: Callable[[Any], Any], value: Any, writer: Writer) -> Any:
+def _custom(codec: Codec, convert: Callable[[Any], Any], value: Any, writer: Writer) -> Any:
+    writer.has_registered_codec |= codec.is_registered
     try:
-        return convert(value)
+        converted = convert(value)
+        return None if writer.is_for_digest and codec.varies(value, converted, encode) else converted
     except PayloadError:
         raise
     except Exception as error:

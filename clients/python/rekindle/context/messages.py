@@ -8,9 +8,11 @@ from datetime import datetime
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
+from zlib import crc32
 
 from .. import codecs
 from ..allowed import AllowedMessages, describe
+from ..codecs import plain
 from ..durations import Duration
 from ..errors import Timeout, UsageError
 from ..message import Message
@@ -37,7 +39,7 @@ class Messages(Base):
         Raises:
             PayloadError: The payload cannot be encoded or exceeds 256 MiB.
         """
-        encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
+        encoded = codecs.check_size(plain.encode_message(payload), "the message", codecs.MESSAGE_BYTES)
         await self._send_encoded(to, label, encoded)
 
     def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded) -> Awaitable[None]:
@@ -49,6 +51,8 @@ class Messages(Base):
                 "the receiver and the label must be strings, as in `ctx.send(to, label, payload)`, "
                 f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
             ) from None
+        if type(parts := encoded[1]) is plain.VaryingParts:
+            fields += f',"digest":{crc32(b"".join(parts.repeatable))}'
         if run.progress.replayed_sends:
             run.progress.replayed_sends -= 1
             if place := places.caller():

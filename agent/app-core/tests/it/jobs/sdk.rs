@@ -76,7 +76,13 @@ impl Ctx {
 
     pub(super) fn send(&self, to: &str, label: &str, value: impl Into<Value>) {
         self.emit(
-            FromWorker::Send { to: to.into(), label: label.into(), content_type: content_type(), place: None },
+            FromWorker::Send {
+                to: to.into(),
+                label: label.into(),
+                content_type: content_type(),
+                place: None,
+                digest: None,
+            },
             &value.into(),
         );
     }

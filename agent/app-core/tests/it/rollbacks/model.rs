@@ -252,7 +252,10 @@ impl Instance {
         life.cursor.take(machine, transition);
         life.sent.push((to, life.hash));
         let (to, label) = (spec.network.role_name(to).to_owned(), transition.edge.action.label.clone());
-        self.emit(FromWorker::Send { to, label, content_type: Some(JSON.to_owned()), place: None }, encode(&life.hash));
+        self.emit(
+            FromWorker::Send { to, label, content_type: Some(JSON.to_owned()), place: None, digest: None },
+            encode(&life.hash),
+        );
         false
     }
 }

@@ -392,7 +392,13 @@ impl Instance {
                 Stage::Send(to, label) => {
                     let message = intern(&mut context.outside.messages, &self.life.past);
                     self.emit(
-                        FromWorker::Send { to: to.into(), label: label.into(), content_type: None, place: None },
+                        FromWorker::Send {
+                            to: to.into(),
+                            label: label.into(),
+                            content_type: None,
+                            place: None,
+                            digest: None,
+                        },
                         &message,
                     );
                 }

@@ -32,7 +32,8 @@ def register_codec(cls: type[T], encode: Callable[[T], Any], decode: Callable[[A
 
     Args:
         cls: The type. The codec also serves its subclasses, if `decode` restores them.
-        encode: Converts a value to JSON values, bytes or arrays. Equal values must give equal results.
+        encode: Converts a value to JSON values, bytes or arrays. If equal values give different results, as
+            with a random nonce, a replay does not compare them.
         decode: The inverse. It must also accept what earlier revisions of the app have recorded.
 
     Raises:
@@ -45,6 +46,11 @@ def register_codec(cls: type[T], encode: Callable[[T], Any], decode: Callable[[A
     _registered[_name(cls)] = Codec(_name(cls), encode, decode, (encode, decode))
     for clear in on_register:
         clear()
+
+
+def has_registered() -> bool:
+    """Whether the app has any codec of its own."""
+    return bool(_registered)
 
 
 def find(cls: type) -> Codec | None:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from ...errors import PayloadError
+from ..envelope import Encoded, join
 
 Conversion = Callable[[Any], Any]
 
@@ -22,6 +23,18 @@ class Codec(NamedTuple):
     """Makes an object equal to another, to repeat what a step did to its argument."""
     contents: Conversion | None = None
     """Replaces `encode` in a comparison, if equal values may have different encodings."""
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether it is the app's own."""
+        return ":" in self.name
+
+    def varies(self, value: Any, state: Any, serialise: Callable[[Any], Encoded]) -> bool:
+        """Whether a second encoding differs from `state`, as with a random nonce. No digest can then stand for the value."""
+        try:
+            return self.is_registered and join(serialise(state)) != join(serialise(self.encode(value)))
+        except PayloadError:
+            return False
 
     def for_subclass(self, cls: type) -> Codec:
         """Returns a codec that refuses to record a value which would come back as another class."""

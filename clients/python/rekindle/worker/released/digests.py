@@ -100,7 +100,7 @@ class Digests(digests.Digests):
         if cls.__module__.startswith("pathlib"):
             return str(value)
         try:
-            return [_checksum(memoryview(part)) for part in exact.encode(value, notes=False)[1]]
+            return [_checksum(memoryview(part)) for part in exact.encode(value, notes=False, is_for_digest=True)[1]]
         except Exception:
             self.is_opaque = True
             return None

@@ -89,7 +89,7 @@ def digest(value: object) -> str:
         return partial(dict, snapshots.bindings(part))
 
     try:
-        parts = exact.encode([value], substitute=substitute, notes=False)[1]
+        parts = exact.encode([value], substitute=substitute, notes=False, is_for_digest=True)[1]
     except PayloadError:
         return ""
     return blake2b(b"".join(parts), digest_size=8).hexdigest()

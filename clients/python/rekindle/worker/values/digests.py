@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 from ... import connections, source_files
 from ...codecs import custom, exact, state
+from ...codecs.exact import UnrepeatableEncoding
 from ..replay.memos import Memos
 from ..replay.run import RoleRun
 from . import clients, kinds, leaves
@@ -227,7 +228,11 @@ class Digests:
             return self._walk(list(map(attrgetter("_value_"), values)))
         codec = custom.find(cls)
         if codec and not any(map(self._resident_path, values)):
-            return [self._class_name(cls), self._walk(list(map(codec.contents or codec.encode, values)))]
+            try:
+                states = list(map(codec.contents or partial(exact.repeatable_state, codec), values))
+            except UnrepeatableEncoding:
+                self.is_opaque, states = True, []
+            return [self._class_name(cls), self._walk(states)]
         if not codec and (defaults := state.declared(cls)) is not None:
             return self._records(cls, values, defaults, name, is_optional)
         if not issubclass(cls, _CONTAINERS):
@@ -352,7 +357,7 @@ class Digests:
         if self._name_resident(value, self._resident_path(value)):
             return None
         try:
-            return list(map(leaves.checksum, exact.encode(value, notes=False)[1]))
+            return list(map(leaves.checksum, exact.encode(value, notes=False, is_for_digest=True)[1]))
         except Exception:
             self.is_opaque = True
             return None

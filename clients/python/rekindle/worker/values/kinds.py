@@ -46,7 +46,7 @@ def outline(items: list[Any]) -> int:
 def digest(items: list[Any]) -> int:
     """Covers their values, if they can be encoded."""
     try:
-        return crc32(codecs.join(exact.encode(items, notes=False))[1])
+        return crc32(codecs.join(exact.encode(items, notes=False, is_for_digest=True))[1])
     except PayloadError:
         return outline(items)
 

@@ -7,7 +7,7 @@ from typing import Any
 from zlib import crc32
 
 from .... import codecs
-from ....codecs import Encoded
+from ....codecs import Encoded, plain
 from ....codecs.envelope import Part
 from ....errors import UsageError
 
@@ -66,7 +66,8 @@ class Source:
             item = _encode(next(self._sync, _END) if self._async is None else await anext(self._async, _END))
         if isinstance(item, BaseException):
             raise item
-        for part in item[1] if item else ():
+        parts = item[1] if item else ()
+        for part in parts.repeatable if type(parts) is plain.VaryingParts else parts:
             self.digest = crc32(part, self.digest ^ len(part))
             if self._sampled_digest is not None:
                 self._sampled_digest = crc32(_sample(part), self._sampled_digest ^ len(part))
@@ -78,4 +79,4 @@ def _sample(part: Part) -> Part:
 
 
 def _encode(item: Any) -> Encoded | None:
-    return None if item is _END else codecs.check_size(codecs.encode(item), "the message", codecs.MESSAGE_BYTES)
+    return None if item is _END else codecs.check_size(plain.encode_message(item), "the message", codecs.MESSAGE_BYTES)
