@@ -67,7 +67,7 @@ from .signals import Callback, Request
 from .steps import step
 from .worker.replay.checkpoints.progress import NO_STATE
 from .worker.scope import current
-from .worker.steps import idempotency_key, step_attempt, step_cancelled
+from .worker.steps import idempotency_key, remaining_time, step_attempt, step_cancelled
 from .workflows import Protocol
 
 __version__ = "0.6.0"
@@ -180,6 +180,7 @@ __all__ = [
     "idempotency_key",
     "read_csv",
     "register_codec",
+    "remaining_time",
     "step",
     "step_attempt",
     "step_cancelled",

@@ -17,9 +17,11 @@ class Retry:
         initial: The wait after the first attempt.
         max: The longest wait.
         factor: Multiplies the wait after each attempt.
+        jitter: Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry
+            together. Near `max`, a wait is between two thirds of that and all of it. The test kit waits without jitter.
     """
 
-    __slots__ = ("attempts", "factor", "initial", "max", "on")
+    __slots__ = ("attempts", "factor", "initial", "jitter", "max", "on")
 
     def __init__(
         self,
@@ -28,6 +30,8 @@ class Retry:
         initial: Duration = 0.1,
         max: Duration = 60.0,
         factor: float = 2.0,
+        *,
+        jitter: bool = True,
     ) -> None:
         self.on: tuple[type[BaseException], ...] | Callable[[Exception], bool]
         if isinstance(on, type):
@@ -42,6 +46,7 @@ class Retry:
         self.initial = seconds(initial)
         self.max = seconds(max)
         self.factor = factor
+        self.jitter = jitter
         if (attempts is not None and attempts < 1) or factor < 1 or self.initial < 0 or self.max < 0:
             raise ValueError(
                 "Retry: `attempts` and `factor` must be at least 1, and `initial` and `max` must not be negative"
@@ -65,6 +70,16 @@ class Retry:
     def delay_after(self, error: BaseException, attempt: int) -> float:
         """Like `delay`. A subclass can take the wait from the recorded exception."""
         return self.delay(attempt)
+
+    def _spread(self, delay: float, draw: float) -> float:
+        """Applies the jitter that `draw`, from 0 to 1, chooses."""
+        # An earlier release may have recorded this policy.
+        if not getattr(self, "jitter", False):
+            return delay
+        longest = max(delay, min(1.5 * delay, self.max))
+        # The wait of a subclass may be the least that a provider has asked for.
+        is_own = type(self).delay is Retry.delay and type(self).delay_after is Retry.delay_after
+        return longest - draw * (longest / 3 if is_own else longest - delay)
 
     def __repr__(self) -> str:
         return f"Retry({', '.join(f'{name}={getattr(self, name)!r}' for name in self.__slots__)})"

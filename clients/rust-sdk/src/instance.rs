@@ -444,7 +444,10 @@ impl Instance {
             FromAgent::Child(child) => state.children.deliver(child, payload),
             FromAgent::Run(run) => return state.steps.run(self, run),
             FromAgent::Result { request, outcome, order, .. } => {
-                match state.steps.conclude(&mut state.requests, request, (outcome, order), payload, state.rules) {
+                // The simulated time of a test is the same in every run.
+                let jitter = self.registry.mocks.is_none().then_some(&*self.start);
+                match state.steps.conclude(&mut state.requests, request, (outcome, order), payload, state.rules, jitter)
+                {
                     Conclusion::None => {}
                     Conclusion::Reversible(compensation) => state.compensations.push(compensation),
                     Conclusion::Compensated(order, Ok(())) => state.compensations.retain(|it| it.step.order != order),

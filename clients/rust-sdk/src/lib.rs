@@ -48,7 +48,7 @@ pub use role::{RoleFn, RoleSettings};
 pub use schedule::Schedule;
 pub use serving::options::ServeOptions;
 pub use serving::service::Serving;
-pub use step::{Step, attempt, cancellation, idempotency_key};
+pub use step::{Step, attempt, cancellation, idempotency_key, remaining_time};
 pub use workflow::{Workflow, WorkflowHandle};
 
 /// The items that the generated code of [`macro@step`] and [`macro@role`] needs.

@@ -12,7 +12,7 @@ type Predicate = dyn Fn(&(dyn StdError + 'static)) -> bool + Send + Sync;
 /// When and how often a step is attempted again. The waits between attempts are durable timers.
 ///
 /// The default retries every error but a [terminal](crate::Error::terminal) one: 10 attempts, with waits that double from
-/// 100 ms up to 60 s.
+/// 100 ms up to 60 s, with [jitter](Self::jitter).
 #[derive(Clone)]
 #[must_use]
 pub struct Retry {
@@ -21,11 +21,19 @@ pub struct Retry {
     initial: Duration,
     max: Duration,
     factor: f64,
+    jitter: bool,
 }
 
 impl Default for Retry {
     fn default() -> Self {
-        Retry { on: None, attempts: 10, initial: Duration::from_millis(100), max: Duration::from_secs(60), factor: 2.0 }
+        Retry {
+            on: None,
+            attempts: 10,
+            initial: Duration::from_millis(100),
+            max: Duration::from_secs(60),
+            factor: 2.0,
+            jitter: true,
+        }
     }
 }
 
@@ -58,6 +66,12 @@ impl Retry {
         Retry { factor: factor.max(1.0), ..self }
     }
 
+    /// Whether each wait is longer by a random part of up to a half, so that sessions which fail together do not retry together. Near
+    /// [`max`](Self::max), a wait is between two thirds of that and all of it. The [test kit](crate::testing) waits without jitter.
+    pub fn jitter(self, jitter: bool) -> Self {
+        Retry { jitter, ..self }
+    }
+
     /// Makes the predicate judge all causes of an error. Its answer for an unrelated error holds, unless a cause gets the other one.
     pub(crate) fn through_causes(self) -> Self {
         let Some(on) = self.on.clone() else { return self };
@@ -77,6 +91,16 @@ impl Retry {
         let growth = self.factor.powf(f64::from(attempt - 1)).min(f64::MAX);
         Duration::try_from_secs_f64(self.initial.as_secs_f64() * growth).map_or(self.max, |delay| delay.min(self.max))
     }
+
+    /// The same with jitter, of which `draw` chooses the amount.
+    pub(crate) fn spread_delay(&self, attempt: u32, draw: u16) -> Duration {
+        let delay = self.delay(attempt);
+        if !self.jitter {
+            return delay;
+        }
+        let longest = delay.saturating_add(delay / 2).min(self.max);
+        longest.saturating_sub((longest / 3).mul_f64(f64::from(draw) / f64::from(u16::MAX)))
+    }
 }
 
 /// An error that no predicate can recognise.
@@ -95,6 +119,19 @@ impl fmt::Debug for Retry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("Retry");
         fields.field("attempts", &self.attempts).field("initial", &self.initial).field("max", &self.max);
-        fields.field("factor", &self.factor).finish_non_exhaustive()
+        fields.field("factor", &self.factor).field("jitter", &self.jitter).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jitter_lengthens_a_wait_and_respects_the_longest() {
+        let retry = Retry::default().initial(Duration::from_secs(2)).max(Duration::from_secs(9));
+        let range = |retry: &Retry, attempt| [u16::MAX, 0].map(|draw| retry.spread_delay(attempt, draw).as_millis());
+        assert_eq!([1, 2, 3, 99].map(|it| range(&retry, it)), [[2000, 3000], [4000, 6000], [6000, 9000], [6000, 9000]]);
+        assert_eq!(range(&retry.jitter(false), 3), [8000, 8000]);
     }
 }

@@ -416,6 +416,14 @@ pub fn attempt() -> Result<u32, Error> {
         .map_err(|_| outside_step("attempt"))
 }
 
+/// The time until the running step, its session or an ancestor of that times out, whichever comes first. Pass it on to the calls that
+/// the step makes.
+///
+/// Returns `None` without any timeout, and outside a step. Only its own timeout applies to a step of a session that is stopping.
+pub fn remaining_time() -> Option<Duration> {
+    attempt::CURRENT.try_with(|attempt| attempt.remaining()).ok().flatten()
+}
+
 /// A handle with which the running step, or a thread that it starts, can ask whether it should end.
 ///
 /// # Errors

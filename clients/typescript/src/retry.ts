@@ -16,6 +16,11 @@ export interface Retry {
   max?: Duration;
   /** Multiplies the wait after each attempt. Default: 2. */
   factor?: number;
+  /**
+   * Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry together. Near
+   * `max`, a wait is between two thirds of that and all of it. The test kit waits without jitter. Default: true.
+   */
+  jitter?: boolean;
 }
 
 /** @internal A validated `Retry`. */
@@ -25,6 +30,7 @@ export class RetryPolicy {
   readonly #initialMs: number;
   readonly #maxMs: number;
   readonly #factor: number;
+  readonly #jitter: boolean;
 
   constructor(retry: Retry | number) {
     const settings: Retry = typeof retry === "number" ? { attempts: retry } : retry;
@@ -33,6 +39,7 @@ export class RetryPolicy {
     this.#initialMs = milliseconds(settings.initial ?? 100);
     this.#maxMs = milliseconds(settings.max ?? 60_000);
     this.#factor = settings.factor ?? 2;
+    this.#jitter = settings.jitter ?? true;
     if (!(this.#attempts >= 1 && this.#factor >= 1)) {
       throw new UsageError("`retry`: `attempts` and `factor` must be at least 1");
     }
@@ -47,9 +54,10 @@ export class RetryPolicy {
     return isErrorClass(on) ? error instanceof on : Boolean(on(error));
   }
 
-  /** The wait after attempt number `attempt`. */
-  delayMs(attempt: number): number {
-    return this.#initialMs && Math.round(Math.min(this.#initialMs * this.#factor ** (attempt - 1), this.#maxMs));
+  /** The wait after attempt number `attempt`. `draw`, from 0 to 1, chooses the jitter. */
+  delayMs(attempt: number, draw?: number): number {
+    const ms = this.#initialMs && Math.min(this.#initialMs * this.#factor ** (attempt - 1), this.#maxMs);
+    return Math.round(this.#jitter && draw !== undefined ? Math.min(1.5 * ms, this.#maxMs) * (1 - draw / 3) : ms);
   }
 }
 

@@ -61,6 +61,15 @@ export function stepCancelled(): boolean {
   return scope.getStore()?.attempt?.isCancelled ?? false;
 }
 
+/**
+ * The milliseconds until the running step, its session or an ancestor of that times out, whichever comes first. Pass them on
+ * to the calls that the step makes. `undefined` without any timeout, and outside a step. Only its own timeout applies to a
+ * step of a session that is stopping.
+ */
+export function remainingTime(): number | undefined {
+  return scope.getStore()?.attempt?.remainingMs;
+}
+
 /** The session, role and step on whose behalf the calling code runs, or `undefined` outside a session. */
 export function current(): Current | undefined {
   const ambient = scope.getStore();

@@ -3,6 +3,7 @@
 pub mod attachment;
 pub(crate) mod audit;
 pub(crate) mod cursors;
+mod deadlines;
 pub mod directive;
 pub mod forks;
 pub(crate) mod garbage;

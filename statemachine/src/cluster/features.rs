@@ -97,6 +97,8 @@ pub enum Feature {
     Repairs,
     /// An unnamed schedule keeps its state when its position changes.
     UnnamedSchedules,
+    /// An assignment has the time at which the session or an ancestor times out.
+    Deadlines,
 }
 
 impl Feature {
@@ -130,6 +132,7 @@ impl Feature {
             Feature::Grants | Feature::Bindings | Feature::Matching | Feature::ServingTokens => Level(8),
             Feature::Stops | Feature::Operations | Feature::Repairs => Level(9),
             Feature::UnnamedSchedules => Level(10),
+            Feature::Deadlines => Level(10),
         }
     }
 }

@@ -319,6 +319,7 @@ impl StepLog {
             tenure: None,
             early: allows_early.then(|| env.real_time().0),
             supplied: supplied.map(|it| it.json),
+            remaining_ms: None,
         };
         if is_on_trial {
             // Nothing becomes durable in a trial, so the frames of other steps never leave.

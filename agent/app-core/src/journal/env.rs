@@ -24,6 +24,8 @@ pub(crate) struct Env {
     pub(crate) now: EntryTime,
     /// How far `now` is behind the cluster's time.
     pub(crate) lag_ms: u64,
+    /// When the session or an ancestor times out, in the cluster's time.
+    pub(crate) deadline: Option<EntryTime>,
     /// Why the session is stopping.
     pub(crate) stop: Option<String>,
     /// Whether a role that cannot repeat its journal is cancelled where its replay ends.
@@ -42,6 +44,11 @@ pub(crate) struct Env {
 impl Env {
     pub(crate) fn real_time(&self) -> EntryTime {
         EntryTime(self.now.0.saturating_add(self.lag_ms))
+    }
+
+    /// The time until a timeout stops the session. None limits a cleanup.
+    pub(crate) fn remaining_ms(&self) -> Option<u64> {
+        self.deadline.filter(|_| self.stop.is_none()).map(|deadline| deadline.0.saturating_sub(self.real_time().0))
     }
 
     /// How long a request waits for the requests of other tasks and roles.

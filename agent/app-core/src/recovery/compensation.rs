@@ -198,6 +198,7 @@ pub(crate) fn accept(
                 supplied: None,
                 tenure: None,
                 early: None,
+                remaining_ms: None,
             };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }

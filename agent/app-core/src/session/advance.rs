@@ -48,10 +48,11 @@ impl Session {
             };
             inheritance::send_marks(role, track, &self.stores.reporter, out);
             while let Some((mut header, body)) = role.instance.outbox.next_frame(&self.stores.reporter) {
-                if let ToWorker::Run { request, early, .. } = &mut header {
+                if let ToWorker::Run { request, early, remaining_ms, .. } = &mut header {
                     role.instance.note_start(*request, now);
                     // The frame may have waited for a commit.
                     *early = early.map(|_| self.env.real_time().0);
+                    *remaining_ms = self.env.remaining_ms();
                 }
                 if !role.grants.is_suspended {
                     out.push(Output::Write(track.role, header, body));

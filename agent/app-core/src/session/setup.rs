@@ -96,6 +96,7 @@ impl Session {
             network,
             now,
             lag_ms,
+            deadline: assignment.deadline,
             stop: None,
             cuts_replay: false,
             seeks_unrecorded: (restart.is_some() && rules.doubts).then(|| unrecorded::deadline(now)),

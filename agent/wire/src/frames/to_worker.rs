@@ -126,6 +126,9 @@ pub enum ToWorker {
         /// The current time, if the role may continue with a success without waiting for `result`.
         #[serde(default, skip_serializing_if = "is_default")]
         early: Option<u64>,
+        /// The time until the session or an ancestor times out.
+        #[serde(default, skip_serializing_if = "is_default")]
+        remaining_ms: Option<u64>,
     },
     /// The answers to the requests that follow the request `after`, if those equal their records. The body has their results in a row.
     Forecast {

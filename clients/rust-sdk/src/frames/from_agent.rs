@@ -120,6 +120,8 @@ pub(crate) struct Run {
     /// Set if the attempt may outlive the connection.
     pub(crate) grant: Option<String>,
     pub(crate) takeover_ms: Option<u64>,
+    /// The time until the session or an ancestor times out.
+    pub(crate) remaining_ms: Option<u64>,
 }
 
 /// A recorded step, with the compared parts of its signature and the keys of its `result`.

@@ -32,6 +32,8 @@ const SIGNAL_DELAY: Duration = Duration::from_secs(1);
 tokio::task_local! {
     /// The attempt that this task runs.
     pub(crate) static CURRENT: Arc<Attempt>;
+    /// When the call that this task runs times out.
+    static CALL_DEADLINE: Option<Instant>;
 }
 
 #[derive(Clone)]
@@ -43,6 +45,8 @@ pub(crate) struct Attempt {
     pub(crate) number: u32,
     /// The failed runs before restarts and resumes, which the retry policy does not count.
     pub(crate) reruns: u32,
+    /// When the session or an ancestor times out.
+    pub(crate) session_deadline: Option<Instant>,
     pub(crate) idempotency_key: String,
     pub(crate) has_read_key: Arc<AtomicBool>,
     pub(crate) beginning: Beginning,
@@ -164,6 +168,13 @@ impl Attempt {
     pub(crate) fn read_key(&self) -> String {
         self.has_read_key.store(true, Ordering::Relaxed);
         self.idempotency_key.clone()
+    }
+
+    /// The time until the first timeout that applies to the calling task.
+    pub(crate) fn remaining(&self) -> Option<Duration> {
+        let own = CALL_DEADLINE.try_with(|deadline| *deadline).ok().flatten();
+        let first = own.into_iter().chain(self.session_deadline).min()?;
+        Some(first.saturating_duration_since(Instant::now()))
     }
 
     /// Returns once nothing depends on the attempt of an abandoned round.
@@ -288,7 +299,7 @@ impl Attempt {
                 let (report, is_in_time) = oneshot::channel();
                 let timed = async move {
                     let began = Instant::now();
-                    let returned = call.await;
+                    let returned = CALL_DEADLINE.scope(began.checked_add(limit), call).await;
                     let _ = report.send(began.elapsed() <= limit);
                     returned
                 };
@@ -391,6 +402,7 @@ impl Attempt {
         let key = self.identity.origin.as_ref().unwrap_or(&self.plan.key);
         let attempt = Arc::new(Attempt {
             idempotency_key: self.identity.derive(&format!("undo/{key}{suffix}"), &execution),
+            session_deadline: None,
             is_given_up: Arc::default(),
             threads: Arc::new(Threads::new(None)),
             grant: None,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::abandoned::{Abandoned, Leftover};
 use super::Instance;
@@ -19,12 +20,14 @@ use super::attempt::{Attempt, Beginning, Identity};
 use super::compensations::{Compensation, Completed, take_input, take_undo};
 use super::forecast::Forecast;
 use super::plan::{CANCEL_GRACE, Failure, Plan};
+use super::progress::derive;
 use super::requests::Requests;
 use super::stop::Abandonment;
 use crate::edition::Rules;
 use crate::error::Error;
-use crate::frames::{CallInfo, Frame, Outcome, Port, Run, ToAgent, UndoMode};
+use crate::frames::{CallInfo, Frame, Outcome, Port, Run, Start, ToAgent, UndoMode};
 use crate::payload::{Payload, milliseconds};
+use crate::retry::Retry;
 
 pub(crate) type Answer = oneshot::Receiver<Result<Box<Success>, Error>>;
 
@@ -265,7 +268,7 @@ impl Steps {
 
     /// Handles `run`.
     pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
-        let Run { request, unknown: interrupted, timed_out, reruns, execution, key, supplied, .. } = run;
+        let Run { request, unknown: interrupted, timed_out, reruns, execution, key, supplied, remaining_ms, .. } = run;
         let step = self.pending.get_mut(&request)?;
         step.has_run = true;
         let identity = Identity { start: Arc::clone(&instance.start), origin: key, execution };
@@ -301,6 +304,7 @@ impl Steps {
             request,
             number: step.attempt,
             reruns,
+            session_deadline: remaining_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms))),
             idempotency_key,
             has_read_key: Arc::default(),
             beginning,
@@ -324,6 +328,7 @@ impl Steps {
         (outcome, order): (Outcome, u64),
         mut payload: Payload,
         rules: Rules,
+        jitter: Option<&Start>,
     ) -> Conclusion {
         let Some(mut step) = self.pending.remove(&request) else { return Conclusion::None };
         take_undo(&mut payload);
@@ -363,7 +368,7 @@ impl Steps {
             return Conclusion::None;
         }
         if is_retried && step.is_wanted() {
-            self.back_off(requests, step);
+            self.back_off(requests, step, jitter);
             return Conclusion::None;
         }
         let mut error = failure.map_or_else(|error| error, |failure| failure.error());
@@ -451,12 +456,16 @@ impl Steps {
         self.pending.insert(request, Pending { attempt, backing_off: false, ..step });
     }
 
-    fn back_off(&mut self, requests: &mut Requests, step: Pending) {
-        let ms = step.plan.options.retry.as_ref().map_or(0, |retry| milliseconds(retry.delay(step.attempt)));
+    /// The seed in `jitter` decides the wait, so that replays and the copies of a role ask for the same one.
+    fn back_off(&mut self, requests: &mut Requests, step: Pending, jitter: Option<&Start>) {
+        let key = format!("{}/{}/wait", step.plan.key, step.attempt);
+        let draw = jitter.and_then(|start| u16::try_from(derive(start, &format!("jitter/{key}")) >> 112).ok());
+        let delay =
+            |retry: &Retry| draw.map_or(retry.delay(step.attempt), |draw| retry.spread_delay(step.attempt, draw));
+        let ms = step.plan.options.retry.as_ref().map_or(0, |retry| milliseconds(delay(retry)));
         if ms == 0 {
             return self.next_attempt(requests, step);
         }
-        let key = format!("{}/{}/wait", step.plan.key, step.attempt);
         let request = requests.send(|request| ToAgent::Sleep { request, key, ms, at: None, signature: None });
         self.pending.insert(request, Pending { backing_off: true, ..step });
     }

@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::{Apps, SessionRef};
 use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::ids::{Epoch, Generation};
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 /// The assignments and revisions that an agent has been sent on one stream.
 #[derive(Debug)]
@@ -25,7 +25,8 @@ pub struct Directives {
 /// A directive whose journals, if it has any, are not copied yet.
 pub(super) enum Draft {
     Complete(ToAgent),
-    Assign(SessionRef),
+    /// With the session's deadline.
+    Assign(SessionRef, Option<EntryTime>),
 }
 
 impl Directives {
@@ -74,7 +75,8 @@ impl Directives {
             drafts.push(if is_known && session.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
                 Draft::Complete(ToAgent::Notify { session: generation, epoch, notices: (&*session).into() })
             } else {
-                Draft::Assign(session)
+                let deadline = apps.deadline(&session);
+                Draft::Assign(session, deadline)
             });
             drafts.extend(following.map(Draft::Complete));
         }
@@ -84,8 +86,9 @@ impl Directives {
     pub(super) fn complete(&self, drafts: Vec<Draft>) -> Vec<ToAgent> {
         let complete = |draft| match draft {
             Draft::Complete(directive) => directive,
-            Draft::Assign(session) => {
+            Draft::Assign(session, deadline) => {
                 let mut assignment = Box::new(Assignment::from(&*session));
+                assignment.deadline = deadline.filter(|_| assignment.level.has(Feature::Deadlines));
                 if assignment.public_url.is_empty() && assignment.level.has(Feature::Extensions) {
                     assignment.public_url.clone_from(&self.public_url);
                 }

@@ -164,6 +164,8 @@ pub struct Assignment {
     pub grants: StepGrants,
     /// Whether `max_concurrent_per_key` applies to it. Set from [`Feature::Grants`] on.
     pub holds_key: bool,
+    /// See `Apps::deadline`. The leader sets it from [`Feature::Deadlines`] on.
+    pub deadline: Option<EntryTime>,
 }
 
 /// The ids of a role's timers and waits that have no event yet. A question has its subject.
@@ -217,6 +219,7 @@ impl From<&AppSession> for Assignment {
             waits: if session.placement.rules().matching { open_waits(session) } else { BTreeMap::new() },
             grants: session.placement.grants.clone(),
             holds_key: session.placement.rules().grants && session.flow.max_concurrent_per_key().is_some(),
+            deadline: None,
         }
     }
 }

@@ -98,8 +98,8 @@ impl Voter {
             ToWorker::Restore { .. } => self.transcript.base.restore = Some((header, body)),
             ToWorker::Adopt { .. } => self.transcript.base.adopted.push((header, body)),
             ToWorker::Start { .. } => self.start = Some((header, body)),
-            ToWorker::Run { request, unknown, execution, key, reruns, assigned, supplied, .. } => {
-                self.steps.grant(request, unknown, (execution, key, reruns, assigned, supplied));
+            ToWorker::Run { request, unknown, execution, key, reruns, assigned, supplied, remaining_ms, .. } => {
+                self.steps.grant(request, unknown, (execution, key, reruns, assigned, supplied, remaining_ms));
             }
             ToWorker::Credit { bytes } => self.return_credit(bytes),
             ToWorker::Abort { .. } => {

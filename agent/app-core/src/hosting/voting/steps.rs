@@ -12,8 +12,8 @@ use super::replica::Replica;
 #[derive(Debug, Default)]
 pub(super) struct Steps(BTreeMap<u64, Step>);
 
-/// The `execution`, `key`, `reruns`, `assigned` and `supplied` of a `run` frame.
-type Identity = (String, Option<String>, u32, Option<String>, Option<String>);
+/// The `execution`, `key`, `reruns`, `assigned`, `supplied` and `remaining_ms` of a `run` frame.
+type Identity = (String, Option<String>, u32, Option<String>, Option<String>, Option<u64>);
 
 #[derive(Debug)]
 struct Step {
@@ -67,7 +67,7 @@ impl Steps {
         for (request, step) in &mut self.0 {
             if let (&State::Granted { unknown }, Some(&own)) = (&step.state, replica.requests.get(request)) {
                 step.state = State::Running { seat, own, unknown, has_streamed: false };
-                let (execution, key, reruns, assigned, supplied) = step.identity.clone();
+                let (execution, key, reruns, assigned, supplied, remaining_ms) = step.identity.clone();
                 replica.write(
                     ToWorker::Run {
                         request: own,
@@ -80,6 +80,7 @@ impl Steps {
                         supplied,
                         tenure: None,
                         early: None,
+                        remaining_ms,
                     },
                     Bytes::new(),
                 );

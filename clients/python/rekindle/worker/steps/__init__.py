@@ -73,3 +73,12 @@ def step_cancelled() -> bool:
     test that calls the function directly, the answer is False.
     """
     return (attempt := current_attempt.get()) is not None and attempt.is_cancelled()
+
+
+def remaining_time() -> float | None:
+    """Returns the seconds until the running step, its session or an ancestor of that times out, whichever comes first.
+
+    Pass them on to the calls that the step makes. The answer is None without any timeout, and outside a step. Only its
+    own timeout applies to a step of a session that is stopping.
+    """
+    return None if (attempt := current_attempt.get()) is None else attempt.remaining_time()

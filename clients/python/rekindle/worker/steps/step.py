@@ -27,6 +27,7 @@ from .attempt import Attempt, Attempts
 from .call import Call
 
 if TYPE_CHECKING:
+    from ...retry import Retry
     from ..replay.run import RoleRun
 
 State = Literal["requested", "running", "backing off", "ended"]
@@ -168,6 +169,8 @@ class Step:
                 self.attempt.early = Early(header["early"], self._created, time.monotonic())
             if (loan := call.run.resources.loan) is not None:
                 self.attempt.place = loan.take(call.run.link.id)
+            if "remaining_ms" in header:
+                self.attempt.session_deadline = call.run.loop.time() + header["remaining_ms"] / 1000
             self.attempt.true_number += header.get("reruns", 0)
             if "supplied" in header:
                 self.attempt.supply(header["supplied"])
@@ -434,11 +437,19 @@ class Step:
             self._raise(error)
         elif call.answer.done():
             return
-        elif delay_ms := round(call.retry.delay_after(error, self._number) * 1000):
+        elif delay_ms := self._backoff_ms(call.retry, error):
             key = quote(f"{call.key}/{self._number}/wait")
             self._enter("backing off", call.run.request("sleep", f',"key":{key},"ms":{delay_ms}'))
         else:
             self._request_attempt()
+
+    def _backoff_ms(self, retry: Retry, error: Exception) -> int:
+        """Replays and the copies of a role ask for the same wait. The simulated time of a test is the same in every run."""
+        run, delay = self.call.run, retry.delay_after(error, self._number)
+        if run.resources.mocks is None:
+            draw = run.progress.derive_uuid(f"jitter/{self.call.key}/{self._number}/wait").int >> 112
+            delay = retry._spread(delay, draw / 0xFFFF)
+        return round(delay * 1000)
 
     def _raise(self, error: Exception) -> None:
         if not self.call.answer.done():

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use rekindle_sdk::testing::Test;
-use rekindle_sdk::{Context, Error, ErrorKind, Result, Retry, attempt, idempotency_key};
+use rekindle_sdk::{App, Context, Error, ErrorKind, Result, Retry, Workflow, attempt, idempotency_key, remaining_time};
 
 use super::{assert_fails, solo};
 
@@ -123,5 +123,30 @@ async fn a_late_success_is_compensated_by_the_mock() -> Result {
     // On an overloaded machine the timeout may drop the step before it begins.
     let calls: Vec<_> = calls.try_iter().collect();
     assert!(calls == ["book", "release"] || calls.is_empty(), "{calls:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn retries_wait_without_jitter() -> Result {
+    let report = solo::<()>(async |ctx: Context| {
+        let busy_once = async || if attempt()? == 1 { Err("busy".into()) } else { Ok(()) };
+        ctx.step("poll", busy_once).retry(Retry::default().initial(DAY).max(3 * DAY)).await?;
+        Ok(())
+    });
+    assert_eq!(report.simulate().await?.elapsed, DAY);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_step_sees_the_nearest_timeout() -> Result {
+    let main = async |ctx: Context| {
+        let hours = async || Ok(remaining_time().map(|left| left.as_secs().div_ceil(3600)));
+        let own = ctx.step("own", hours).timeout(DAY).await?;
+        ctx.sleep(2 * DAY).await?;
+        Ok([own, ctx.step("session", hours).timeout(9 * DAY).await?, ctx.step("unlimited", hours).await?])
+    };
+    let app = App::without_protocol("app").timeout(5 * DAY).workflow("main", main);
+    let report = Test::<[Option<u64>; 3]>::new(app, Workflow::new("app.main"), &()).simulate().await?;
+    assert_eq!((report.result, remaining_time()), ([Some(24), Some(72), Some(72)], None));
     Ok(())
 }

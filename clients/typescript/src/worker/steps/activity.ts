@@ -15,6 +15,7 @@ export interface Running {
   readonly followsCrash: boolean;
   /** The function should end early. */
   readonly isCancelled: boolean;
+  readonly remainingMs: number | undefined;
 }
 
 /** The step functions that an instance must wait for. */

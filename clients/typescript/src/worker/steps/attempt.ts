@@ -58,6 +58,8 @@ export class RunningAttempt implements Running {
   #isLookingUp = false;
   #foundNothing = false;
   #timeout: StepTimeout | undefined;
+  /** When the attempt, its session or an ancestor times out. */
+  #firstDeadline = Infinity;
   /** The runtime has ended the role's round, so no outcome is recorded. */
   #isAbandoned = false;
   #isUndoing = false;
@@ -75,7 +77,7 @@ export class RunningAttempt implements Running {
     private readonly plan: StepPlan,
     readonly request: number,
     private readonly number: number,
-    private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown" | "reruns">,
+    private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown" | "reruns" | "remaining_ms">,
     readonly grant?: Grant,
     readonly place?: Place,
   ) {
@@ -98,6 +100,11 @@ export class RunningAttempt implements Running {
     return this.controller.signal.aborted || isStopping;
   }
 
+  get remainingMs(): number | undefined {
+    if (this.#isUndoing || this.#firstDeadline === Infinity) return undefined;
+    return Math.max(0, Math.floor(this.#firstDeadline - performance.now()));
+  }
+
   get followsCrash(): boolean {
     return this.identity.unknown === true;
   }
@@ -116,6 +123,7 @@ export class RunningAttempt implements Running {
       return this.#free();
     }
     const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
+    this.#firstDeadline = Math.min(deadline, performance.now() + (this.identity.remaining_ms ?? Infinity));
     if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
     const noteEnd = instance.activity.execute(this);
     const ending = caller

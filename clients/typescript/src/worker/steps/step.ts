@@ -207,10 +207,14 @@ export class Step {
     // After a doubt, an equal call must look the effect up instead of starting afresh.
     this.#isSpent = !failures.isRetried(payload) && !this.#isInDoubt;
     if (!failures.isRetried(payload) || this.answer.done || this.plan.retry === undefined) return this.#reject(payload);
-    const ms = this.plan.retry.delayMs(this.#attempt);
+    const { environment, progress } = this.instance;
+    const key = `${this.plan.key}/${this.#attempt}/wait`;
+    // Replays and the copies of a role ask for the same wait. The simulated time of a test is the same in every run.
+    const draw = environment.mock ? undefined : parseInt(progress.deriveUuid(`jitter/${key}`).slice(0, 4), 16) / 0xffff;
+    const ms = this.plan.retry.delayMs(this.#attempt, draw);
     if (ms === 0) return this.#beginAttempt();
     this.#backingOff = true;
-    this.#request = this.instance.requests.send({ type: "sleep", key: `${this.plan.key}/${this.#attempt}/wait`, ms });
+    this.#request = this.instance.requests.send({ type: "sleep", key, ms });
     this.pending.set(this.#request, this);
   }
 

@@ -174,6 +174,8 @@ export interface RunFrame {
   /** Lets the attempt outlast its connection, by `takeover_ms` at most. */
   grant?: string;
   takeover_ms?: number;
+  /** The time until the session or an ancestor times out. */
+  remaining_ms?: number;
   /** The earlier runs that the number of the attempt does not count. */
   reruns?: number;
   /** Tells the step from one with the same key that a rollback has displaced. */

@@ -1,0 +1,61 @@
+"""The jitter of retries."""
+
+import pytest
+
+import rekindle
+from rekindle import Retry, testing
+from rekindle.testing.session import Session
+
+
+class AsksForAnHour(Retry):
+    def delay_after(self, error, attempt):
+        return 3600
+
+
+async def busy_once():
+    if rekindle.step_attempt() == 1:
+        raise ConnectionError
+
+
+def wait_of(retry, **options):
+    @rekindle.App("jitter", edition=3).workflow
+    async def poll(ctx):
+        await ctx.step("poll", busy_once, idempotent=True, retry=retry)
+
+    return testing.simulate(poll, **options).elapsed.total_seconds()
+
+
+@pytest.fixture
+def as_in_production(monkeypatch):
+    create_host = Session._create_host
+
+    def without_mocks(session, app):
+        host = create_host(session, app)
+        host.resources.mocks = None
+        return host
+
+    monkeypatch.setattr(Session, "_create_host", without_mocks)
+
+
+def test_the_test_kit_waits_without_jitter():
+    assert wait_of(Retry(initial="1h", max="1d")) == 3600
+
+
+def test_sessions_wait_differently_unless_the_policy_forbids_it(as_in_production):
+    waits = {wait_of(Retry(initial="1h", max="1d")) for _ in range(3)}
+    waits.add(wait_of(Retry(initial="1h", max="1d"), crash="everywhere"))
+    assert len(waits) > 1 and all(3600 <= wait <= 5400 for wait in waits)
+    assert wait_of(Retry(initial="1h", max="1d", jitter=False)) == 3600
+
+
+@pytest.mark.parametrize(
+    ("retry", "shortest", "longest"),
+    [
+        (Retry(initial="1h", max="1d"), 3600, 5400),
+        (Retry(initial="1h", max="1h"), 2400, 3600),
+        (AsksForAnHour(max=4000), 3600, 4000),
+        (AsksForAnHour(max=60), 3600, 3600),
+    ],
+)
+def test_jitter_respects_the_longest_wait_and_that_of_a_provider(retry, shortest, longest):
+    assert [retry._spread(retry.delay_after(None, 1), draw) for draw in (1, 0)] == [shortest, longest]

@@ -1,0 +1,36 @@
+/** The jitter of retries, and the time that a step has left. */
+
+import assert from "node:assert/strict";
+
+import { type Retry, remainingTime } from "../src/index.js";
+import { RetryPolicy } from "../src/retry.js";
+import { Agent, appOf, only, resultOf } from "./agent.js";
+import { test } from "./limit.js";
+
+const HOUR_MS = 3_600_000;
+
+async function backoffMs(seed: string, retry: Retry = {}): Promise<number> {
+  const agent = new Agent(appOf((ctx) => ctx.step("s", () => assert.fail(), { retry: { initial: "1h", max: "1d", ...retry } })));
+  await agent.start({ seed });
+  return only(await agent.step(1), "sleep").ms;
+}
+
+test("the wait before a retry depends on the session, unless the policy forbids that", async () => {
+  const [first, replayed, other] = [await backoffMs("ab"), await backoffMs("ab"), await backoffMs("cd")];
+  assert.ok(first === replayed && first !== other && first >= HOUR_MS && first <= 1.5 * HOUR_MS);
+  assert.equal(await backoffMs("ab", { jitter: false }), HOUR_MS);
+  const policy = new RetryPolicy({ initial: 2000, max: 9000 });
+  assert.deepEqual([1, 9].map((attempt) => [1, 0].map((draw) => policy.delayMs(attempt, draw))), [[2000, 3000], [6000, 9000]]);
+});
+
+test("a step sees the nearest timeout", async () => {
+  const hours = (): number | null => (remainingTime() === undefined ? null : Math.ceil(Number(remainingTime()) / HOUR_MS));
+  const seen = async (timeout?: string, remaining_ms?: number): Promise<unknown> => {
+    const agent = new Agent(appOf((ctx) => ctx.step("s", hours, { timeout })));
+    await agent.start();
+    const { outcome, payload } = only(await agent.send({ type: "run", request: 1, remaining_ms }), "complete");
+    return resultOf(await agent.send({ type: "result", request: 1, outcome, order: 1, now: 0, payload }));
+  };
+  assert.deepEqual([await seen("2h"), await seen("2h", 5 * HOUR_MS), await seen("9h", 5 * HOUR_MS), await seen()], [2, 2, 5, null]);
+  assert.equal(remainingTime(), undefined);
+});

@@ -1,0 +1,26 @@
+//! The timeouts that a session inherits from its ancestors.
+
+use crate::apps::model::AppSession;
+use crate::apps::state::Apps;
+use crate::ids::EntryTime;
+
+impl Apps {
+    /// When the first timeout stops this session: its own, or that of an ancestor whose stop would reach it.
+    pub fn deadline(&self, session: &AppSession) -> Option<EntryTime> {
+        // A session that is stopping has passed that on, and no timeout limits its cleanup.
+        std::iter::successors(Some(session), |child| self.cancelling_parent(child))
+            .take_while(|it| !it.lifecycle.is_stopping())
+            .filter_map(|it| it.lifecycle.deadline)
+            .min()
+    }
+
+    /// The parent, unless the child is detached or part of a cleanup.
+    fn cancelling_parent(&self, child: &AppSession) -> Option<&AppSession> {
+        let parent = self.session(child.children.parent?.generation)?;
+        let children = &parent.children.unfinished;
+        // After a rollback, a child may have another id than its request.
+        let mut candidates = children.with_key(&child.id.0).map(|(_, it)| it).chain(children.iter());
+        let listed = candidates.find(|it| it.generation == Some(child.generation))?;
+        (!listed.request.is_protected).then_some(parent)
+    }
+}
