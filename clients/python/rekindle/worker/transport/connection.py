@@ -32,7 +32,6 @@ _LARGE_BYTES = 64 << 10
 _SHARED_BYTES = 256 << 10
 _STALL_SECONDS = 0.02
 _MAX_BATCH_SECONDS = 0.005
-_NO_CONTEXT = contextvars.Context()
 
 
 class Connection:
@@ -47,6 +46,8 @@ class Connection:
         self._transmit: Callable[[bytes | memoryview], int] = stream.send
         self._recv_into: Callable[[memoryview], int] = stream.recv_into
         self._loop = loop
+        # Only one thread at a time can enter a context, and each app of a process has its own loop.
+        self._context = contextvars.Context()
         self._wait_for_input = wait_for_input
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._partial = b""
@@ -106,7 +107,7 @@ class Connection:
 
     def _schedule_flush(self) -> None:
         self._flush_scheduled = True
-        self._loop.call_soon(self._flush, context=_NO_CONTEXT)
+        self._loop.call_soon(self._flush, context=self._context)
 
     def _flush(self) -> None:
         self._flush_scheduled = False
@@ -164,7 +165,7 @@ class Connection:
     def _drain(self) -> None:
         blocked = not self._send()
         if blocked and not self._blocked:
-            _NO_CONTEXT.copy().run(self._loop.add_writer, self._socket, self._drain)
+            contextvars.Context().run(self._loop.add_writer, self._socket, self._drain)
         elif self._blocked and not blocked:
             self._loop.remove_writer(self._socket)
         self._blocked = blocked
