@@ -70,3 +70,16 @@ tests:
       - expr: max_over_time(ALERTS{alertstate="firing"}[20m])
         eval_time: 20m
         exp_samples: []
+  - name: an agent that stays down for days, and then returns
+    interval: 1m
+    input_series:
+      - {series: 'rekindle_agent_holds_lease{job="agents", instance="c"}', values: 1x4 stale _x2999 1x20}
+      - {series: 'up{job="agents", instance="c"}', values: 1x4 0x2999 1x20}
+      - {series: 'up{job="other", instance="d"}', values: 0x3025}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RekindleAgentDown", alertstate="firing"})
+        eval_time: 50h
+        exp_samples: [{labels: '{instance="c"}', value: 1}]
+      - expr: ALERTS{alertname="RekindleAgentDown"}
+        eval_time: 50h20m
+        exp_samples: []

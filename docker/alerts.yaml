@@ -62,10 +62,12 @@ groups:
         annotations:
           summary: "App {{ $labels.app }} has no attached worker"
           description: "`rekindle app workers {{ $labels.app }}` shows the versions that lack one."
+      # The last line keeps it firing after the agent's own metrics have left the range.
       - alert: RekindleAgentDown
         expr: |
           rekindle_agent_holds_lease == 0
           or (up == 0 and on (job, instance) last_over_time(rekindle_agent_holds_lease[1d]))
+          or (up == 0 and on (job, instance) last_over_time(ALERTS{alertname="RekindleAgentDown"}[1d]))
         for: 5m
         labels: {severity: warning}
         annotations:
