@@ -62,6 +62,13 @@ def test_a_worker_trusts_the_system_or_an_intermediate_ca(secured, language, sch
 
 
 @pytest.mark.parametrize("language", PROGRAMS)
+def test_a_worker_with_a_certificate_needs_no_worker_token(secured, language):
+    tls = secured.directory / "tls"
+    done = greet(secured, language, "", REKINDLE_TLS_DIR=tls / "client", REKINDLE_SECRET_FILE=tls / "secret")
+    assert done.stdout == "hello\n", done.stderr
+
+
+@pytest.mark.parametrize("language", PROGRAMS)
 def test_https_refuses_an_unknown_ca(secured, language):
     files = {"SSL_CERT_FILE": secured.directory / "root.pem", "REKINDLE_TOKEN_FILE": secured.directory / language}
     done = greet(secured, language, "https://", REKINDLE_TIMEOUT="2s", **files)

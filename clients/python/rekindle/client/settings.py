@@ -31,6 +31,8 @@ class Settings:
     tls: grpc.ChannelCredentials | None
     authority: bytes | None = field(repr=False)
     """The CA certificates."""
+    identity: tuple[str, str] | None = None
+    """The files of the client's certificate and of its key."""
 
 
 def resolve(
@@ -85,7 +87,7 @@ def _embedded() -> tuple[list[str], str] | None:
 
 def _tls(
     directory: File | None, authority: File | None, is_required: bool
-) -> tuple[grpc.ChannelCredentials | None, bytes | None]:
+) -> tuple[grpc.ChannelCredentials | None, bytes | None, tuple[str, str] | None]:
     directory = directory or os.environ.get("REKINDLE_TLS_DIR")
     ca, cert, key = (
         os.environ.get(f"REKINDLE_TLS_{name.upper()}") or (directory and Path(directory, f"{name}.pem"))
@@ -98,13 +100,14 @@ def _tls(
     if (ca or is_required) and bool(cert) == bool(key):
         certificates = _read(ca) if ca else _system_roots()
         identity = (_read(key), _read(cert)) if cert and key else (None, None)
-        return grpc.ssl_channel_credentials(certificates, *identity), certificates
+        files = (os.path.abspath(cert), os.path.abspath(key)) if cert and key else None
+        return grpc.ssl_channel_credentials(certificates, *identity), certificates, files
     if cert or key:
         raise InvalidRequest(
             "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY; "
             "a worker token needs only REKINDLE_TLS_CA"
         )
-    return None, None
+    return None, None, None
 
 
 def _system_roots() -> bytes:

@@ -103,7 +103,7 @@ class AgentLink:
             if self._roles.places is not None:
                 attach["max_steps"] = self._roles.places.count
             try:
-                greeting = dialing.dial(route, settings.authority, attach)
+                greeting = dialing.dial(route, settings.authority, attach, settings.identity)
             except (OSError, ValueError) as error:
                 failures.append(f"{route}: {error}")
                 may_be_proxy |= route != address and not isinstance(error, ConnectionRefusedError)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import socket
 import ssl
@@ -31,8 +32,8 @@ def own_frame(header: Header, instance: int = 0) -> bytes:
     return PREFIX.pack(instance, len(head), 0) + head
 
 
-def dial(address: str, authority: bytes | None, attach: Header) -> Greeting:
-    """Sends `attach`, over TLS if there are CA certificates.
+def dial(address: str, authority: bytes | None, attach: Header, identity: tuple[str, str] | None = None) -> Greeting:
+    """Sends `attach`, over TLS if there are CA certificates. `identity` has the files of a certificate and its key.
 
     Raises:
         OSError: No agent answers at this address.
@@ -50,6 +51,10 @@ def dial(address: str, authority: bytes | None, attach: Header) -> Greeting:
             # As on the nodes, a trusted CA need not be a root.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             context.load_verify_locations(cadata=authority.decode("ascii", "ignore"))
+            if identity is not None:
+                # The files may have been temporary, and a worker token needs no certificate.
+                with contextlib.suppress(FileNotFoundError):
+                    context.load_cert_chain(*identity)
             stream = context.wrap_socket(stream, server_hostname=host)
         forks.parent_only.add(stream)
         requested = lease.now()

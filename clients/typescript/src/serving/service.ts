@@ -171,7 +171,9 @@ export class Service {
     for (const address of new Set([agent.route, this.#addresses.get(agent.name), ...this.settings.endpoints])) {
       if (!address || !this.#needsAgent) continue;
       const mayExit = this.ownsProcess && debuggerUrl() === undefined;
-      const dial = { address, ca: this.settings.tls?.ca.toString(), attach: this.#attachFrame(agent), mayExit };
+      const { ca, cert, key } = this.settings.tls ?? {};
+      const pem = { ca: ca?.toString(), cert: cert?.toString(), key: key?.toString() };
+      const dial = { address, ...pem, attach: this.#attachFrame(agent), mayExit };
       const attachment = new Attachment(this.app, this.environment, this.#thread, dial, this.#attempts);
       this.#attachments.add(attachment);
       const connection = await attachment.accepted.promise;

@@ -25,6 +25,9 @@ export interface Dial {
   port: MessagePort;
   address: string;
   ca: string | undefined;
+  /** The worker's certificate and its key, if it has one. */
+  cert?: string | undefined;
+  key?: string | undefined;
   attach: object;
   lease: SharedArrayBuffer;
   /** Whether to end the process if its event loop stays blocked. */
@@ -162,13 +165,13 @@ class Line {
   }
 }
 
-function open({ address, ca }: Dial): Socket {
+function open({ address, ca, cert, key }: Dial): Socket {
   const colon = address.lastIndexOf(":");
   const host = address.slice(0, colon).replace(/^\[|\]$/g, "");
   const port = Number(address.slice(colon + 1));
   if (ca === undefined) return connect({ host, port });
   // As on the nodes, a trusted CA need not be a root.
-  const trust = { ca, allowPartialTrustChain: true };
+  const trust = { ca, cert, key, allowPartialTrustChain: true };
   return connectTls({ host, port, ...trust, minVersion: "TLSv1.3", servername: isIP(host) ? undefined : host });
 }
 
