@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import warnings
 from importlib import metadata
 
 SUPPORTED = {
@@ -16,13 +17,13 @@ SUPPORTED = {
         "langgraph-prebuilt": ("1.2", "1.3"),
     },
 }
-"""By extra and package: the first version that is supported, and the first that is not."""
+"""By extra and package: the first version that is supported, and the first that is not tested."""
 
 _OVERRIDE = "REKINDLE_SKIP_VERSION_CHECK"
 
 
 def check(extra: str) -> None:
-    """Raises `ImportError` if a package of the extra is installed in another version."""
+    """Raises `ImportError` if a package of the extra is too old, and warns if it is newer than the tested ones."""
     if os.environ.get(_OVERRIDE) == "1":
         return
     for package, (least, beyond) in SUPPORTED[extra].items():
@@ -30,10 +31,16 @@ def check(extra: str) -> None:
             installed = metadata.version(package)
         except metadata.PackageNotFoundError:
             continue
-        if not _release(least) <= _release(installed) < _release(beyond):
+        if _release(installed) < _release(least):
             raise ImportError(
-                f"`rekindle[{extra}]` needs {package}>={least},<{beyond}, but {installed} is installed\n"
+                f"`rekindle[{extra}]` needs {package}>={least}, but {installed} is installed\n"
                 f"hint: run `pip install 'rekindle[{extra}]'`, or set {_OVERRIDE}=1 to try this version"
+            )
+        if _release(installed) >= _release(beyond):
+            warnings.warn(
+                f"`rekindle[{extra}]` is tested with {package}>={least},<{beyond}, but {installed} is installed\n"
+                f"hint: run your crash tests with it, then set {_OVERRIDE}=1; or run `pip install '{package}<{beyond}'`",
+                stacklevel=3,
             )
 
 

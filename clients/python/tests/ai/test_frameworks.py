@@ -122,14 +122,16 @@ def test_importing_rekindle_loads_no_framework():
 
 
 @pytest.mark.parametrize("extra", versions.SUPPORTED)
-def test_the_import_accepts_only_the_versions_of_the_extra(extra, monkeypatch):
+def test_the_import_refuses_an_old_version_and_warns_of_an_untested_one(extra, monkeypatch):
     module = importlib.import_module(f"rekindle.{extra.replace('-', '_')}")
-    ranges = ", ".join(f'"{name}>={least},<{beyond}"' for name, (least, beyond) in versions.SUPPORTED[extra].items())
+    ranges = ", ".join(f'"{name}>={least}"' for name, (least, _) in versions.SUPPORTED[extra].items())
     assert all(f"{extra} = [{ranges}]" in (it / "pyproject.toml").read_text() for it in (ROOT, SDK))
-    for version in ("0.9.99", "2.85.0rc1"):
-        monkeypatch.setattr(versions.metadata, "version", lambda _, it=version: it)
-        with pytest.raises(ImportError, match=f"but {version} is installed"):
-            importlib.reload(module)
+    monkeypatch.setattr(versions.metadata, "version", lambda _: "9.85.0rc1")
+    with pytest.warns(UserWarning, match=r"is tested with .* but 9\.85\.0rc1 is installed"):
+        importlib.reload(module)
+    monkeypatch.setattr(versions.metadata, "version", lambda _: "0.9.99")
+    with pytest.raises(ImportError, match=r"but 0\.9\.99 is installed"):
+        importlib.reload(module)
     monkeypatch.setenv("REKINDLE_SKIP_VERSION_CHECK", "1")
     importlib.reload(module)
 
