@@ -9,7 +9,7 @@ use super::*;
 /// The objects of the only bucket; `None` if it does not exist.
 type Objects = Arc<Mutex<Option<HashMap<String, Vec<u8>>>>>;
 
-/// A server that knows `GET` and `PUT`, and ignores `If-None-Match`.
+/// A server that knows `GET`, `PUT` and `DELETE`, and ignores `If-None-Match`.
 fn serve() -> (String, Objects) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
@@ -39,6 +39,10 @@ fn answer(mut stream: &TcpStream, objects: &Objects) {
         (Some(objects), "PUT") => {
             objects.insert(key.to_owned(), body);
             (200, Vec::new())
+        }
+        (Some(objects), "DELETE") => {
+            objects.remove(key);
+            (204, Vec::new())
         }
         (Some(objects), _) => objects.get(key).map_or_else(|| error("NoSuchKey"), |object| (200, object.clone())),
     };
@@ -84,6 +88,15 @@ async fn a_missing_bucket_is_an_outage_and_the_error_names_it() {
     assert!(matches!(save(&blobs).await, Err(SaveError::Failed(why)) if is_named(&why)));
     *objects.lock().expect("no panic") = bucket;
     blobs.text(&session("s"), ROLE, &saved).await.expect("it was never lost");
+}
+
+#[tokio::test]
+async fn a_setting_deletes_without_the_bulk_call() {
+    let (endpoint, objects) = serve();
+    *objects.lock().expect("no panic") = Some([("jobs/a".to_owned(), vec![1])].into());
+    let bucket = Bucket::with(with(&endpoint, "AWS_DISABLE_BULK_DELETE", "true"), "s3://checkpoints/jobs");
+    bucket.expect("a bucket").remove("a").await.expect("deleted");
+    assert_eq!(*objects.lock().expect("no panic"), Some(HashMap::new()));
 }
 
 #[tokio::test]
