@@ -86,11 +86,16 @@ fn table(apps: &[v1::AppInfo]) -> String {
 
 /// Reads `JSON`, `@FILE` or `@-`. `what` names the argument in errors.
 fn read_json(what: &str, argument: &str) -> Result<Box<RawValue>> {
-    let text = match argument.strip_prefix('@') {
-        None => argument.to_owned(),
-        Some(path) => read_file(Path::new(path)).with_context(|| format!("{what}: cannot read {path}"))?,
+    let Some(path) = argument.strip_prefix('@') else {
+        return Ok(parse_json(what, argument, "; a file is @FILE")?.to_owned());
     };
-    Ok(parse_json(what, &text, "; a file is @FILE")?.to_owned())
+    let source = if path == "-" { "standard input" } else { path };
+    let text = read_file(Path::new(path)).with_context(|| format!("{what}: cannot read {source}"))?;
+    serde_json::from_str(&text).map_err(|error| {
+        let problem =
+            if text.trim().is_empty() { "it is empty".to_owned() } else { payload::syntax_error(&text, &error) };
+        exit::usage(format!("{what}: {source} is not JSON: {problem}"))
+    })
 }
 
 fn read_payload(what: &str, argument: Option<&str>) -> Result<Option<v1::Payload>> {

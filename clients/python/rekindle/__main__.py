@@ -178,13 +178,16 @@ def _size(text: str) -> tuple[str, int]:
 
 
 def _json(option: str, text: str | None) -> object:
+    path = text[1:] if text and text.startswith("@") else None
     try:
-        if text and text.startswith("@"):
-            with open(text[1:], encoding="utf-8") as file:
+        if path is not None:
+            with open(path, encoding="utf-8-sig") as file:
                 text = file.read()
         return JsonText(text) if text and json.loads(text) is not None else None
-    except (OSError, ValueError) as error:
-        raise PayloadError(f"{option} is neither JSON nor a readable @FILE with JSON: {error}") from None
+    except OSError as error:
+        raise PayloadError(f"{option}: cannot read {path}: {error.strerror}") from None
+    except ValueError as error:
+        raise PayloadError(f"{option if path is None else f'{option}: {path}'} is not JSON: {error}") from None
 
 
 def _write(text: str, path: str | None) -> None:

@@ -23,6 +23,8 @@ from .envelope import Body
 from .plain import TEXT_TYPES, lineage
 
 Decoder = Callable[[Any], Any]
+Strictness = bool | None
+"""None is the most lenient, and also takes 3.0 for an `int`."""
 
 _COLLECTIONS: dict[Any, Any] = {
     **{cls: cls for cls in (list, set, frozenset, collections.deque)},
@@ -52,7 +54,7 @@ def convert(value: Any, annotation: Any, source: Body | None = None) -> Any:
 
 def _convert(value: Any, annotation: Any) -> Any:
     try:
-        return _decoder(annotation, False)(value)
+        return _decoder(annotation, None)(value)
     except _Mismatch as mismatch:
         where = f"`{mismatch.path.lstrip('.')}`: " if mismatch.path else ""
         raise PayloadError(where + mismatch.problem) from None
@@ -60,7 +62,7 @@ def _convert(value: Any, annotation: Any) -> Any:
         raise PayloadError("the value is nested too deeply") from None
 
 
-def _decoder(annotation: Any, strict: bool) -> Decoder:
+def _decoder(annotation: Any, strict: Strictness) -> Decoder:
     """A strict decoder rejects unknown fields and coercions. Unions try those first, to find the closest member."""
     try:
         hash(annotation)
@@ -71,14 +73,14 @@ def _decoder(annotation: Any, strict: bool) -> Decoder:
 
 
 @lru_cache(maxsize=2048)
-def _cached(annotation: Any, _arguments: object, strict: bool) -> Decoder:
+def _cached(annotation: Any, _arguments: object, strict: Strictness) -> Decoder:
     return _build(annotation, strict)
 
 
 custom.on_register.append(_cached.cache_clear)
 
 
-def _build(annotation: Any, strict: bool) -> Decoder:
+def _build(annotation: Any, strict: Strictness) -> Decoder:
     if annotation is Any or annotation is object or isinstance(annotation, typing.TypeVar):
         return lambda value: value
     if annotation is None:
@@ -91,7 +93,7 @@ def _build(annotation: Any, strict: bool) -> Decoder:
     if origin is typing.Union or origin is types.UnionType:
         return _union(annotation, strict)
     if origin is typing.Literal:
-        return _literal(annotation)
+        return _literal(annotation, strict)
     if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly", "Final"):
         return _decoder(arguments[0] if arguments else Any, strict)
     if isinstance(annotation, dataclasses.InitVar):
@@ -148,7 +150,7 @@ def _custom(cls: type, decode: Decoder, value: Any) -> Any:
     return decoded
 
 
-def _scalar(cls: Any, strict: bool) -> Decoder:
+def _scalar(cls: Any, strict: Strictness) -> Decoder:
     names = lineage(cls)
     accepted: tuple[type, ...] = ()
     build: Decoder = cls
@@ -176,6 +178,8 @@ def _scalar(cls: Any, strict: bool) -> Decoder:
         accepted = (bool, int, float, str)
     elif issubclass(cls, float):
         accepted = (float,) if strict else (float, int)
+    elif issubclass(cls, int) and cls is not bool and strict is None:
+        accepted, build = (int, float), lambda value: cls(_whole(value))
     elif cls is not bool:
         accepted = tuple(base for base in (int, str, list, dict) if issubclass(cls, base))
 
@@ -192,6 +196,13 @@ def _scalar(cls: Any, strict: bool) -> Decoder:
     return decode
 
 
+def _whole(number: int | float) -> int:
+    """JSON has one kind of number, and other languages may write 3 as 3.0. From 2**53 on, a float may have lost digits."""
+    if type(number) is float and not (number.is_integer() and abs(number) < 2**53):
+        raise ValueError("it is not an integer")
+    return int(number)
+
+
 def _member(cls: type[Enum], value: Any) -> Enum:
     try:
         return cls(tuple(value) if type(value) is list else value)
@@ -203,31 +214,33 @@ def _member(cls: type[Enum], value: Any) -> Enum:
         raise
 
 
-def _moment(cls: Any, text: str, strict: bool) -> Any:
+def _moment(cls: Any, text: str, strict: Strictness) -> Any:
     if strict and issubclass(cls, datetime) and len(text) <= len("2000-01-01"):
         raise ValueError("it is a date")
     return cls.fromisoformat(text.replace("Z", "+00:00"))
 
 
-def _literal(annotation: Any) -> Decoder:
+def _literal(annotation: Any, strict: Strictness) -> Decoder:
     choices = [(choice.value if isinstance(choice, Enum) else choice, choice) for choice in get_args(annotation)]
 
     def decode(value: Any) -> Any:
         for encoded, choice in choices:
-            if type(value) is type(encoded) and value == encoded:
+            is_whole = strict is None and type(value) is float and type(encoded) is int
+            if (is_whole or type(value) is type(encoded)) and value == encoded:
                 return choice
         raise _expected(" or ".join(repr(encoded) for encoded, _ in choices), value)
 
     return decode
 
 
-def _union(annotation: Any, strict: bool) -> Decoder:
+def _union(annotation: Any, strict: Strictness) -> Decoder:
     members = [member for member in get_args(annotation) if member is not type(None)]
     optional = len(members) < len(get_args(annotation))
     if len(members) == 1:
         only = _decoder(members[0], strict)
         return lambda value: None if value is None else only(value)
-    decoders = [_decoder(member, mode) for mode in ((True,) if strict else (True, False)) for member in members]
+    modes: list[Strictness] = [True, False, None]
+    decoders = [_decoder(member, mode) for mode in modes[: modes.index(strict) + 1] for member in members]
 
     def decode(value: Any) -> Any:
         if value is None and optional:
@@ -242,7 +255,7 @@ def _union(annotation: Any, strict: bool) -> Decoder:
     return decode
 
 
-def _collection(build: Decoder, item_type: Any, strict: bool) -> Decoder:
+def _collection(build: Decoder, item_type: Any, strict: Strictness) -> Decoder:
     item = _decoder(item_type, strict)
 
     def decode(value: Any) -> Any:
@@ -257,7 +270,7 @@ def _collection(build: Decoder, item_type: Any, strict: bool) -> Decoder:
     return decode
 
 
-def _tuple(arguments: tuple[Any, ...], strict: bool) -> Decoder:
+def _tuple(arguments: tuple[Any, ...], strict: Strictness) -> Decoder:
     if not arguments or arguments[-1] is ...:
         return _collection(tuple, arguments[0] if arguments else Any, strict)
     items = [_decoder(argument, strict) for argument in arguments]
@@ -270,7 +283,7 @@ def _tuple(arguments: tuple[Any, ...], strict: bool) -> Decoder:
     return decode
 
 
-def _mapping(build: Decoder, key_type: Any, item_type: Any, strict: bool) -> Decoder:
+def _mapping(build: Decoder, key_type: Any, item_type: Any, strict: Strictness) -> Decoder:
     key, item = _decoder(key_type, strict), _decoder(item_type, strict)
     is_untyped = item_type is Any and (key_type is str or key_type is Any)
 
@@ -301,7 +314,7 @@ def _substitute(annotation: Any, bound: dict[Any, Any]) -> Any:
     return annotation
 
 
-def _record(cls: Any, arguments: tuple[Any, ...], strict: bool) -> Decoder:
+def _record(cls: Any, arguments: tuple[Any, ...], strict: Strictness) -> Decoder:
     """Decodes a dataclass, a TypedDict or a named tuple."""
     positional: tuple[str, ...] = cls._fields if issubclass(cls, tuple) else ()
     computed: list[str] = []

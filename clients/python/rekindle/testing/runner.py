@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import os
+import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -90,6 +91,8 @@ class Report(Generic[Result]):
     """The branches of the protocol that no run took, each described by its first message."""
     cancellations: list[Outcome] = field(default_factory=list)
     """The runs of `cancel="everywhere"`."""
+    warnings: list[str] = field(default_factory=list)
+    """Those in the session's log, such as of an input's unknown field."""
 
 
 @overload
@@ -305,6 +308,8 @@ def _death(roles: str | Sequence[str], event: int) -> Crash:
 
 def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | None, progress: Progress) -> Report:
     findings = search(plan, inject=death, crash=_selection(crash), max_crashes=max_crashes, progress=progress)
+    for warning in findings.warnings if plan.command_line else ():
+        print(f"warning: {warning}", file=sys.stderr)
     if findings.error is not None:
         raise findings.error
     report = findings.report
@@ -325,6 +330,7 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         crash_orphans=dict(report["crash_orphans"]),
         untaken_branches=report["untaken_branches"],
         cancellations=[outcome for outcome in findings.outcomes if outcome.point is not None],
+        warnings=findings.warnings,
     )
 
 

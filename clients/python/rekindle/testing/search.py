@@ -34,6 +34,7 @@ class Findings:
     """By kind and role. The values of the session itself have an empty role."""
     error: RekindleError | None = None
     outcomes: list[Outcome] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
     @property
     def result(self) -> Payload:
@@ -74,6 +75,8 @@ def search(
                     outcomes.judge(plan.check, findings.outcomes[-1], loop)
             elif header["type"] == "report":
                 findings.report = json.loads(body)
+    if first_and_last:
+        findings.warnings = list(dict.fromkeys(first_and_last[0].warnings))
     if (fault := findings.report["error"]) is None:
         if (plan.cancels or plan.check) and not findings.outcomes:
             raise AppError("`cancel` and `check` need a newer `rekindle`; use the binary of the same release as this package")

@@ -46,6 +46,8 @@ class Session:
     def __init__(self, plan: Plan, cluster: Cluster, loop: asyncio.AbstractEventLoop) -> None:
         self.exceptions: dict[str, BaseException] = {}
         """The last one of each role."""
+        self.warnings: list[str] = []
+        """Those that the roles have written to the session's log."""
         self._plan = plan
         self._cluster = cluster
         self._loop = loop
@@ -124,6 +126,8 @@ class Session:
                 self._loop.call_soon(stragglers.direct, {"id": frame.header["id"]})
         elif frame.header["type"] != "log":
             self._outbox.append(frame)
+        elif frame.header["level"] == "warning":
+            self.warnings.append(frame.header["text"])
         self._wake()
 
     def _on_exception(self, instance: Instance, error: BaseException) -> None:

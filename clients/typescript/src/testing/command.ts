@@ -25,7 +25,8 @@ export async function runTest(app: App, flags: string): Promise<void> {
   console.log = console.info = console.debug = console.error;
   const options = { crash: "everywhere", signals: signals.map(parseSignal), sizes, maxCrashes };
   const input = parseJson(readFileSync(inputFile, "utf8"));
-  const { result = null, crashes, inconclusive, untakenBranches } = await simulate(target, input, options);
+  const { result = null, crashes, inconclusive, untakenBranches, warnings } = await simulate(target, input, options);
+  for (const warning of new Set(warnings)) console.error(`warning: ${warning}`);
   for (const branch of untakenBranches) console.error(`not tested: no run took the branch in which ${branch}`);
   console.error(`${crashes} crash runs ended like the run without a crash`);
   if (inconclusive > 0) console.error(`${inconclusive} were inconclusive: they interrupted a step without \`idempotent\` or a lookup`);
