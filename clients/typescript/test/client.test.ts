@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import http2, { type IncomingHttpHeaders, type ServerHttp2Stream, type Settings, createServer } from "node:http2";
-import type { AddressInfo } from "node:net";
+import net, { type AddressInfo } from "node:net";
 
 import { type Fields, Reply, encodeMessage } from "../src/client/protobuf.js";
 import { Client, Forbidden, InvalidRequest, QueueFull, Timeout, Unavailable, UsageError } from "../src/index.js";
@@ -80,6 +80,11 @@ test("errors are typed", async () => {
   const silent = new Client({ endpoints: await node(() => undefined), timeout: 20 });
   await assert.rejects(silent.start("a"), Unavailable);
   await assert.rejects(silent.session("s").result({ timeout: 20 }), Timeout);
+  const mute = net.createServer((socket) => socket.unref()).unref();
+  await once(mute.listen(0, "127.0.0.1"), "listening");
+  const unanswered = new Client({ endpoints: `127.0.0.1:${(mute.address() as AddressInfo).port}` });
+  await Promise.all(Array.from({ length: 20 }, () => assert.rejects(unanswered.session("s").result({ timeout: 20 }), Timeout)));
+  unanswered.close();
   silent.close();
   await assert.rejects(silent.start("a"), /closed/);
   assert.throws(() => new Client({ endpoints: "nowhere" }), InvalidRequest);

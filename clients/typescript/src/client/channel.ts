@@ -12,14 +12,13 @@ const SESSION_MEMORY_MB = 256;
 const CONNECT_TIMEOUT_MS = 3000;
 /** Pings end a wait on a node that has frozen or lost its network. */
 const PING_INTERVAL_MS = 10_000;
-/** The limit on streams until the peer names its own. RFC 9113 recommends at least this. */
-const ASSUMED_STREAMS = 100;
+/** The limit on streams until the peer names its own. */
+const ASSUMED_STREAMS = 8;
 const MAX_STREAMS = 900;
 
 /** It keeps the process alive only while it has calls. */
 export class Channel {
-  /** Resolves once the peer's limit on streams is known, or the connection has failed. */
-  readonly opening: Promise<void>;
+  readonly #opening: Promise<void>;
   readonly #session: ClientHttp2Session;
   #calls = 0;
   #maxStreams: number | undefined;
@@ -53,7 +52,7 @@ export class Channel {
     session.on("remoteSettings", ({ maxConcurrentStreams = MAX_STREAMS }) => {
       this.#maxStreams = Math.max(1, Math.min(maxConcurrentStreams, MAX_STREAMS));
     });
-    this.opening = new Promise((resolve) => session.once("remoteSettings", () => resolve()).once("close", resolve));
+    this.#opening = new Promise((resolve) => session.once("remoteSettings", () => resolve()).once("close", resolve));
     session.once("close", () => {
       clearTimeout(connecting);
       clearInterval(pings);
@@ -79,6 +78,14 @@ export class Channel {
   /** Whether another call would wait for the end of one, which may be a wait for a session. */
   get isFull(): boolean {
     return this.#calls >= (this.#maxStreams ?? ASSUMED_STREAMS);
+  }
+
+  /** Resolves once the peer's limit on streams is known, the connection has failed, or `signal` aborts. */
+  opened(signal: AbortSignal): Promise<void> {
+    return new Promise((resolve) => {
+      signal.onabort = () => resolve();
+      void this.#opening.then(resolve);
+    });
   }
 
   close(): void {

@@ -57,11 +57,6 @@ export class Router {
       if (signal?.aborted) throw signal.reason;
       const endpoint = this.#endpoint;
       let channel = this.#channel(endpoint);
-      while (channel.isOpening && channel.isFull) {
-        await channel.opening;
-        if (channel.isOpen) channel = this.#channel(endpoint);
-      }
-      if (signal?.aborted) throw signal.reason;
       const startedAt = performance.now();
       const attempt = new AbortController();
       const abort = (): void => attempt.abort(new Error(`${endpoint} did not answer in time`));
@@ -72,6 +67,10 @@ export class Router {
       let rejection: Rejection;
       place?.release();
       try {
+        while (channel.isOpening && channel.isFull && !attempt.signal.aborted) {
+          await channel.opened(attempt.signal);
+          if (channel.isOpen) channel = this.#channel(endpoint);
+        }
         for await (const reply of channel.call(method, body, attempt.signal)) {
           yield decodeReply(method, reply);
           if (waits) [reachedAt, failures] = [performance.now(), 1];

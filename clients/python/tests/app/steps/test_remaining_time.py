@@ -54,7 +54,7 @@ def test_a_child_inherits_the_timeouts_that_would_stop_it(cluster):
 
     @app.workflow
     async def root(ctx):
-        detached = await ctx.start(leaf, detached=True)
+        detached = await ctx.start(leaf, detach=True)
         return [await ctx.call(middle, timeout="9h"), detached.id]
 
     with app.serve(endpoints=cluster.endpoints) as client:
