@@ -47,16 +47,10 @@ _OPTIONS = [
 class _Channel:
     def __init__(self, channel: Any) -> None:
         self.channel = channel
-        self.streams = 0
-        self.batched_calls = 0
+        self.calls = {False: 0, True: 0}
+        """By whether they are batched."""
         self.batcher: Batcher | None = None
         self._methods: dict[str, Any] = {}
-
-    def count(self, is_batched: bool, change: int) -> None:
-        if is_batched:
-            self.batched_calls += change
-        else:
-            self.streams += change
 
     def method(self, name: str) -> Any:
         if name == "Batch":
@@ -98,18 +92,18 @@ class Router:
                 self._loop, self._channels = loop, {}
             channels = self._channels.setdefault(endpoint, [])
             for channel in channels:
-                if channel.batched_calls < _BATCHED_CALLS_PER_CHANNEL if is_batched else channel.streams < _STREAMS_PER_CHANNEL:
+                if channel.calls[is_batched] < (_BATCHED_CALLS_PER_CHANNEL if is_batched else _STREAMS_PER_CHANNEL):
                     break
             else:
                 channel = self._connect(endpoint)
                 channels.append(channel)
-            channel.count(is_batched, 1)
+            channel.calls[is_batched] += 1
         return channel
 
     def release(self, channel: _Channel, is_batched: bool) -> None:
         """Frees what `reserve` has taken."""
         with self._lock:
-            channel.count(is_batched, -1)
+            channel.calls[is_batched] -= 1
 
     def leave(self, endpoint: str, leader: str | None) -> None:
         """Moves away from a node that failed a call, unless another call has done so."""

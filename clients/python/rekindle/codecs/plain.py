@@ -33,45 +33,12 @@ class JsonText(str):
     """A whole payload that is already JSON. Parsing and encoding it again would round its numbers."""
 
 
-def encode(value: Any) -> Encoded:
+def encode(value: Any, create_writer: Callable[[], Writer] = Writer) -> Encoded:
     """Encodes a value.
 
     Raises:
         PayloadError: Its type is not supported.
     """
-    return _encode(value, Writer)
-
-
-class VaryingParts(list[Part]):
-    """A body that differs each time that its value is encoded."""
-
-    repeatable: Sequence[Part]
-    """The same body without the values whose codecs cause that."""
-
-
-def encode_message(value: Any) -> Encoded:
-    """Like `encode`, for a payload that a replay compares. The body may be `VaryingParts`."""
-    if not custom.has_registered():
-        return _encode(value, Writer)
-    writers: list[Writer] = []
-
-    def create_writer(is_for_digest: bool = False) -> Writer:
-        writers.append(Writer())
-        writers[-1].is_for_digest = is_for_digest
-        return writers[-1]
-
-    encoded = _encode(value, create_writer)
-    if not (writers and writers[-1].has_registered_codec):
-        return encoded
-    repeatable = _encode(value, partial(create_writer, True))
-    if envelope.join(repeatable) == envelope.join(encoded):
-        return encoded
-    parts = VaryingParts(encoded[1])
-    parts.repeatable = repeatable[1]
-    return encoded[0], parts
-
-
-def _encode(value: Any, create_writer: Callable[[], Writer]) -> Encoded:
     if value is None:
         return _NO_VALUE
     if type(value) is int and value.bit_length() < 64:
@@ -100,6 +67,35 @@ def _encode(value: Any, create_writer: Callable[[], Writer]) -> Encoded:
     if writer.tags and document.count(f'"{TAG}":'.encode()) != writer.tags:
         raise PayloadError(f"the key {TAG!r} is reserved in values that contain bytes or arrays")
     return writer.finish(BINARY, document)
+
+
+class VaryingParts(list[Part]):
+    """A body that differs each time that its value is encoded."""
+
+    repeatable: Sequence[Part]
+    """The same body without the values whose codecs cause that."""
+
+
+def encode_message(value: Any) -> Encoded:
+    """Like `encode`, for a payload that a replay compares. The body may be `VaryingParts`."""
+    if not custom.has_registered():
+        return encode(value)
+    writers: list[Writer] = []
+
+    def create_writer(is_for_digest: bool = False) -> Writer:
+        writers.append(Writer())
+        writers[-1].is_for_digest = is_for_digest
+        return writers[-1]
+
+    encoded = encode(value, create_writer)
+    if not (writers and writers[-1].has_registered_codec):
+        return encoded
+    repeatable = encode(value, partial(create_writer, True))
+    if envelope.join(repeatable) == envelope.join(encoded):
+        return encoded
+    parts = VaryingParts(encoded[1])
+    parts.repeatable = repeatable[1]
+    return encoded[0], parts
 
 
 def parse(content_type: str, body: Body) -> Any:

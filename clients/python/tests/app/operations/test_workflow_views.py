@@ -53,6 +53,13 @@ def test_a_queued_session_names_only_holders_that_the_token_covers(dev):
     holder.terminate()
 
 
+def test_a_list_ends_before_a_time(dev):
+    dev.admin.start("counter.report", id="ranged").result(TIMEOUT)
+    started_ms = call(dev, "read", "/sessions/ranged").json()["started_ms"]
+    for until_ms, count in ((0, 0), (started_ms, 0), (started_ms + 1, 1)):
+        assert len(call(dev, "read", f"/sessions?search=ranged&until_ms={until_ms}").json()["sessions"]) == count
+
+
 def test_a_named_origin_reads_streams_and_nothing_else(dev):
     def outcome(path, method="GET", token="read", origin=ORIGIN):
         response = call(dev, token, f"/sessions/shared{path}", method, Origin=origin)
@@ -175,6 +182,20 @@ def test_orders_are_started_explained_and_answered(dev, page):
         page.fill(label, value)
     page.click("Send")
     assert dev.admin.session("order-2").result(TIMEOUT) == {"item": "milk", "cents": 5, "gift": True}
+
+
+@pytest.mark.slow
+def test_the_list_takes_a_range_of_time(dev, page):
+    dev.admin.start("counter.report", id="in-range").result(TIMEOUT)
+    page.click("Sessions")
+    for label, outside in (("Started from", "2999-01-01T00:00"), ("Started before", "2001-01-01T00:00")):
+        page.fill(label, outside)
+        page.reads("No session matches")
+        page.fill(label, "2999-01-01T00:00" if outside < "2999" else "2001-01-01T00:00")
+        page.reads("in-range", "#of-apps")
+    page.check("range")
+    for label in ("Started from", "Started before"):
+        page.fill(label, "")
 
 
 @pytest.mark.slow
