@@ -14,6 +14,7 @@ from weakref import WeakSet
 
 from . import callbacks, codecs
 from .callbacks import CallbackRequest, Verify
+from .codecs import plain
 from .durations import Duration, seconds
 from .errors import PayloadError, PayloadTooLarge, UsageError, printable
 from .worker.replay import decoding
@@ -362,7 +363,7 @@ class Signals:
                     f"the role waits for `{label}`, but its client has not got the last reply: with "
                     "`deterministic=False`, a reply is sent at the next `ctx.checkpoint`"
                 )
-        subject = None if about is _UNSET else _encode(about, "`about`")
+        subject = None if about is _UNSET else _encode_subject(about)
         signature = {} if about is _UNSET else signatures.of_value(run, "about", about)
         if isinstance(timeout, datetime):
             if timeout.utcoffset() is None:
@@ -416,8 +417,18 @@ def _decode(run: RoleRun, name: str, number: int, content_type: str, body: codec
     return decoding.decode(run, f"the signal `{name}`", content_type, body, type, decoding.Signal(name, number))
 
 
-def _encode(value: Any, what: str) -> codecs.Encoded:
-    encoded = codecs.encode(value)
+def _encode_subject(about: Any) -> codecs.Encoded:
+    encoded = _encode(about, "`about`", plain.encode_message)
+    if type(encoded[1]) is plain.VaryingParts:
+        raise UsageError(
+            "`about` has a value whose codec gives another encoding each time, so each replay would ask a new question, "
+            "and ignore the answer to this one\nhint: leave that value out, or pass an id in its place"
+        )
+    return encoded
+
+
+def _encode(value: Any, what: str, encode: Callable[[Any], codecs.Encoded] = codecs.encode) -> codecs.Encoded:
+    encoded = encode(value)
     if (size := codecs.size(encoded) + len(encoded[0])) > _VALUE_BYTES:
         raise PayloadTooLarge(f"{what} has {size:,} bytes, but the limit is 512 KiB; use `ctx.output` for large values")
     return encoded

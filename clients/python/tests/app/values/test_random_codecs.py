@@ -58,6 +58,16 @@ def test_steps_and_children_replay(secret, edition):
     assert testing.run(main, secret("1234"), crash="everywhere") == ["1234", "made", "own"]
 
 
+def test_it_is_refused_as_the_subject_of_a_question(secret):
+    @rekindle.App("secrets", edition=3).workflow
+    async def main(ctx):
+        with pytest.raises(rekindle.UsageError, match="each replay would ask a new question"):
+            await ctx.signal("approve", about={"pin": secret("1234")})
+        return "refused"
+
+    assert testing.run(main) == "refused"
+
+
 def test_a_compensation_runs(secret):
     undone = []
 
