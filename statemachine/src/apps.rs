@@ -56,10 +56,15 @@ pub mod flow {
 
 pub mod journal {
     pub use crate::apps::model::{
-        Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, ChildRequest, DEADLINE_KEY, Event, Failures, FiredTimer,
+        Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, ChildRequest, DEADLINE_KEY, Death, Event, Failures, FiredTimer,
         Journal, LogLine, Message, Progress, Question, Record, Recovery, Release, Report, Reruns, Retry, Signal,
         StepOutcome, StopNote, StopPoint, StoredMessage, Taken, Verdict,
     };
+}
+
+pub mod links {
+    pub use crate::apps::model::interactions::links::AnswerLink;
+    pub use crate::apps::views::links::{LinkState, OpenLink};
 }
 
 pub mod measurements {

@@ -4,15 +4,51 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .codecs import Body
+from .errors import UsageError
+
+if TYPE_CHECKING:
+    from .worker.replay.run import RoleRun
 
 DELIVERY = "application/vnd.rekindle.callback"
 _FORM_BYTES = 8 << 10
+_URL_VARIABLE = "REKINDLE_PUBLIC_URL"
+
+
+class Address(NamedTuple):
+    """Where a callback or a link is reached."""
+
+    key: str
+    token: str
+    base: str
+    path: str
+
+    @property
+    def url(self) -> str:
+        """Raises `UsageError` if the base is not known."""
+        if not self.base:
+            raise UsageError(
+                "a callback has no URL, because the address of the HTTP API is not known\n"
+                f"hint: pass --web to `rekindle run`, start the nodes with --web or --public-url, or set {_URL_VARIABLE}"
+            )
+        return self.base + self.path
+
+
+def new_address(run: RoleRun, question: str = "") -> Address:
+    """The address of the role's next callback. That of a link also depends on its question."""
+    from urllib.parse import quote
+
+    key = run.progress.key("callback")
+    session, purpose = run.lineage.callback(key)
+    token = run.progress.derive_uuid(purpose + question).hex
+    base = (os.environ.get(_URL_VARIABLE) or run.start.get("public_url", "")).rstrip("/")
+    return Address(key, token, base, f"/api/v1/callbacks/{quote(session, safe='')}/{token}")
 
 
 class _Headers(Mapping[str, str]):
@@ -63,6 +99,22 @@ def form(annotation: Any, prompt: str | None = None) -> str:
     text = json.dumps({"schema": schema, "prompt": prompt}, ensure_ascii=False, default=str)
     if len(text.encode()) > _FORM_BYTES:
         return json.dumps({"schema": {"type": schema.get("type")}, "prompt": prompt}, ensure_ascii=False)
+    return text
+
+
+def answer_forms(annotations: Mapping[str, Any]) -> str:
+    """Describes the payloads of a link's answers, by label.
+
+    Raises:
+        UsageError: The schemas are too large. No role checks these payloads, so the schemas must be complete.
+    """
+    schemas: dict[str, Any] = {}
+    for label, annotation in annotations.items():
+        with contextlib.suppress(TypeError, ValueError):
+            schemas[label] = _schema(annotation)
+    text = json.dumps(schemas, ensure_ascii=False, default=str)
+    if len(text.encode()) > _FORM_BYTES:
+        raise UsageError(f"the JSON schemas of a link's answers exceed {_FORM_BYTES} bytes; use smaller types")
     return text
 
 

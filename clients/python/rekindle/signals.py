@@ -6,7 +6,6 @@ import asyncio
 import inspect
 import json
 import math
-import os
 from collections.abc import Awaitable, Callable, Generator
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
@@ -34,7 +33,6 @@ _SCALARS = (None, bool, int, float, str)
 """Their names are all that a form needs."""
 _REMEMBERED_TOKENS = 256
 _MAX_TIMEOUT_MS = 1 << 50
-_URL_VARIABLE = "REKINDLE_PUBLIC_URL"
 _UNSET: Any = object()
 
 _awaiting_checkpoint: WeakSet[RoleRun] = WeakSet()
@@ -95,8 +93,6 @@ class Callback(Generic[T]):
     def __init__(
         self, context: Signals, type: Any, web: bool = False, verify: Verify | None = None, prompt: str | None = None
     ) -> None:
-        from urllib.parse import quote
-
         run = context._enter_signals("callback")
         if web and not run.is_extended:
             raise UsageError("a web callback needs feature level 7\nhint: upgrade all nodes and agents")
@@ -106,24 +102,20 @@ class Callback(Generic[T]):
             raise UsageError("`verify` must be a function that takes the request, and returns True or False")
         self._is_web, self._verify = web, verify
         self.request = CallbackRequest()
-        progress = run.progress
-        progress.note_call()
+        run.progress.note_call()
         self._context, self._run, self._type = context, run, type
-        key = progress.key("callback")
-        session, purpose = run.lineage.callback(key)
-        self._token = progress.derive_uuid(purpose).hex
+        address = callbacks.new_address(run)
+        self._address, self._token, self.path = address, address.token, address.path
         run.tokens = (*run.tokens, self._token)[-_REMEMBERED_TOKENS:]
-        self._base = (os.environ.get(_URL_VARIABLE) or run.start.get("public_url", "")).rstrip("/")
         self._value: Any = _UNSET
         self._is_open = True
-        self.path = f"/api/v1/callbacks/{quote(session, safe='')}/{self._token}"
         run.checkpoint.holds += 1
         if run.is_extended:
             form = callbacks.form(type, prompt and printable(prompt))
             expected = {"type": "expect", "name": self._token, "callback": True, "web": web, "form": form}
             run.link.write(json.dumps(expected))
-        header = {"type": "callback", "token": self._token, "public_url": self._base}
-        run.link.write(json.dumps(header | {"key": key} if run.has_ledger else header))
+        header = {"type": "callback", "token": self._token, "public_url": address.base}
+        run.link.write(json.dumps(header | {"key": address.key} if run.has_ledger else header))
 
     @property
     def url(self) -> str:
@@ -132,12 +124,7 @@ class Callback(Generic[T]):
         Raises:
             UsageError: The address of the HTTP API is not known.
         """
-        if not self._base:
-            raise UsageError(
-                "a callback has no URL, because the address of the HTTP API is not known\n"
-                f"hint: pass --web to `rekindle run`, start the nodes with --web or --public-url, or set {_URL_VARIABLE}"
-            )
-        return self._base + self.path
+        return self._address.url
 
     @overload
     async def wait(self) -> T: ...

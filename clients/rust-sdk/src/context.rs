@@ -1,6 +1,8 @@
 //! The calls that a role makes.
 
+mod address;
 mod cleanup;
+mod conversation;
 mod family;
 mod signals;
 mod source;
@@ -163,11 +165,16 @@ impl Context {
         let payload = payload.encode()?.within(VALUE_BYTES, "the message")?;
         self.instance.note_call("a send", None, None);
         self.instance.admit("send", None).await?;
+        self.emit(self.note_send(location, to, label)?, payload).await
+    }
+
+    /// Counts a send, and returns its frame.
+    fn note_send(&self, location: &Location<'_>, to: &str, label: &str) -> Result<ToAgent, Error> {
         self.instance.enter_protocol("send")?.requests.progress.note_call();
         self.instance.state().lineage.note_send(&self.instance.start, to);
         self.instance.state().requests.backlog.note_send(to);
         let place = (self.instance.start.replay > 0).then(|| format!("{}:{}", location.file(), location.line()));
-        self.emit(ToAgent::Send { to: to.to_owned(), label: label.to_owned(), place }, payload).await
+        Ok(ToAgent::Send { to: to.to_owned(), label: label.to_owned(), place })
     }
 
     /// Returns the next message from a role, or from any member of `trainer[*]`. Dropping the future loses no message.

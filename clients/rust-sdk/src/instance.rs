@@ -417,7 +417,13 @@ impl Instance {
 
     pub(crate) fn close_callbacks(&self) {
         for token in std::mem::take(&mut self.state().closed_callbacks) {
-            self.port.write(ToAgent::Callback { token, key: None, closed: true, public_url: String::new() });
+            self.port.write(ToAgent::Callback {
+                token,
+                key: None,
+                closed: true,
+                public_url: String::new(),
+                link: None,
+            });
         }
     }
 

@@ -55,6 +55,19 @@ export interface ReceiveOptions<T> extends ParseOptions<T>, WaitOptions {
   timeout?: Duration;
 }
 
+export interface MessagesOptions<T> extends ParseOptions<T>, WaitOptions {
+  /** The label that ends the loop, which does not see that message. Without it, the role must wait `on demand` when the session ends. */
+  until?: string;
+}
+
+export interface LinkOptions {
+  /** The JSON schemas of the answers' payloads, by label. They give the page its fields, and refuse a wrong answer. */
+  schemas?: Readonly<Record<string, object>>;
+}
+
+/** A whole family, or a range of its members. */
+export type Members = `${string}[*]` | `${string}[${number}..${number}]`;
+
 export interface DispatchOptions<T> extends ParseOptions<T> {
   /**
    * `dispatch` checkpoints by itself if it is the role's first call. Otherwise pass the state with which the role
@@ -189,6 +202,21 @@ export interface Context extends Signals {
    * @throws Timeout if no message arrives within `timeout`.
    */
   receive<T = unknown>(from?: string, options?: ReceiveOptions<T>): Promise<Message<T>>;
+
+  /** Calls `send`, and then `receive` for the reply, or `gather` if `to` is a family such as `trainer[*]`. */
+  ask<T = unknown>(to: Members, label: string, payload?: unknown, options?: ParseOptions<T>): Promise<Message<T>[]>;
+  ask<T = unknown>(to: string, label: string, payload?: unknown, options?: ParseOptions<T>): Promise<Message<T>>;
+
+  /** Calls `receive` for each round of a `for await` loop. */
+  messages<T = unknown>(from?: string, options?: MessagesOptions<T>): AsyncGenerator<Message<T>, void, undefined>;
+
+  /**
+   * Sends a question to an external role, and returns a secret URL through which that role can answer it. The page shows the
+   * payload, and offers the labels that the protocol allows. Hand out the URL in a step, and then `receive` the answer.
+   *
+   * @throws UsageError if the address of the HTTP API is not known, or the cluster is below feature level 10.
+   */
+  link(to: string, label: string, payload?: unknown, options?: LinkOptions): Promise<string>;
 
   /**
    * Returns one message from each member of a family, in the order of their indices, so that sums are reproducible.

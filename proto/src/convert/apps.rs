@@ -171,14 +171,14 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         trigger: branch.trigger.source(),
         question: branch.question.unwrap_or(0),
     };
-    let recovery = |Recovery { time, cause, role, stays_down }| {
+    let recovery = |recovery: Recovery| {
         let with_code = (0..).map(RoleId).zip(roles).filter(|(_, role)| !role.external).map(|(id, _)| id);
-        let with_code = with_code.filter(|id| !(stays_down && role == Some(*id)));
-        let cuts = || details.rollbacks.iter().filter(|it| it.time == time).flat_map(|it| &it.cuts);
-        let is_restarted = |id: &RoleId| role.is_none_or(|only| only == *id) || cuts().any(|cut| cut.role == *id);
+        let with_code = with_code.filter(|id| !recovery.leaves_down(*id));
+        let cuts = || details.rollbacks.iter().filter(|it| it.time == recovery.time).flat_map(|it| &it.cuts);
+        let is_restarted = |id: &RoleId| recovery.concerns(*id) || cuts().any(|cut| cut.role == *id);
         let (restarted, unaffected): (Vec<_>, Vec<_>) = with_code.partition(is_restarted);
         let [restarted, unaffected] = [restarted, unaffected].map(|ids| ids.into_iter().map(name).collect());
-        v1::AppRecovery { time_ms: time.0, cause, restarted, unaffected }
+        v1::AppRecovery { time_ms: recovery.time.0, cause: recovery.cause, restarted, unaffected }
     };
     let names: Vec<_> = roles.iter().map(|role| (role.name.as_str(), role.external)).collect();
     v1::AppSession {

@@ -34,7 +34,7 @@ pub use self::interactions::ledger::{Decision, Link};
 pub use self::interactions::permits::{Limit, PermitChange, Rate, StepLimit};
 pub(crate) use self::interactions::timers::{NEVER, Timer, Timers};
 pub use self::journal::{
-    Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Event, Failures, FiredTimer, Journal, LogLine,
+    Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Death, Event, Failures, FiredTimer, Journal, LogLine,
     Message, Progress, Question, Recovery, Signal, StepOutcome, StopPoint, StoredMessage, Taken, Verdict,
 };
 pub(crate) use self::lineage::EarlierCopy;

@@ -19,6 +19,7 @@ use self::context::{ApplyContext, unfinished};
 use self::lifecycle::{control, reshaping, revisions, schedules, scheduling, starting, undone};
 use self::placement::{bindings, relocation};
 use self::recovery::rewind;
+pub(crate) use self::signals::awaits_answer;
 use crate::apps::model::{AppCommand, AppEffect};
 use crate::reply::{AppReply, Refusal};
 

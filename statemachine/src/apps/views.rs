@@ -7,6 +7,7 @@ mod deadlines;
 pub mod directive;
 pub mod forks;
 pub(crate) mod garbage;
+pub(crate) mod links;
 pub(crate) mod lookups;
 pub(crate) mod quarantine;
 pub(crate) mod reach;

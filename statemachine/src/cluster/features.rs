@@ -99,6 +99,10 @@ pub enum Feature {
     UnnamedSchedules,
     /// An assignment has the time at which the session or an ancestor times out.
     Deadlines,
+    /// An external role can answer a question through a link.
+    Links,
+    /// The roles that one worker's death restarts share one recovery.
+    SharedRecoveries,
 }
 
 impl Feature {
@@ -133,6 +137,7 @@ impl Feature {
             Feature::Stops | Feature::Operations | Feature::Repairs => Level(9),
             Feature::UnnamedSchedules => Level(10),
             Feature::Deadlines => Level(10),
+            Feature::Links | Feature::SharedRecoveries => Level(10),
         }
     }
 }

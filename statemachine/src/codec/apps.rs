@@ -2,18 +2,21 @@
 //!
 //! Below [`Feature::Extensions`], every field of an [extension](super::extension) has its default value.
 
+use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::extension::layout;
+use super::extension::{Head, layout};
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
-    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Decision, Event, Fate, Form, Lifecycle,
-    Note, Placement, Record, RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
+    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
+    Lifecycle, Note, Placement, Record, Recovery, RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow,
+    read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
 use crate::encoding::bytes;
+use crate::ids::EntryTime;
 
 layout! {
     RevisionSpec: app, network, source, needs_sizes, roles, result_role, code, command, environment, timeout_ms,
@@ -90,6 +93,22 @@ layout! {
     }
 }
 
+/// A recovery's extension is in its cause, which is its only string.
+impl Serialize for Recovery {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let Recovery { time, cause, role, stays_down, death } = self;
+        (time, Head(cause.as_str(), death.as_deref()), role, stays_down).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Recovery {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (time, Head(cause, death), role, stays_down) =
+            <(EntryTime, Head<String, Box<Death>>, Option<RoleId>, bool)>::deserialize(from)?;
+        Ok(Recovery { time, cause, role, stays_down, death })
+    }
+}
+
 /// A workflow keeps its postcard encoding inside an extension.
 impl Serialize for Workflow {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -119,6 +138,14 @@ impl AppCommand {
     pub fn needs(&self) -> Feature {
         if let AppCommand::Operate(_, command) = self {
             return std::cmp::max_by_key(command.needs(), Feature::Operations, |feature| feature.since());
+        }
+        let role_feature = match self {
+            AppCommand::Report(report) => report.records.iter().find_map(Record::role_feature),
+            AppCommand::Restore(restore) => restore.saved.uses_links().then_some(Feature::Links),
+            _ => None,
+        };
+        if let Some(feature) = role_feature {
+            return feature;
         }
         let needs_repairs = match self {
             AppCommand::Rewind(request) => request.rewind.repair.is_some(),
@@ -220,6 +247,11 @@ impl RevisionSpec {
 }
 
 impl Saved {
+    /// Whether it needs [`Feature::Links`].
+    fn uses_links(&self) -> bool {
+        self.inbox.as_ref().is_some_and(|inbox| !inbox.links.is_empty())
+    }
+
     /// Whether it needs [`Feature::Stops`].
     fn uses_stops(&self) -> bool {
         let is_new = |fate| matches!(fate, Fate::Unreceived | Fate::Refused | Fate::Failed);
@@ -253,6 +285,15 @@ impl Saved {
 }
 
 impl Record {
+    /// [`Feature::Links`] or [`Feature::SharedRecoveries`], if it needs one.
+    fn role_feature(&self) -> Option<Feature> {
+        match self {
+            Record::Note { note, .. } => matches!(**note, Note::OpenLink { .. }).then_some(Feature::Links),
+            Record::Recovery(recovery) => recovery.death.is_some().then_some(Feature::SharedRecoveries),
+            _ => None,
+        }
+    }
+
     /// Whether it needs [`Feature::Stops`].
     fn uses_stops(&self) -> bool {
         match self {

@@ -270,7 +270,7 @@ impl Engine {
         match header {
             FromWorker::Aborted if is_aborted => self.host.lose(instance, None, now),
             FromWorker::Failed { error, crashed: true, .. } if placed.seat.is_none() => {
-                self.host.lose(instance, Some(Failure::Process { cause: error, charged: true }), now);
+                self.host.lose(instance, Some(Failure::Process { cause: error, charged: true, death: None }), now);
             }
             FromWorker::Failed { error, diverged: true, .. } if placed.seat.is_none() => {
                 self.host.lose(instance, Some(Failure::Violation(Violation::divergence(error))), now);

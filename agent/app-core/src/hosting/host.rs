@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::declared_name;
+use rekindle_statemachine::apps::journal::Death;
 use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::apps::spread::Delegation;
 use rekindle_statemachine::ids::{EntryTime, Generation};
@@ -148,7 +149,8 @@ impl Host {
                     placement.isolation = charged.then(|| self.pools.new_isolation());
                 }
             }
-            self.lose(instance, Some(Failure::Process { cause: cause.to_owned(), charged }), now);
+            let death = Some(Death { worker: id.0, ..Death::default() });
+            self.lose(instance, Some(Failure::Process { cause: cause.to_owned(), charged, death }), now);
         }
         self.pools.forget(id);
     }

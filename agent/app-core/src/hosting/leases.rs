@@ -1,9 +1,9 @@
 //! Moves instances off attached workers that drain or whose leases end, and onto those that arrive.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::mutants::Mutant;
-use rekindle_statemachine::apps::journal::Release;
+use rekindle_statemachine::apps::journal::{Death, Release};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{InstanceId, Restart, RestartKind};
 
@@ -140,7 +140,21 @@ fn failures(
         _ => blame(host, app, instances),
     };
     let cause = host.stalls.verdict(process).map_or(&disconnection.cause, |verdict| &verdict.cause);
-    instances.iter().map(|id| (*id, Failure::Process { cause: cause.clone(), charged: charged.contains(id) })).collect()
+    // The roles whose steps may still run fail later, but are affected already.
+    let absences = host.attached.absences.instances.iter().filter(|(_, it)| it.connection == Some(process));
+    let in_step = instances.iter().filter_map(|id| host.instances.get(id));
+    let in_step =
+        in_step.filter(|it| host.sessions.get(&it.session).is_some_and(|own| own.session.runs_a_step(it.role)));
+    let mut absent: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for placed in absences.filter_map(|(id, _)| host.instances.get(id)).chain(in_step) {
+        absent.entry(placed.session).or_default().insert(placed.role, false);
+    }
+    let failure = |id: &InstanceId| {
+        let others = host.instances.get(id).and_then(|placed| absent.get(&placed.session)).cloned().unwrap_or_default();
+        let death = Some(Death { worker: process.0, others, ..Death::default() });
+        Failure::Process { cause: cause.clone(), charged: charged.contains(id), death }
+    };
+    instances.iter().map(|id| (*id, failure(id))).collect()
 }
 
 /// Restarts the other instances of a disconnected worker, because it has confirmed their end or its lease has expired.

@@ -10,7 +10,7 @@ use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::shared::{Listed, Listing};
 use rekindle_wire::draws::Drawn;
-use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
+use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, LinkRequest, Restart, ToWorker};
 
 use super::Arrival;
 use super::claims::Contests;
@@ -144,6 +144,7 @@ pub(crate) enum Action {
         key: String,
         name: String,
         public_url: String,
+        link: Option<Box<LinkRequest>>,
     },
     Log {
         level: String,

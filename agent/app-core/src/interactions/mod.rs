@@ -13,6 +13,7 @@ pub(crate) mod grants;
 mod index;
 mod instance;
 mod level6;
+mod links;
 pub(crate) mod matching;
 mod permits;
 mod pipelining;

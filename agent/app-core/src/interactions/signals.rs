@@ -14,10 +14,10 @@ use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
 use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Place;
-use rekindle_wire::frames::{FromWorker, ToWorker};
+use rekindle_wire::frames::{FromWorker, LinkRequest, ToWorker};
 
 use super::instance::{Cause, Listen, SleepTag};
-use super::{Action, CallLog, Instance, Sleep};
+use super::{Action, CallLog, Instance, Sleep, links};
 use crate::journal::{Env, Reporter, Ticket, Track, Violation};
 
 /// The signals and fired timers that no role has consumed.
@@ -158,15 +158,19 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
         FromWorker::Unread { signal } if env.rules.successors => Note::Unread(signal),
         FromWorker::DeadLetters { total } => Note::DeadLetters(total),
         FromWorker::Callback { token, closed: true, .. } => Note::CloseCallback { name: callback_name(&token) },
-        FromWorker::Callback { token, key: Some(key), public_url, .. }
+        FromWorker::Callback { token, key: Some(key), public_url, link, .. }
             if env.rules.ledger && key.len() <= limits::KEY_BYTES =>
         {
             instance.actions.push_back(Action::Callback {
                 key,
                 name: callback_name(&token),
                 public_url: truncated(public_url),
+                link,
             });
             return Ok(());
+        }
+        FromWorker::Callback { link: Some(_), .. } => {
+            return Err(Violation::Frame("a link has no valid key".to_owned()));
         }
         FromWorker::Callback { token, public_url, .. } => {
             Note::OpenCallback { name: callback_name(&token), public_url: truncated(public_url) }
@@ -185,7 +189,7 @@ pub(crate) fn report(role: RoleId, note: Box<Note>, is_live: bool, env: &Env, re
         // Each travels with the record that follows it. A replay may open a callback again, and a new revision may expect other fields.
         Note::Expect { .. } | Note::Unread(_) => reporter.push(Record::Note { role, note }),
         _ if !is_live => {}
-        Note::OpenCallback { .. } | Note::CloseCallback { .. } => {
+        Note::OpenCallback { .. } | Note::OpenLink { .. } | Note::CloseCallback { .. } => {
             reporter.push_now(Record::Note { role, note });
             // The next step may hand out the URL.
             reporter.mark_choice();
@@ -217,10 +221,12 @@ pub(crate) fn note_rejection(track: &Track, note: &Note, env: &Env, reporter: &m
 pub(crate) fn open_callback(
     track: &Track,
     (key, name, public_url): (&str, String, String),
+    link: Option<LinkRequest>,
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
-) {
+) -> Result<(), Violation> {
+    let link = link.map(|request| links::bind(track, &name, request, env)).transpose()?;
     let (role, is_live) = (track.role, track.recorded().is_none());
     let was_displaced = || {
         calls.state.effects_of(role).is_some_and(|it| it.callback_executions.contains_key(key))
@@ -230,7 +236,12 @@ pub(crate) fn open_callback(
     if is_new {
         calls.admit_callback(track, key, &name, env, reporter);
     }
-    report(role, Box::new(Note::OpenCallback { name, public_url }), is_live || is_new, env, reporter);
+    let note = match link {
+        Some(link) => Note::OpenLink { link, public_url },
+        None => Note::OpenCallback { name, public_url },
+    };
+    report(role, Box::new(note), is_live || is_new, env, reporter);
+    Ok(())
 }
 
 fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Option<Place> {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::directive::StreamEvent;
-use rekindle_statemachine::apps::journal::{Event, LogLine, Record, Recovery, Report};
+use rekindle_statemachine::apps::journal::{Death, Event, LogLine, Record, Recovery, Report};
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::ledger::Decision;
@@ -270,7 +270,19 @@ impl Reporter {
     }
 
     pub(crate) fn report_recovery(&mut self, role: RoleId, cause: String, stays_down: bool, env: &Env) {
-        let recovery = Recovery { time: env.real_time(), cause: truncated(cause), role: Some(role), stays_down };
+        self.report_failure(role, cause, (stays_down, None), env);
+    }
+
+    /// The state machine makes one recovery of those with the same `death`.
+    pub(crate) fn report_failure(
+        &mut self,
+        role: RoleId,
+        cause: String,
+        (stays_down, death): (bool, Option<Death>),
+        env: &Env,
+    ) {
+        let death = death.filter(|_| env.rules.shared_recoveries).map(|it| Box::new(Death { epoch: self.epoch, ..it }));
+        let recovery = Recovery { time: env.real_time(), cause: truncated(cause), role: Some(role), stays_down, death };
         self.push_soon(Record::Recovery(recovery), env.now);
     }
 }

@@ -1,6 +1,6 @@
 //! Handles the failure of a role's instance: with a restart, a branch of the protocol, or a pause.
 
-use rekindle_statemachine::apps::journal::{Event, Record, Release, Retry};
+use rekindle_statemachine::apps::journal::{Death, Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
@@ -28,6 +28,8 @@ pub(crate) enum Failure {
     Process {
         cause: String,
         charged: bool,
+        /// Unset if only the instance has crashed.
+        death: Option<Death>,
     },
 }
 
@@ -37,6 +39,10 @@ impl Failure {
             Failure::Exception { error, .. } | Failure::Process { cause: error, .. } => error,
             Failure::Violation(violation) => violation.to_string(),
         }
+    }
+
+    fn death(&self) -> Option<&Death> {
+        if let Failure::Process { death, .. } = self { death.as_ref() } else { None }
     }
 
     fn kind(&self) -> RestartKind {
@@ -62,7 +68,7 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     let (network, track, id, now) = (&env.network, &slot.track, slot.track.role, env.now);
     let (name, is_running) = (network.role_name(id), env.stop.is_none());
     if role.compensation.is_some() {
-        if let Failure::Process { cause, charged } = &failure
+        if let Failure::Process { cause, charged, .. } = &failure
             && env.rules.bindings
             && (env.spec.is_attached() || !charged)
         {
@@ -76,7 +82,7 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     }
     let (error, cause, charged, allowed) = match &failure {
         Failure::Exception { error, .. } => (error.clone(), format!("role `{name}` raised {error}"), true, u32::MAX),
-        Failure::Process { cause, charged } => {
+        Failure::Process { cause, charged, .. } => {
             let is_weighted = *charged && env.spec.is_attached();
             let allowed = if is_weighted { env.spec.max_restarts / ATTACHED_DEATH_WEIGHT } else { u32::MAX };
             (format!("the worker {cause}"), format!("the worker of role `{name}` {cause}"), *charged, allowed)
@@ -84,7 +90,7 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         // The same code would repeat the violation, so one retry is enough.
         Failure::Violation(what) => (what.to_string(), format!("role `{name}` was stopped: {what}"), true, 1),
     };
-    let kind = failure.kind();
+    let (kind, mut death) = (failure.kind(), failure.death().cloned());
     let failed_steps = if kind == RestartKind::Exception { role.blame_steps(track) } else { Vec::new() };
     let text = match failure {
         Failure::Exception { traceback, .. } if !traceback.is_empty() => tail(&traceback),
@@ -121,14 +127,14 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         } else {
             branches::stop_permanently(slot, env, stores);
         }
-        cause += "; it stays down, and its peers take their `crash` branches";
+        note_branch(&mut cause, &mut death, "it stays down, and its peers take their `crash` branches");
     } else if let Some((branch, _)) = on_failure.filter(|(_, count)| failures >= *count)
         && branches::give_up(slot, env, stores, branch, (&truncated(error), failures))
     {
         if let Some(role) = slot.role.as_mut().filter(|_| slot.track.was_ended()) {
             role.restart_at(NEVER);
         }
-        cause += "; the runtime took its `on failure` branch";
+        note_branch(&mut cause, &mut death, "the runtime took its `on failure` branch");
     } else if failures > allowed.min(env.spec.max_restarts) && on_failure.is_none_or(|(_, count)| failures >= count) {
         let handling = stores.channels.last_message(&slot.track).map(|(from, number, message)| {
             format!("; its last message was `{}`, number {number} from `{}`", message.label, network.role_name(from))
@@ -154,8 +160,15 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         }
         record(slot, &mut stores.reporter, retried);
     }
-    stores.reporter.report_recovery(id, cause, stores.channels.is_closed(id), env);
+    stores.reporter.report_failure(id, cause, (stores.channels.is_closed(id), death), env);
     None
+}
+
+fn note_branch(cause: &mut String, death: &mut Option<Death>, branch: &str) {
+    *cause = format!("{cause}; {branch}");
+    if let Some(death) = death {
+        death.takes_branch = true;
+    }
 }
 
 /// The death of an attached or shared worker uses up no attempt of a compensation or a lookup. It counts like any other death.

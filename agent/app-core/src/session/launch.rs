@@ -134,6 +134,7 @@ fn ledger(
     Box::new(LedgerInfo {
         extended: true,
         stops: env.rules.stops,
+        links: env.rules.links,
         reference: env.rules.matching.then_some(env.generation.0),
         uuids: calls.uuid_info(track.role),
         fork: lineage::info(track, &calls.state, &env.network, prompts),

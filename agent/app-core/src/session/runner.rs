@@ -372,9 +372,16 @@ impl Runner<'_> {
                 }
                 signals::report(role, note, is_live, self.env, &mut self.stores.reporter);
             }
-            Some(Action::Callback { key, name, public_url }) => {
+            Some(Action::Callback { key, name, public_url, link }) => {
                 let Stores { reporter, calls, .. } = &mut *self.stores;
-                signals::open_callback(self.track, (&key, name, public_url), self.env, reporter, calls);
+                signals::open_callback(
+                    self.track,
+                    (&key, name, public_url),
+                    link.map(|it| *it),
+                    self.env,
+                    reporter,
+                    calls,
+                )?;
             }
             Some(Action::Done { .. }) | None => return Ok(false),
         }

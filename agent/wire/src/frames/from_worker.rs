@@ -212,6 +212,9 @@ pub enum FromWorker {
         closed: bool,
         #[serde(default, skip_serializing_if = "is_default")]
         public_url: String,
+        /// Makes it a link for the `send` that follows. It needs a `key`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        link: Option<Box<LinkRequest>>,
     },
     /// Describes the callback with this token, or the waits for this name and type.
     Expect {
@@ -299,6 +302,16 @@ pub enum FromWorker {
     Stopped,
     Cancelled,
     Aborted,
+}
+
+/// The question that a link answers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkRequest {
+    pub to: String,
+    pub label: String,
+    /// A JSON object with the schemas of the answers' payloads, by label.
+    #[serde(default)]
+    pub form: String,
 }
 
 impl FromWorker {

@@ -31,6 +31,7 @@ impl FamilyInfo {
 /// What an instance needs to know of its session's ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent keys of a frame")]
 pub struct LedgerInfo {
     /// Whether the instance may send `expect`, `unread` and `straggling`.
     #[serde(skip_serializing_if = "is_default")]
@@ -57,6 +58,9 @@ pub struct LedgerInfo {
     /// Whether the role may enter edition 3, and send `abandon`, `rejoin` and `omitted`. Set from feature level 9 on.
     #[serde(skip_serializing_if = "is_default")]
     pub stops: bool,
+    /// Whether a `callback` may have a `link`. Set from feature level 10 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub links: bool,
 }
 
 /// What an instance of a fork borrows from other sessions.

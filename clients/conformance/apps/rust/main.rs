@@ -12,6 +12,7 @@ mod job;
 mod keys;
 mod ledger;
 mod limits;
+mod links;
 mod outages;
 mod roles;
 mod rollbacks;
@@ -30,6 +31,7 @@ fn main() -> rekindle_sdk::Result<ExitCode> {
         "families" => Ok(families::main()),
         "faults" => Ok(faults::main()),
         "limits" => Ok(limits::main()),
+        "links" => Ok(links::main()),
         "rollbacks" => Ok(rollbacks::main()),
         "scenarios" => roles::main(),
         "served" => served::main(),

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Mapping
+import hashlib
+import json
+from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 from zlib import crc32
 
-from .. import codecs
+from .. import callbacks, codecs
 from ..allowed import AllowedMessages, describe
 from ..codecs import plain
 from ..durations import Duration
@@ -21,7 +23,9 @@ from ..worker.transport.introspection import Answer
 from .base import Base
 
 if TYPE_CHECKING:
+    from ..codecs.envelope import Part
     from ..worker.replay.mailbox import Delivery
+    from ..worker.transport.grant import Send
 
 T = TypeVar("T")
 
@@ -42,7 +46,37 @@ class Messages(Base):
         encoded = codecs.check_size(plain.encode_message(payload), "the message", codecs.MESSAGE_BYTES)
         await self._send_encoded(to, label, encoded)
 
-    def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded) -> Awaitable[None]:
+    async def link(self, to: str, label: str, payload: Any = None) -> str:
+        """Sends a question to an external role, and returns a secret URL through which that role can answer it.
+
+        The page shows the payload, and offers the labels that the protocol allows. Hand out the URL in a step, and
+        then `receive` the answer.
+
+        Raises:
+            UsageError: The address of the HTTP API is not known, or the cluster is below feature level 10.
+        """
+        run = self._enter("link", while_cancelled=False)
+        if not run.start.get("ledger", {}).get("links"):
+            raise UsageError("`ctx.link` needs feature level 10\nhint: upgrade all nodes and agents")
+        if not (isinstance(to, str) and isinstance(label, str)):
+            raise UsageError("the receiver and the label must be strings, as in `ctx.link(to, label, payload)`")
+        encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
+        answers = (edge for edge in run.position.edges if edge.peer == to and not edge.sends and edge.payload)
+        form = callbacks.answer_forms({edge.label: describe(run.role, edge).type for edge in answers})
+        run.progress.note_call()
+        address = callbacks.new_address(run, f"/{to}/{label}/{hashlib.sha256(codecs.join(encoded)[1]).hexdigest()}")
+        url = address.url
+        opening = {"type": "callback", "token": address.token, "key": address.key, "public_url": address.base}
+
+        def write(header: str, parts: Sequence[Part]) -> None:
+            # The link is for the next message, so no send of another task may come between the two frames.
+            run.link.write(json.dumps(opening | {"link": {"to": to, "label": label, "form": form}}))
+            run.link.write(header, parts)
+
+        await self._send_encoded(to, label, encoded, write)
+        return url
+
+    def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded, write: Send | None = None) -> Awaitable[None]:
         run = self._enter("send", while_cancelled=False)
         try:
             fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
@@ -63,7 +97,7 @@ class Messages(Base):
             run.recorded.note_send(to)
         if run.lineage.originals:
             run.lineage.note_send(to)
-        return run.credit.emit(fields, encoded, run.tasks.is_concurrent)
+        return run.credit.emit(fields, encoded, run.tasks.is_concurrent, write)
 
     def allowed(self) -> AllowedMessages:
         """Returns the messages that the protocol lets the role send now, with the JSON schemas of their payloads.
@@ -139,7 +173,8 @@ class Messages(Base):
         """Calls `receive(from_, type)` for each round of an `async for` loop.
 
         Args:
-            until: The label that ends the loop, which does not see that message. An `on demand` role needs none.
+            until: The label that ends the loop, which does not see that message. Without it,
+                the role must wait `on demand` when the session ends.
         """
         return _Incoming(self, from_, type, until)
 

@@ -44,6 +44,10 @@ class Exchange:
             self._check_names(True, to, label)
         return [(self._walk.graph.advance(path, self._place, cursor), NONE) for cursor in dict.fromkeys(cursors)]
 
+    def link(self, path: Path) -> Outcomes:
+        """`ctx.link`"""
+        return [(after, UNKNOWN) for after, _ in self.send(path)]
+
     def receive(self, path: Path) -> Outcomes:
         """`ctx.receive`"""
         # A timeout of asyncio may surround the call.

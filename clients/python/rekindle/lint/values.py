@@ -146,7 +146,7 @@ class Method(Value):
 
 
 STREAM_CALLS = frozenset({"collect", "messages"})
-MESSAGE_CALLS = STREAM_CALLS | {"send", "receive", "ask", "gather", "dispatch"}
+MESSAGE_CALLS = STREAM_CALLS | {"send", "receive", "ask", "link", "gather", "dispatch"}
 
 
 @dataclass(frozen=True)

@@ -63,6 +63,20 @@ impl<'a> Family<'a> {
         Ok(messages)
     }
 
+    /// Calls [`send`](Self::send), and then [`gather`](Self::gather) for the replies.
+    #[track_caller]
+    pub fn ask<T: Encode + ?Sized>(
+        self,
+        label: &str,
+        payload: &T,
+    ) -> impl Future<Output = Result<Vec<Message>, Error>> {
+        let sent = self.send(label, payload);
+        async move {
+            sent.await?;
+            self.gather().await
+        }
+    }
+
     /// Yields the members' messages as they arrive, up to and including the last one of each lane.
     pub fn messages(self) -> impl Stream<Item = Result<Message, Error>> + Send + Unpin + 'a {
         let instance = &self.context.instance;

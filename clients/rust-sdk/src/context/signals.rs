@@ -1,6 +1,6 @@
 //! The calls with which a role and clients talk to each other outside the protocol.
 
-use std::fmt::{self, Write};
+use std::fmt;
 use std::marker::PhantomData;
 use std::panic::Location;
 use std::sync::MutexGuard;
@@ -9,20 +9,20 @@ use std::time::Duration;
 use futures::channel::oneshot;
 
 use super::Context;
+use super::address::Address;
 use super::web::Web;
 use crate::error::{Error, ErrorKind, shortened};
 use crate::frames::ToAgent;
 use crate::instance::inbox::Received;
 use crate::instance::matching::decodings::{self, Source};
 use crate::instance::matching::signatures::WaitEnd;
-use crate::instance::{Dropped, Instance, State, progress};
+use crate::instance::{Dropped, Instance, State};
 use crate::payload::{Decode, Encode, Payload, milliseconds};
 
 const VALUE_BYTES: usize = 512 << 10;
 const NAME_BYTES: usize = 64;
 const LABEL_BYTES: usize = 256;
 const REASON_BYTES: usize = 4_000;
-const URL_VARIABLE: &str = "REKINDLE_PUBLIC_URL";
 
 /// A wait for a signal, which [`Context::signal`] prepares.
 ///
@@ -62,9 +62,7 @@ pub struct Request<T> {
 /// The role saves no checkpoint while it has one.
 pub struct Callback<T> {
     context: Context,
-    session: String,
-    token: String,
-    base: String,
+    address: Address,
     is_used: bool,
     web: Option<Web>,
     value: PhantomData<fn() -> T>,
@@ -73,7 +71,7 @@ pub struct Callback<T> {
 /// Omits the token, which is a secret.
 impl<T> fmt::Debug for Callback<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Callback").field("session", &self.session).finish_non_exhaustive()
+        f.debug_struct("Callback").field("session", &self.address.session).finish_non_exhaustive()
     }
 }
 
@@ -122,27 +120,16 @@ impl Context {
 
     fn open_callback<T: Decode>(&self, web: Option<Web>) -> Result<Callback<T>, Error> {
         let form = web.as_ref().unwrap_or(&Web::default()).form::<T>()?;
-        let (mut state, start) = (self.enter_signals("callback")?, &self.instance.start);
-        self.instance.store_choices(&mut state, false);
-        state.requests.progress.note_call();
+        let mut state = self.enter_signals("callback")?;
+        let (key, address) = Address::next(&self.instance, &mut state, "");
+        let (token, public_url) = (address.token.clone(), address.base.clone());
         state.checkpoint_holds += 1;
-        let key = state.requests.key("callback".to_owned());
-        let (session, purpose) = state.lineage.callback(start, &key);
-        let token = format!("{:032x}", progress::derive(start, &purpose));
-        let key = start.ledger.is_some().then_some(key);
         state.callbacks.insert(token.clone());
-        let base = std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty());
-        let base = base.as_ref().unwrap_or(&start.public_url).trim_end_matches('/').to_owned();
         if self.instance.is_extended {
             self.instance.port.write(ToAgent::Expect { name: token.clone(), callback: true, web: web.is_some(), form });
         }
-        self.instance.port.write(ToAgent::Callback {
-            token: token.clone(),
-            key,
-            closed: false,
-            public_url: base.clone(),
-        });
-        Ok(Callback { context: self.clone(), session, token, base, is_used: false, web, value: PhantomData })
+        self.instance.port.write(ToAgent::Callback { token, key, closed: false, public_url, link: None });
+        Ok(Callback { context: self.clone(), address, is_used: false, web, value: PhantomData })
     }
 
     /// Replaces the value that [`Handle::query`](crate::client::Handle::query) returns, also after the session has finished.
@@ -357,20 +344,7 @@ impl<T: Decode> Callback<T> {
     /// # Errors
     /// [`ErrorKind::Usage`] if the address of the HTTP API is not known.
     pub fn url(&self) -> Result<String, Error> {
-        if self.base.is_empty() {
-            let hint = "pass --web to `rekindle run`, start the nodes with --web or --public-url, or set";
-            let problem = "a callback has no URL, because the address of the HTTP API is not known";
-            return Err(Error::new(ErrorKind::Usage, format!("{problem}\nhint: {hint} {URL_VARIABLE}")));
-        }
-        let mut url = format!("{}/api/v1/callbacks/", self.base);
-        for byte in self.session.bytes() {
-            if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
-                url.push(byte.into());
-            } else {
-                let _ = write!(url, "%{byte:02X}");
-            }
-        }
-        Ok(format!("{url}/{}", self.token))
+        self.address.url()
     }
 
     /// Returns the body of the POST.
@@ -388,7 +362,7 @@ impl<T: Decode> Callback<T> {
     }
 
     fn signal(&self) -> Signal<'_> {
-        Signal { is_callback: true, web: self.web.as_ref(), ..self.context.signal(&self.token) }
+        Signal { is_callback: true, web: self.web.as_ref(), ..self.context.signal(&self.address.token) }
     }
 }
 
@@ -397,11 +371,11 @@ impl<T> Drop for Callback<T> {
         let instance = &self.context.instance;
         let mut state = instance.state();
         state.checkpoint_holds -= 1;
-        state.callbacks.remove(&self.token);
-        state.inbox.take(&self.token);
+        state.callbacks.remove(&self.address.token);
+        state.inbox.take(&self.address.token);
         // An aborted or failed role is dropped too, and its next incarnation still needs the callback.
         if !self.is_used {
-            state.closed_callbacks.push(std::mem::take(&mut self.token));
+            state.closed_callbacks.push(std::mem::take(&mut self.address.token));
         }
     }
 }

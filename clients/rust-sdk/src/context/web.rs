@@ -11,7 +11,7 @@ use crate::error::{Error, ErrorKind};
 use crate::payload::Payload;
 
 const DELIVERY: &str = "application/vnd.rekindle.callback";
-const FORM_BYTES: usize = 8 << 10;
+pub(super) const FORM_BYTES: usize = 8 << 10;
 
 type Verify = Box<dyn Fn(&CallbackRequest) -> bool + Send + Sync>;
 

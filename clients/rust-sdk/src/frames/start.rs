@@ -58,6 +58,7 @@ impl Start {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
 pub(crate) struct Ledger {
     /// Whether the agent accepts `expect`, `unread` and `straggling`.
     pub(crate) extended: bool,
@@ -68,6 +69,8 @@ pub(crate) struct Ledger {
     pub(crate) uuids: UuidInfo,
     nondeterministic: bool,
     stops: bool,
+    /// Whether a `callback` may have a `link`.
+    pub(crate) links: bool,
     /// Set from feature level 8 on.
     matching: Option<Matching>,
     /// Identifies the session in `late`.

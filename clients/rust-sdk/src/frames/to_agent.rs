@@ -129,6 +129,9 @@ pub(crate) enum ToAgent {
         key: Option<String>,
         closed: bool,
         public_url: String,
+        /// The question's `to` and `label`, and the `form` of its answers.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        link: Option<Box<serde_json::Value>>,
     },
     Label {
         key: String,

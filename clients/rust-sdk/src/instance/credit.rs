@@ -16,6 +16,8 @@ const FRAME_COST_BYTES: i64 = 64;
 /// The header of a frame that costs credit.
 pub(crate) enum Emission {
     Frame(Box<ToAgent>),
+    /// The `callback` frame of a link, and the `send` that must follow it directly.
+    Question(Box<(ToAgent, ToAgent)>),
     /// A `stream` frame of an attempt that may outlive the connection.
     Item(Arc<Grant>),
 }
@@ -79,6 +81,7 @@ impl Credit {
                 ToAgent::Stream { step: Some(_) } => true,
                 _ => waiting.is_protected,
             },
+            Emission::Question(_) => false,
             Emission::Item(_) => true,
         });
     }
@@ -91,6 +94,11 @@ impl Credit {
         self.spent_bytes += i64::try_from(payload.data.len()).unwrap_or_default() + FRAME_COST_BYTES;
         match emission {
             Emission::Frame(kind) => self.port.write_with(*kind, payload),
+            Emission::Question(frames) => {
+                let (link, send) = *frames;
+                self.port.write(link);
+                self.port.write_with(send, payload);
+            }
             Emission::Item(grant) => grant.stream(payload),
         }
     }

@@ -1,6 +1,7 @@
 //! The URLs of callbacks. The URL is the credential, so a request may come from any site and user. Only a POST changes anything.
 
 mod forms;
+mod links;
 mod page;
 mod schema;
 
@@ -79,6 +80,9 @@ async fn inspect(site: &Site, id: &str, token: &str) -> Result<v1::AppCallbackIn
     match site.callbacks.inspect_app_callback(id, token).await {
         // The leader has an earlier release, and so there are only plain callbacks.
         Err(ClientError::Refused { code: tonic::Code::Unimplemented, .. }) => Ok(v1::AppCallbackInfo::default()),
+        Ok(info) if !info.used && !info.awaited && links::answers(&form_of(&info)).is_some() => {
+            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the question has not been asked yet"))
+        }
         info => Ok(info?),
     }
 }
@@ -93,8 +97,31 @@ async fn forward(
     if info.used {
         return Ok((info, v1::AppSignalReply { buffered: false, duplicate: true }));
     }
-    let schema = &form_of(&info)["schema"];
-    let mut payload =
+    let form = form_of(&info);
+    let payload = match links::answers(&form) {
+        Some(answers) => answer(head, body, answers).map_err(|why| ApiError::invalid(&why))?,
+        None => delivery(head, body, &form["schema"], &info)?,
+    };
+    let request = v1::AppCallbackRequest { request_id: Vec::new(), id, token, payload: Some(payload) };
+    Ok((info, site.callbacks.use_app_callback(request).await?))
+}
+
+/// No role judges the answer to a link, so it is checked here.
+fn answer(head: &Parts, body: &Bytes, answers: &[Value]) -> Result<v1::Payload, String> {
+    let data = match forms::fields(content_type(head), body).filter(|_| is_from_page(head)) {
+        Some(fields) => links::from_fields(fields?, answers).to_string().into(),
+        None => body.clone(),
+    };
+    links::check(&serde_json::from_slice(&data).unwrap_or_default(), answers)?;
+    Ok(v1::Payload { content_type: JSON.to_owned(), data })
+}
+
+fn content_type(head: &Parts) -> &str {
+    head.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default()
+}
+
+fn delivery(head: &Parts, body: &Bytes, schema: &Value, info: &v1::AppCallbackInfo) -> Result<v1::Payload, ApiError> {
+    let payload =
         value(head, body, schema, info.web).map_err(|why| ApiError::invalid(&format!("invalid body: {why}")))?;
     // A waiting role is the better judge, because its decoder may accept more than the schema says.
     let needs_check = if info.web { !info.awaited } else { is_from_page(head) };
@@ -102,16 +129,12 @@ async fn forward(
         let value = serde_json::from_slice(&payload.data).unwrap_or_default();
         schema::check(&value, schema, "the body").map_err(|why| ApiError::invalid(&why))?;
     }
-    if info.web {
-        payload = envelope(&payload, head, body);
-    }
-    let request = v1::AppCallbackRequest { request_id: Vec::new(), id, token, payload: Some(payload) };
-    Ok((info, site.callbacks.use_app_callback(request).await?))
+    Ok(if info.web { envelope(&payload, head, body) } else { payload })
 }
 
 /// The sender cannot choose the content type, because an SDK's native formats can name classes to instantiate.
 fn value(head: &Parts, body: &Bytes, schema: &Value, is_web: bool) -> Result<v1::Payload, String> {
-    let declared = head.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let declared = content_type(head);
     let as_json = |text: String| v1::Payload { content_type: JSON.to_owned(), data: text.into() };
     if body.is_empty() {
         return Ok(v1::Payload::default());

@@ -7,6 +7,7 @@ pub(super) mod follow;
 mod forks;
 mod graph;
 pub(super) mod interface;
+mod links;
 pub(crate) mod lookup;
 pub(crate) mod relocation;
 pub(super) mod rewinds;

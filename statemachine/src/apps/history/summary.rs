@@ -185,6 +185,7 @@ impl Details {
         let Some(inbox) = session.signals.inbox() else { return };
         self.waits.clear();
         self.used_callbacks = inbox.expectations.used();
+        self.used_callbacks.extend(inbox.links.iter().filter(|link| link.is_answered).map(|link| link.name.clone()));
         self.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();
         if let Some(first) = session.signals.buffered.first() {
             let (count, name) = (session.signals.buffered.len(), first.name());

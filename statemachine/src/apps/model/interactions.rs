@@ -7,6 +7,7 @@ pub mod expectations;
 pub mod grants;
 pub mod inbox;
 pub mod ledger;
+pub(crate) mod links;
 pub mod permits;
 pub(crate) mod shown;
 pub mod signature;

@@ -6,15 +6,15 @@
 //!
 //! Invariant: a report carries the events of all roles up to the moment it was made, so every durable event has durable causes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Trigger};
 use serde::{Deserialize, Serialize};
 
-use super::{Payload, Status};
-use crate::ids::{EntryTime, SessionId};
+use super::{Payload, Status, truncated};
+use crate::ids::{EntryTime, Epoch, SessionId};
 use crate::shared::{Listed, Listing};
 
 /// The key of the timer behind an `after` branch starts with this.
@@ -338,7 +338,7 @@ pub struct Question {
     pub answers: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     pub time: EntryTime,
     pub cause: String,
@@ -346,6 +346,46 @@ pub struct Recovery {
     pub role: Option<RoleId>,
     /// The role was not restarted, and its peers take their `crash` branches.
     pub stays_down: bool,
+    /// Set if the role's worker has died.
+    pub death: Option<Box<Death>>,
+}
+
+impl Recovery {
+    /// Whether the role has failed, whether or not it was restarted.
+    pub fn concerns(&self, role: RoleId) -> bool {
+        self.role.is_none_or(|it| it == role) || self.death.as_ref().is_some_and(|it| it.others.contains_key(&role))
+    }
+
+    pub fn leaves_down(&self, role: RoleId) -> bool {
+        (self.stays_down && self.role == Some(role))
+            || self.death.as_ref().is_some_and(|it| it.others.get(&role) == Some(&true))
+    }
+
+    /// Takes in the recovery of another role of the same worker. Returns whether it is one.
+    pub(crate) fn absorb(&mut self, next: &Recovery) -> bool {
+        let (Some(own), Some(its), Some(role)) = (&mut self.death, &next.death, next.role) else { return false };
+        if (own.epoch, own.worker) != (its.epoch, its.worker) {
+            return false;
+        }
+        own.others.insert(role, next.stays_down);
+        if its.takes_branch {
+            self.cause = truncated(format!("{}; {}", self.cause, next.cause));
+        }
+        true
+    }
+}
+
+/// The death of a worker, which is one recovery for all its roles in a session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Death {
+    pub epoch: Epoch,
+    /// Identifies the worker within that assignment.
+    pub worker: u64,
+    /// Its other roles, each with whether it stays down.
+    pub others: BTreeMap<RoleId, bool>,
+    /// The recovery's own role takes a `crash` or `on failure` branch, which the cause describes.
+    pub takes_branch: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

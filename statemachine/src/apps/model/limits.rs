@@ -51,6 +51,8 @@ pub const SIGNALS: usize = 1_024;
 pub const SIGNALS_BYTES: usize = 8 << 20;
 /// Open callbacks of one session.
 pub const CALLBACKS: usize = 1_024;
+/// The links of past questions that a session remembers, because a rewind may ask those again.
+pub const PAST_LINKS: usize = 64;
 /// Deliveries of one web callback that its role has yet to judge.
 pub const CALLBACK_DELIVERIES: usize = 16;
 /// The schema and prompt of a signal or callback.

@@ -1,5 +1,6 @@
 //! Accepts the signals, requests and callbacks of clients.
 
+pub(crate) mod links;
 pub(crate) mod waits;
 
 use rekindle_protocol::image::{Direction, RoleId};
@@ -201,7 +202,7 @@ fn signal_in_protocol(context: &mut ApplyContext<'_>, request: &SignalRequest) -
 }
 
 /// Whether the role has a question that no stored signal answers.
-fn awaits_answer(session: &AppSession, role: RoleId) -> bool {
+pub(crate) fn awaits_answer(session: &AppSession, role: RoleId) -> bool {
     session.roles[role.index()].question.as_ref().is_some_and(|question| {
         !session.signals.buffered.iter().any(|signal| signal.role == role && question.answers.contains(&signal.label))
     })

@@ -111,6 +111,8 @@ impl Source {
 
 /// Records what the session borrows, and gives the further attempts of its failed steps keys of their own.
 fn separate(session: &mut AppSession, original: &Relative, execution: String, now: EntryTime) {
+    // Their URLs lead to the original.
+    session.signals.inbox.iter_mut().for_each(|inbox| inbox.links.clear());
     let rollbacks = &mut **session.rollbacks.get_or_insert_default();
     let mut callbacks = BTreeSet::new();
     for (role, state) in (0..).map(RoleId).zip(&session.roles) {

@@ -450,7 +450,13 @@ impl Instance {
                         holder: None,
                     });
                     self.emit(
-                        FromWorker::Callback { token, key: Some(key), closed: false, public_url: String::new() },
+                        FromWorker::Callback {
+                            token,
+                            key: Some(key),
+                            closed: false,
+                            public_url: String::new(),
+                            link: None,
+                        },
                         "",
                     );
                 }

@@ -1,11 +1,13 @@
 /** Implements `Context`, which documents the calls. */
 
+import { createHash } from "node:crypto";
+
 import type { App } from "../../app.js";
 import { type Payload, STREAM_BYTES, checkSize } from "../../codecs/envelope.js";
 import { standIns } from "../../codecs/fingerprint.js";
 import * as plain from "../../codecs/plain.js";
 import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptions } from "../../context.js";
-import type { ReceiveOptions, StepFunction, StepOptions, WaitOptions } from "../../context.js";
+import type { LinkOptions, Members, MessagesOptions, ReceiveOptions, StepFunction, StepOptions, WaitOptions } from "../../context.js";
 import { type Duration, milliseconds } from "../../durations.js";
 import { PayloadError, Timeout, UsageError } from "../../errors.js";
 import { stepLimit } from "../../flow.js";
@@ -23,9 +25,11 @@ import { argumentsDigest } from "../steps/released.js";
 import { scope } from "../steps/scope.js";
 import { StepSigner, checkVaries } from "../steps/signing.js";
 import { Answer } from "../transport/answer.js";
+import type { FromWorker } from "../transport/frames.js";
 import { declaredName, memberIndex } from "../transport/names.js";
 import { type Caller, perform, rejectInStep } from "./caller.js";
 import { callChild, nameOf, startChild } from "./children.js";
+import { describeAnswers, newAddress, urlOf } from "./deliveries.js";
 import { type Feeder, dispatch } from "./pools.js";
 import { RoleSignals } from "./signals.js";
 
@@ -112,6 +116,40 @@ export class RoleContext extends RoleSignals implements Context {
         answer.promise.then(stop, stop);
       }
       return answer.promise.then((delivery) => decodeMessage(instance, delivery, parse));
+    });
+  }
+
+  ask<T>(to: Members, label: string, payload?: unknown, options?: ParseOptions<T>): Promise<Message<T>[]>;
+  ask<T>(to: string, label: string, payload?: unknown, options?: ParseOptions<T>): Promise<Message<T>>;
+  async ask<T>(to: string, label: string, payload?: unknown, options: ParseOptions<T> = {}): Promise<Message<T> | Message<T>[]> {
+    await this.send(to, label, payload);
+    const isFamily = Object.hasOwn(this.#instance.start.families ?? {}, to) || to.endsWith("[*]") || to.includes("..");
+    return isFamily ? this.gather(to, options) : this.receive(to, options);
+  }
+
+  async *messages<T>(from?: string, { until, ...options }: MessagesOptions<T> = {}): AsyncGenerator<Message<T>, void, undefined> {
+    for (;;) {
+      const message = await this.receive(from, options);
+      if (message.label === until) return;
+      yield message;
+    }
+  }
+
+  link(to: string, label: string, payload?: unknown, { schemas = {} }: LinkOptions = {}): Promise<string> {
+    return this.#communicate("link", async (instance) => {
+      if (!instance.start.ledger?.links) throw new UsageError("`ctx.link` needs feature level 10\nhint: upgrade all nodes and agents");
+      if (typeof to !== "string" || typeof label !== "string") {
+        throw new UsageError('`ctx.link` needs a role and a label: write `ctx.link("role", "label", payload)`');
+      }
+      const encoded = checkSize(plain.encode(payload), "the message");
+      const link = { to, label, form: describeAnswers(schemas) };
+      instance.setup.noteCall(`the send of \`${label}\``);
+      instance.checkpoints.precede(false);
+      instance.progress.noteCall();
+      const address = newAddress(instance, `/${to}/${label}/${createHash("sha256").update(encoded.body).digest("hex")}`);
+      const url = urlOf(address);
+      await this.#sendEncoded(to, label, encoded, { type: "callback", token: address.token, key: address.key, public_url: address.base, link });
+      return url;
     });
   }
 
@@ -305,13 +343,13 @@ export class RoleContext extends RoleSignals implements Context {
     return perform(this.#instance, "checkpoint", (instance) => instance.checkpoints.pass(state, dispatching));
   }
 
-  #sendEncoded(to: string, label: string, payload: Payload): Promise<void> {
+  #sendEncoded(to: string, label: string, payload: Payload, opening?: FromWorker): Promise<void> {
     this.#instance.progress.noteCall();
     this.#instance.lineage.noteSend(to);
     this.#instance.backlog.noteSend(to);
     // A stack is slow to get, and only a send that is compared with a recorded one needs its line.
     const place = this.#sends++ < (this.#instance.start.replay ?? 0) ? { place: lineOf(new Error()) } : {};
-    return this.#instance.outbox.emit({ type: "send", to, label, ...place }, payload);
+    return this.#instance.outbox.emit({ type: "send", to, label, ...place }, payload, undefined, opening);
   }
 
   /** A call that is not possible once the session is stopping. */

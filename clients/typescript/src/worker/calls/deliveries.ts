@@ -3,9 +3,42 @@
 import type { Payload } from "../../codecs/envelope.js";
 import { UsageError } from "../../errors.js";
 import type { CallbackRequest } from "../../signals.js";
+import type { Caller } from "./caller.js";
 
 const DELIVERY = "application/vnd.rekindle.callback";
 const FORM_BYTES = 8 << 10;
+
+/** Where a callback or a link is reached. */
+export interface Address {
+  key: string;
+  token: string;
+  base: string;
+  path: string;
+}
+
+/** The address of the role's next callback. That of a link also depends on its question. */
+export function newAddress({ progress, lineage, start }: Caller, question = ""): Address {
+  const key = progress.key("callback");
+  const { session, purpose } = lineage.callback(key);
+  const token = progress.deriveUuid(purpose + question).replace(/-/g, "");
+  const base = (process.env["REKINDLE_PUBLIC_URL"] || (start.public_url ?? "")).replace(/\/+$/, "");
+  return { key, token, base, path: `/api/v1/callbacks/${encodeURIComponent(session)}/${token}` };
+}
+
+export function urlOf({ base, path }: Address): string {
+  if (base !== "") return base + path;
+  throw new UsageError(
+    "a callback has no URL, because the address of the HTTP API is not known\n" +
+      "hint: pass --web to `rekindle run`, start the nodes with --web or --public-url, or set REKINDLE_PUBLIC_URL",
+  );
+}
+
+/** Describes the payloads of a link's answers, by label. */
+export function describeAnswers(schemas: object): string {
+  const form = JSON.stringify(schemas);
+  if (Buffer.byteLength(form) <= FORM_BYTES) return form;
+  throw new UsageError(`the \`schemas\` of a link have at most ${FORM_BYTES} bytes`);
+}
 
 /** Splits a delivery into its value and its request. Any other payload is from an authenticated client. */
 export function unpack(payload: Payload): { value: Payload; request?: CallbackRequest } {

@@ -9,7 +9,7 @@ import { milliseconds } from "../../durations.js";
 import { CancelledError, PayloadTooLarge, ReplayDiffers, UsageError } from "../../errors.js";
 import type { Callback, CallbackOptions, CallbackRequest, Request, SignalOptions, Signals, Timed } from "../../signals.js";
 import { type Caller, perform, rejectInStep } from "./caller.js";
-import { describeForm, unpack } from "./deliveries.js";
+import { describeForm, newAddress, unpack, urlOf } from "./deliveries.js";
 
 const VALUE_BYTES = 512 << 10;
 const NAME_BYTES = 64;
@@ -70,11 +70,8 @@ export class RoleSignals implements Signals {
     const form = describeForm(schema, prompt);
     instance.checkpoints.precede(false);
     progress.noteCall();
-    const key = progress.key("callback");
-    const { session, purpose } = instance.lineage.callback(key);
-    const token = progress.deriveUuid(purpose).replace(/-/g, "");
-    const base = (process.env["REKINDLE_PUBLIC_URL"] || (start.public_url ?? "")).replace(/\/+$/, "");
-    const path = `/api/v1/callbacks/${encodeURIComponent(session)}/${token}`;
+    const address = newAddress(instance);
+    const { key, token, base, path } = address;
     let isOpen = true;
     let received: Accepted<T> | undefined;
     const release = instance.checkpoints.hold();
@@ -96,11 +93,7 @@ export class RoleSignals implements Signals {
     };
     const callback: Callback<T> = {
       get url() {
-        if (base !== "") return base + path;
-        throw new UsageError(
-          "a callback has no URL, because the address of the HTTP API is not known\n" +
-            "hint: pass --web to `rekindle run`, start the nodes with --web or --public-url, or set REKINDLE_PUBLIC_URL",
-        );
+        return urlOf(address);
       },
       get request() {
         return received?.request;

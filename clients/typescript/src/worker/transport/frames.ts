@@ -114,6 +114,8 @@ export interface Start {
     reference?: number;
     /** Set from feature level 9 on. */
     stops?: boolean;
+    /** Whether a `callback` may have a `link`. */
+    links?: boolean;
   };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
@@ -264,7 +266,7 @@ export type FromWorker =
   | { type: "expect"; name: string; callback: boolean; web: boolean; type_name: string; form: string }
   | { type: "reply"; signal: number; error: string | undefined; mistyped?: boolean }
   | { type: "dead_letters"; total: number }
-  | { type: "callback"; token: string; key?: string; closed?: boolean; public_url?: string }
+  | { type: "callback"; token: string; key?: string; closed?: boolean; public_url?: string; link?: { to: string; label: string; form: string } }
   | { type: "label"; key: string; value: string }
   | { type: "publish" }
   | { type: "log"; level: string; text: string; undone?: string }

@@ -10,7 +10,7 @@ const FRAME_COST_BYTES = 64;
 /** Sends the frames that cost credit, first come first served. */
 export class Outbox {
   #creditBytes = INITIAL_CREDIT_BYTES;
-  #waiting: { header: FromWorker; payload: Payload; grant?: Grant; answer: Answer<void> }[] = [];
+  #waiting: { header: FromWorker; payload: Payload; grant?: Grant; opening?: FromWorker; answer: Answer<void> }[] = [];
   #isWaived = false;
 
   constructor(
@@ -22,15 +22,15 @@ export class Outbox {
     return this.#waiting.length === 0;
   }
 
-  /** Resolves when the frame is sent. The stream of an attempt passes through its grant. */
-  emit(header: FromWorker, payload: Payload, grant?: Grant): Promise<void> {
+  /** Resolves when the frame is sent. The stream of an attempt passes through its grant. `opening` goes directly before the frame. */
+  emit(header: FromWorker, payload: Payload, grant?: Grant, opening?: FromWorker): Promise<void> {
     this.onActivity();
     if (this.#isWaived ? grant !== undefined : this.#creditBytes > 0 && this.isEmpty) {
-      this.#spend(header, payload, grant);
+      this.#spend(header, payload, grant, opening);
       return Promise.resolve();
     }
     const answer = new Answer<void>();
-    this.#waiting.push({ header, payload, grant, answer });
+    this.#waiting.push({ header, payload, grant, opening, answer });
     return answer.promise;
   }
 
@@ -38,9 +38,9 @@ export class Outbox {
   grant(bytes: number): void {
     this.#creditBytes += bytes;
     let sent = 0;
-    for (const { header, payload, grant, answer } of this.#waiting) {
+    for (const { header, payload, grant, opening, answer } of this.#waiting) {
       if (this.#creditBytes <= 0) break;
-      this.#spend(header, payload, grant);
+      this.#spend(header, payload, grant, opening);
       answer.resolve();
       sent += 1;
     }
@@ -72,7 +72,8 @@ export class Outbox {
     this.#waiting = [];
   }
 
-  #spend(header: FromWorker, payload: Payload, grant: Grant | undefined): void {
+  #spend(header: FromWorker, payload: Payload, grant: Grant | undefined, opening: FromWorker | undefined): void {
+    if (opening !== undefined) this.link.write(opening);
     this.#creditBytes -= payload.body.length + FRAME_COST_BYTES;
     if (grant === undefined) this.link.write(header, payload);
     else grant.stream(payload);

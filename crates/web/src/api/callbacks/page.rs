@@ -1,9 +1,13 @@
 //! The pages that a person sees at a callback's URL. They have no script, and load nothing else.
 
+use std::collections::BTreeMap;
+
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
+use super::links;
 use super::schema::{WHOLE, is_required, kind, without_null};
 use crate::api::error::ApiError;
 
@@ -13,23 +17,78 @@ const POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 const STYLE: &str = ":root{color-scheme:light dark}body{font:1rem/1.5 system-ui,sans-serif;max-width:32rem;margin:12vh auto;padding:1rem}\
     h1{font-size:1.3rem;white-space:pre-wrap;overflow-wrap:anywhere}label,label *{display:block;width:100%;margin-bottom:1rem}\
-    button,input,select{font:inherit;padding:.4rem 1rem;box-sizing:border-box}button{margin:0 .6rem .6rem 0}";
+    button,input,select{font:inherit;padding:.4rem 1rem;box-sizing:border-box}button{margin:0 .6rem .6rem 0}\
+    dt{font-weight:600}dd,p{margin:0 0 1rem;white-space:pre-wrap;overflow-wrap:anywhere}form+form{border-top:1px solid gray;padding-top:1rem;margin-top:.4rem}";
 
 pub(super) fn question(form: &Value) -> Response {
+    if let Some(answers) = links::answers(form) {
+        return link(form, answers);
+    }
     let schema = without_null(&form["schema"]);
     let controls: String = if let Some(choices) = choices(schema) {
         let button = |(value, text)| format!(r#"<button name="{WHOLE}" value="{value}">{text}</button>"#);
         choices.into_iter().map(button).collect()
-    } else if let Some(properties) = schema["properties"].as_object() {
-        let fields = properties.iter().map(|(name, own)| field(name, own, is_required(schema, name)));
-        fields.chain(["<button>Send</button>".to_owned()]).collect()
-    } else if schema.as_object().is_some_and(|it| !it.is_empty()) && kind(schema) != Some("null") {
-        field(WHOLE, &form["schema"], true) + "<button>Send</button>"
+    } else if let Some(fields) = fields(&form["schema"]) {
+        fields + "<button>Send</button>"
     } else {
         "<button>Confirm</button>".to_owned()
     };
     let prompt = form["prompt"].as_str().unwrap_or("Please confirm");
-    page(StatusCode::OK, prompt, &format!(r#"<form method="post" action="?{QUERY}">{controls}</form>"#))
+    page(StatusCode::OK, prompt, &post_form(&controls))
+}
+
+/// Shows the question's payload, and a button for each answer. An answer with a payload has a form of its own.
+fn link(form: &Value, answers: &[Value]) -> Response {
+    let (mut buttons, mut forms) = (String::new(), String::new());
+    for answer in answers {
+        let label = answer["label"].as_str().unwrap_or_default();
+        let (value, text) = (escaped(label), escaped(&readable(label)));
+        let button = format!(r#"<button name="{}" value="{value}">{text}</button>"#, links::LABEL);
+        match links::field_schema(answer).as_ref().and_then(fields) {
+            Some(fields) => forms += &post_form(&(fields + &button)),
+            None => buttons += &button,
+        }
+    }
+    let controls = if buttons.is_empty() { forms } else { post_form(&buttons) + &forms };
+    let (label, payload) = (readable(form["label"].as_str().unwrap_or_default()), form["payload"].as_str());
+    match payload.map(|json| (serde_json::from_str::<String>(json), json)) {
+        Some((Ok(text), _)) => page(StatusCode::OK, &text, &controls),
+        Some((_, json)) => page(StatusCode::OK, &label, &(details(json) + &controls)),
+        None => page(StatusCode::OK, &label, &controls),
+    }
+}
+
+/// `Ask again` for `ask_again`.
+fn readable(label: &str) -> String {
+    let mut letters = label.chars().map(|letter| if letter == '_' { ' ' } else { letter });
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
+}
+
+/// An object becomes a list of its fields.
+fn details(json: &str) -> String {
+    let text = |json: &str| escaped(&serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()));
+    let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) else {
+        return format!("<p>{}</p>", text(json));
+    };
+    let mut fields = Vec::from_iter(fields);
+    // Each value is a slice of the text, so this restores their order.
+    fields.sort_by_key(|(_, value)| value.get().as_ptr());
+    let row = |(name, value): (String, &RawValue)| format!("<dt>{}</dt><dd>{}</dd>", escaped(&name), text(value.get()));
+    format!("<dl>{}</dl>", fields.into_iter().map(row).collect::<String>())
+}
+
+fn post_form(controls: &str) -> String {
+    format!(r#"<form method="post" action="?{QUERY}">{controls}</form>"#)
+}
+
+/// The inputs for a value, unless its type is unknown or null.
+fn fields(declared: &Value) -> Option<String> {
+    let schema = without_null(declared);
+    if let Some(properties) = schema["properties"].as_object() {
+        return Some(properties.iter().map(|(name, own)| field(name, own, is_required(schema, name))).collect());
+    }
+    let is_known = schema.as_object().is_some_and(|it| !it.is_empty()) && kind(schema) != Some("null");
+    is_known.then(|| field(WHOLE, declared, true))
 }
 
 pub(super) fn answered(is_duplicate: bool) -> Response {

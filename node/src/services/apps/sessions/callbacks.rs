@@ -10,11 +10,13 @@ use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
 use rekindle_statemachine::apps::expectations::delivery_key;
 use rekindle_statemachine::apps::inbox::{RequestKey, callback_name};
+use rekindle_statemachine::apps::links::LinkState;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tokio::time::{Instant, timeout_at};
 
 use super::follow::Follower;
+use super::links;
 use super::lookup::{self, Found};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
@@ -53,7 +55,10 @@ fn describe(found: &Found, name: &str) -> Result<v1::AppCallbackInfo, RequestErr
             let is_used = record.1.used_callbacks.iter().any(|used| used == name);
             is_used.then(|| v1::AppCallbackInfo { web: true, used: true, ..<_>::default() })
         }
-        Found::Unfinished(session, _) => {
+        Found::Unfinished(session, revision) => {
+            if let Some(link) = LinkState::of(session, revision, name) {
+                return Ok(links::describe(&link));
+            }
             let expected = session.signals.expectation(name).cloned().unwrap_or_default();
             (expected.is_used || session.signals.callback_role(name).is_some()).then(|| v1::AppCallbackInfo {
                 form: expected.form,
@@ -86,6 +91,15 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
     }
     let key = delivery_key(&name, &payload);
     let mut follower = Follower::new(Arc::clone(cluster), caller.clone(), id.0.clone(), false).await?;
+    let answer = if info.web { links::answer(&follower.look().await?, &id, &name, &payload)? } else { None };
+    if let Some(answer) = answer {
+        // The signal names the question, so the log refuses it if that has closed meanwhile.
+        let committed = commit(request_id, AppCommand::Signal(Box::new(answer))).await;
+        if committed.is_err() && describe(&follower.look().await?, &name)?.used {
+            return Ok(DUPLICATE);
+        }
+        return committed.map(|_| v1::AppSignalReply::default());
+    }
     let committed = commit(request_id, AppCommand::Callback { id, name: name.clone(), payload }).await;
     if committed.is_err() && info.web && describe(&follower.look().await?, &name)?.used {
         return Ok(DUPLICATE);

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::expectations::{Expectation, Expectations};
 use super::ledger::split_id;
+use super::links::AnswerLink;
 use super::shown::Overwritten;
 use super::subject;
 use super::successor::Successor;
@@ -54,6 +55,9 @@ pub struct Inbox {
     pub(crate) overwritten: Overwritten,
     #[serde(skip_serializing_if = "Expectations::is_empty")]
     pub(crate) expectations: Expectations,
+    /// Oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) links: Vec<AnswerLink>,
 }
 
 impl Inbox {
@@ -65,6 +69,7 @@ impl Inbox {
             + self.callbacks.len() * ENTRY_BYTES
             + self.overwritten.bytes()
             + self.expectations.bytes()
+            + self.links.iter().map(AnswerLink::bytes).sum::<usize>()
     }
 
     /// Deletes the oldest replies beyond the limits. A request without a reply goes last, because its client may still wait.
@@ -208,6 +213,10 @@ pub enum Note {
     },
     /// The role returns without having read this signal, which crossed the withdrawal of its wait.
     Unread(u64),
+    OpenLink {
+        link: AnswerLink,
+        public_url: String,
+    },
 }
 
 impl Note {
@@ -217,6 +226,7 @@ impl Note {
             Note::Listen { listener, .. } => listener.bytes(),
             Note::Publish(value) | Note::Reply { reply: Ok(value), .. } => ENTRY_BYTES + value.size(),
             Note::Expect { form, .. } => ENTRY_BYTES + form.len(),
+            Note::OpenLink { link, public_url } => link.bytes() + public_url.len(),
             _ => 4 * ENTRY_BYTES,
         }
     }
@@ -265,6 +275,10 @@ impl Signals {
     /// Whether a role is waiting for this callback, or has yet to receive what answers that wait.
     pub fn is_awaited(&self, callback: &str) -> bool {
         self.waits().any(|wait| wait.listener.name == callback)
+    }
+
+    pub(crate) fn links(&self) -> &[AnswerLink] {
+        self.inbox().map_or(&[], |inbox| &inbox.links)
     }
 
     pub(crate) fn inbox(&self) -> Option<&Inbox> {

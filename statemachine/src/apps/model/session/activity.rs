@@ -51,6 +51,9 @@ impl Activity {
 
     pub(crate) fn note_recovery(&mut self, recovery: Recovery) {
         self.recovered += 1;
+        if self.recoveries.iter_mut().rev().any(|earlier| earlier.absorb(&recovery)) {
+            return;
+        }
         if self.recoveries.len() >= limits::SUMMARY_ENTRIES {
             self.recoveries.remove(0);
         }

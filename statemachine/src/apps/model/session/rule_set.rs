@@ -42,6 +42,8 @@ pub struct Rules {
     pub bindings: bool,
     pub grants: bool,
     pub stops: bool,
+    pub links: bool,
+    pub shared_recoveries: bool,
 }
 
 impl Rules {
@@ -69,6 +71,8 @@ impl Rules {
             bindings: level.has(Feature::Bindings),
             grants: level.has(Feature::Grants),
             stops: level.has(Feature::Stops),
+            links: level.has(Feature::Links),
+            shared_recoveries: level.has(Feature::SharedRecoveries),
         }
     }
 }

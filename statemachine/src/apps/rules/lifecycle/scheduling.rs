@@ -69,6 +69,7 @@ fn advance(
                 cause: format!("agent `{agent}` was lost"),
                 role: None,
                 stays_down: false,
+                death: None,
             });
             session.placement.epoch_after_loss.0 = session.placement.epoch.0 + 1;
             // The next agent records the running attempts before the pause takes effect.

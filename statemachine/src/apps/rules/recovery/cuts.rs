@@ -11,6 +11,7 @@ use crate::apps::model::{
     RevisionSpec, Rollback, Signal, limits,
 };
 use crate::apps::rules::children::{drop_child, transfer_child};
+use crate::apps::rules::signals::links;
 use crate::apps::rules::signals::waits::withdraw_waits;
 use crate::apps::rules::timeline::note_rollback;
 
@@ -64,6 +65,7 @@ fn cut(
             withdraw_answers(&mut session.signals.buffered, cut);
             let (removed, open) = cut_journal(session, cut, origin);
             withdrawals::cut(session, cut, &removed, &timers);
+            links::cut(session, cut);
             (removed, open)
         });
         if session.placement.rules().loss_reports {
@@ -92,16 +94,27 @@ fn cut(
 /// Gives a rollback the time of the recovery that it belongs to. It counts as another recovery, because it restarts other roles.
 fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Option<&Rollback>) {
     let is_its = |recovery: &&Recovery| {
+        // A role whose step was running is lost later than the other roles of its worker.
+        let is_rest = |previous: &Rollback| {
+            let is_late = |role: &RoleId| recovery.concerns(*role) && !previous.failed.contains(role);
+            recovery.death.is_some() && !rollback.failed.is_empty() && rollback.failed.iter().all(is_late)
+        };
         !rollback.origin.is_manual()
-            && previous.is_none_or(|previous| previous.time < recovery.time)
-            && recovery.role.is_none_or(|role| rollback.cuts.iter().any(|cut| cut.role == role))
+            && previous.is_none_or(|previous| previous.time < recovery.time || is_rest(previous))
+            && (recovery.role.is_none() || rollback.cuts.iter().any(|cut| recovery.concerns(cut.role)))
     };
     if let Some(recovery) = session.activity.recoveries.last().filter(is_its) {
         rollback.time = recovery.time;
         session.activity.recovered += 1;
     } else if let Some(first) = rollback.cuts.first() {
         let (time, cause) = (rollback.time, rollback.cause.clone());
-        session.activity.note_recovery(Recovery { time, cause, role: Some(first.role), stays_down: false });
+        session.activity.note_recovery(Recovery {
+            time,
+            cause,
+            role: Some(first.role),
+            stays_down: false,
+            death: None,
+        });
     }
 }
 

@@ -6,6 +6,7 @@ use rekindle_protocol::mutants::Mutant;
 use super::withdrawals::withdraw;
 use crate::apps::history::spill;
 use crate::apps::model::{AppEffect, AppSession, Checkpoint, Event, Payload, RoleState, Signal, Verdict};
+use crate::apps::rules::signals::links;
 use crate::apps::rules::signals::waits::{end_wait, release_reply};
 
 /// A role's outputs move from memory to the history store when they reach this count, or `SPILL_BYTES`.
@@ -30,6 +31,9 @@ pub(crate) fn release_output(session: &mut AppSession, role: RoleId, output: Pay
 pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
     if let Event::Signal(signal) = event {
         end_wait(session, signal);
+    }
+    if matches!(event, Event::Signal(_) | Event::Taken(_)) {
+        links::close_question(session, id, matches!(event, Event::Signal(_)));
     }
     let role = &mut session.roles[id.index()];
     match event {

@@ -62,7 +62,13 @@ pub(crate) fn note_fork(session: &mut AppSession, network: &Network) {
     let Some(rollback) = session.rollbacks.as_ref().and_then(|it| it.history.last()).cloned() else { return };
     let Some(first) = rollback.cuts.first() else { return };
     let cause = rollback.cause.clone();
-    session.activity.note_recovery(Recovery { time: rollback.time, cause, role: Some(first.role), stays_down: false });
+    session.activity.note_recovery(Recovery {
+        time: rollback.time,
+        cause,
+        role: Some(first.role),
+        stays_down: false,
+        death: None,
+    });
     note_rollback(session, &rollback);
     let name = |role: RoleId| network.roles.get(role.index()).map(|it| it.name.clone()).unwrap_or_default();
     for cut in rollback.cuts.iter().filter(|cut| !cut.is_external) {

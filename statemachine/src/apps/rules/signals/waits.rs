@@ -2,6 +2,7 @@
 
 use rekindle_protocol::image::RoleId;
 
+use super::links;
 use crate::apps::model::interactions::shown::Value;
 use crate::apps::model::session::timeline::Kind;
 use crate::apps::model::{
@@ -85,16 +86,25 @@ pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, no
             *count = (*count).max(*total);
         }
         Note::OpenCallback { name, public_url } => {
-            if session.signals.inbox_mut().public_url.is_empty() {
-                session.signals.inbox_mut().public_url.clone_from(public_url);
-            }
+            keep_public_url(session, public_url);
             open_callback(session, role, name, now);
+        }
+        Note::OpenLink { link, public_url } => {
+            keep_public_url(session, public_url);
+            links::open(session, link, now);
         }
         Note::CloseCallback { name } => close_callback(session, name),
         Note::Expect { name, form, is_web } => change_inbox(session, |inbox| {
             inbox.expectations.describe(name, form, *is_web, |name| inbox.callbacks.contains_key(name));
         }),
         Note::Unread(number) => take_back(session, role, *number),
+    }
+}
+
+fn keep_public_url(session: &mut AppSession, url: &str) {
+    let kept = &mut session.signals.inbox_mut().public_url;
+    if kept.is_empty() {
+        url.clone_into(kept);
     }
 }
 
@@ -112,6 +122,7 @@ pub(crate) fn close_callback(session: &mut AppSession, name: &str) {
     change_inbox(session, |inbox| {
         inbox.callbacks.remove(name);
         inbox.expectations.remove(name);
+        inbox.links.retain(|link| link.name != name);
     });
     session.signals.buffered.retain(|signal| signal.label != name);
 }

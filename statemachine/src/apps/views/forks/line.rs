@@ -138,6 +138,11 @@ impl Saved {
     }
 
     fn treatment(&self, role: RoleId, callback: &Call, plan: &Rollback) -> Treatment {
+        if let Some(link) = self.inbox.iter().flat_map(|inbox| &inbox.links).find(|it| it.name == callback.name) {
+            let end = plan.cuts.iter().find(|cut| cut.role == link.to).map_or(u64::MAX, |cut| cut.to);
+            let is_settled = self.roles.get(link.to.index()).is_none_or(|(journal, _)| link.is_settled(journal, end));
+            return if is_settled { Treatment::Borrow } else { Treatment::GoBack };
+        }
         let since = || events(&self.roles[role.index()].0).filter(|(position, _)| *position >= callback.position);
         let kept = || since().filter(|(position, _)| !is_past(plan, role, *position)).map(|(_, event)| event);
         let is_answer = |event: &Event| matches!(event, Event::Signal(signal) if signal.label == callback.name);

@@ -1,0 +1,213 @@
+"""An external role answers through a link, which counts only for the question that it was made for."""
+
+import contextlib
+import json
+import os
+import random
+import signal
+import urllib.error
+import urllib.request
+
+import pytest
+from helpers import APPS
+
+import rekindle
+from rekindle.testing import run
+from tools.cluster import TIMEOUT, Dev, until
+
+APPROVE = {"label": "approve"}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Dev(APPS / "links" / "links.py") as running:
+        yield running
+
+
+def http(url, body=None):
+    """A string is posted as the page's form, and anything else as JSON."""
+    is_form = isinstance(body, str)
+    data = None if body is None else (body if is_form else json.dumps(body)).encode()
+    kind = "application/x-www-form-urlencoded" if is_form else "application/json"
+    request = urllib.request.Request(url + "?confirm" * is_form, data, {"Content-Type": kind})
+    try:
+        response = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request)
+    except urllib.error.HTTPError as error:
+        response = error
+    with contextlib.closing(response):
+        return response.status, response.read().decode()
+
+
+class Job:
+    def __init__(self, client, directory, *questions, app="links"):
+        self.directory = directory
+        (directory / "mail").touch()
+        self.handle = client.start(app, {"directory": str(directory), "questions": questions})
+
+    def mail(self):
+        return (self.directory / "mail").read_text().split("\n")[:-1]
+
+    def link(self, number):
+        """Waits for a mail, and for its question."""
+        url = until(lambda: self.mail()[number - 1 :])[0]
+        until(lambda: "<form" in http(url)[1])
+        return url
+
+    def crash(self, steps=1):
+        """Kills the worker once its last step is recorded."""
+        until(lambda: [step.succeeded for step in self.handle.status().steps] == [True] * steps)
+        earlier = len(self.handle.status().rollbacks)
+        os.kill(int((self.directory / "pid").read_text()), signal.SIGKILL)
+        until(lambda: self.handle.status().rollbacks[earlier:])
+
+    def result(self):
+        return self.handle.result(TIMEOUT, or_paused=True)
+
+
+def test_the_page_shows_the_question_as_text_and_offers_the_allowed_labels(client, tmp_path):
+    job = Job(client, tmp_path, {"to": "<script>x</script>", "<b>": 10**30}, "Pay <i>now</i>?", None)
+    page = http(first := job.link(1))[1]
+    assert "<h1>Pay out</h1><dl><dt>to</dt><dd>&lt;script&gt;x&lt;/script&gt;</dd><dt>&lt;b&gt;</dt>" in page
+    assert [f'value="{label}"' in page for label in ("approve", "send_back", "remark", "skipped")] == [1, 1, 1, 0]
+    assert 'name="cents" type="number" required' in page and str(10**30) in page
+    assert "Thank you" in http(first, "cents=5&reason=&%40label=send_back")[1]
+    assert "<h1>Pay &lt;i&gt;now&lt;/i&gt;?</h1>" in http(second := job.link(2))[1]
+    http(second, "value=12&%40label=remark")
+    http(job.link(3), "%40label=approve")
+    assert job.result() == [["send_back", {"cents": 5}], ["remark", "12"], ["approve", None]]
+
+
+def test_a_wrong_answer_is_refused_and_leaves_the_link_open(client, tmp_path):
+    job = Job(client, tmp_path, "Pay?")
+    url = job.link(1)
+    for body, problem in [
+        ({"label": "skipped"}, "is one of"),
+        ({"label": "skip"}, "is one of"),
+        (True, "is one of"),
+        ({"label": "approve", "payload": 1}, "has no payload"),
+        ({"label": "remark", "text": "typo"}, "only `label` and `payload`"),
+        ({"label": "send_back", "payload": {"cents": "many"}}, "must have the type integer"),
+        ("reason=late&%40label=send_back", "lacks the field `cents`"),
+    ]:
+        status, text = http(url, body)
+        assert (status, problem in text) == (400, True), text
+    assert http(url[:-1] + ("1" if url.endswith("0") else "0"), APPROVE)[0] == 404
+    assert http(url, APPROVE)[0] == 200
+    assert job.result() == [["approve", None]]
+    assert "Already answered" in http(url)[1]
+
+
+def test_a_link_does_not_answer_an_equal_later_question(client, tmp_path):
+    job = Job(client, tmp_path, *["Pay?"] * 4)
+    http(used := job.link(1), APPROVE)
+    bypassed = job.link(2)
+    job.handle.signal("manager", "remark", "direct")
+    skipped = job.link(3)
+    job.handle.signal("manager", "skip")
+    last = job.link(4)
+    assert [http(url, APPROVE)[0] for url in (used, bypassed, skipped)] == [200, 200, 404]
+    http(last, {"label": "remark", "payload": "last"})
+    assert job.result() == [["approve", None], ["remark", "direct"], ["skipped", None], ["remark", "last"]]
+
+
+def test_after_a_rollback_the_same_question_keeps_its_link(client, tmp_path):
+    job = Job(client, tmp_path, "Pay 5?")
+    url = job.link(1)
+    job.crash()
+    assert http(job.link(1), APPROVE)[0] == 200
+    assert (job.result(), job.mail()) == ([["approve", None]], [url])
+
+
+@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+def test_after_a_rollback_another_question_has_another_link(client, tmp_path):
+    job = Job(client, tmp_path, "Pay 5?")
+    old = job.link(1)
+    (tmp_path / "question").write_text("Pay 500?")
+    job.crash()
+    paused = until(lambda: (info := job.handle.status()).status == "paused" and info)
+    assert "rolled back across step `mail(" in paused.reason
+    assert http(old, APPROVE)[0] == 404
+    job.handle.resume()
+    new = job.link(2)
+    assert http(old, APPROVE)[0] == 404 and "Pay 500?" in http(new)[1]
+    http(new, {"label": "remark", "payload": "too much"})
+    assert job.result() == [["remark", "too much"]]
+
+
+@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+def test_a_rewind_asks_again_and_a_fork_borrows_only_an_answered_link(cluster, client, tmp_path):
+    source = (APPS / "links" / "links.py").read_text().replace("deterministic=False", "").replace('"links"', '"steady"')
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "steady.py").write_text(source)
+    job = Job(client, tmp_path, "First?", "Second?", app=cluster.deploy(tmp_path / "app" / "steady.py"))
+    http(first := job.link(1), APPROVE)
+    second = job.link(2)
+    fork = job.handle.fork(role="shop", step="0/step/mail/2")
+    own = job.link(3)
+    assert f"/{fork.id}/" in own and http(second.replace(job.handle.id, fork.id), APPROVE)[0] == 404
+    http(own, {"label": "remark", "payload": "fork"})
+    assert fork.result(TIMEOUT) == [["approve", None], ["remark", "fork"]]
+    job.handle.rewind("shop", step="note", force=True)
+    assert "Already answered" in http(first)[1]
+    again = until(lambda: [url for url in job.mail() if "<form" in http(url)[1]])
+    http(again[0], {"label": "remark", "payload": "original"})
+    assert job.result() == [["approve", None], ["remark", "original"]]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+@pytest.mark.parametrize("seed", range(3))
+def test_after_random_answers_and_crashes_only_the_open_question_has_a_working_link(client, tmp_path, seed):
+    """All questions are equal, and each crash asks them again from the first."""
+    draws, count = random.Random(seed), 4
+    job, answers, links, crashes = Job(client, tmp_path, *["Pay?"] * count), [], {}, 0
+    while len(answers) < count:
+        [url] = until(lambda: [url for url in set(job.mail()) if "<form" in http(url)[1]])
+        assert links.setdefault(url, len(answers)) == len(answers)
+        for other in links.keys() - {url}:
+            http(other, {"label": "remark", "payload": "stale"})
+        action = draws.choice(["link", "signal", "crash"][: 3 if crashes < 2 else 2])
+        if action == "crash":
+            job.crash(steps=2 * len(answers) + 1)
+            answers, crashes = [], crashes + 1
+        elif action == "link":
+            http(url, APPROVE)
+            answers.append(["approve", None])
+        else:
+            job.handle.signal("manager", "remark", "direct")
+            answers.append(["remark", "direct"])
+    assert job.result() == answers
+
+
+def test_a_cancelled_session_takes_no_answer(client, tmp_path):
+    job = Job(client, tmp_path, "Pay?")
+    url = job.link(1)
+    job.handle.cancel()
+    assert http(url, APPROVE)[0] == 404
+
+
+ASK = "ask() from a to b; yes() from b to a;"
+
+
+@pytest.mark.parametrize(
+    ("body", "is_external", "problem"),
+    [
+        (ASK, False, "that role is not external"),
+        ("ask() from a to b;", True, "send no answer"),
+        (f"par {{ {ASK} }} and {{ other() from a to b; no() from b to a; }}", True, "another question at the same time"),
+    ],
+)
+def test_a_link_needs_a_single_question_of_an_external_role(make_app, body, is_external, problem):
+    app = make_app(body)
+
+    @app.role()
+    async def a(ctx):
+        await ctx.link("b", "ask")
+        await ctx.receive("b")
+
+    async def b(ctx):
+        await ctx.receive("a")
+
+    app.external("b") if is_external else app.role()(b)
+    with pytest.raises(rekindle.testing.ProtocolViolation, match=problem):
+        run(app)

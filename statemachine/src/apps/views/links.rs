@@ -1,0 +1,51 @@
+//! What the holder of a link may do now.
+
+use rekindle_protocol::image::Direction;
+
+use crate::apps::model::{AppSession, Question, Revision};
+use crate::apps::rules::awaits_answer;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum LinkState<'a> {
+    /// The external role has yet to receive the question.
+    Early,
+    Open(OpenLink<'a>),
+    Answered,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct OpenLink<'a> {
+    /// The external role.
+    pub role: &'a str,
+    pub question: &'a Question,
+    /// The labels that the protocol allows, each with whether it has a payload.
+    pub answers: Vec<(&'a str, bool)>,
+    /// A JSON object with the schemas of those payloads, by label.
+    pub form: &'a str,
+}
+
+impl<'a> LinkState<'a> {
+    /// `None` if the session has no link of this name, or if its question has ended without an answer.
+    pub fn of(session: &'a AppSession, revision: &'a Revision, name: &str) -> Option<Self> {
+        let link = session.signals.links().iter().find(|it| it.name == name)?;
+        let state = session.roles.get(link.to.index())?;
+        let question = state.question.as_deref().filter(|question| link.is_for(question, &state.journal));
+        let is_running = session.lifecycle.stop.is_none();
+        let Some(question) = question else {
+            if link.received(&state.journal) < link.message {
+                return is_running.then_some(LinkState::Early);
+            }
+            return link.is_answered.then_some(LinkState::Answered);
+        };
+        if !awaits_answer(session, link.to) {
+            return is_running.then_some(LinkState::Answered);
+        }
+        let role = session.network(revision.spec.workflow(&session.workflow)?).roles.get(link.to.index())?;
+        let has_payload = |label: &str| {
+            let mut actions = role.nodes.iter().flat_map(|node| &node.edges).map(|edge| &edge.action);
+            actions.any(|it| it.direction == Direction::Send && it.label == label && !it.payload.is_empty())
+        };
+        let answers = question.answers.iter().map(|label| (label.as_str(), has_payload(label))).collect();
+        is_running.then(|| LinkState::Open(OpenLink { role: &role.name, question, answers, form: &link.form }))
+    }
+}
