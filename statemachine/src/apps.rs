@@ -56,9 +56,9 @@ pub mod flow {
 
 pub mod journal {
     pub use crate::apps::model::{
-        Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, ChildRequest, DEADLINE_KEY, Death, Event, Failures, FiredTimer,
-        Journal, LogLine, Message, Progress, Question, Record, Recovery, Release, Report, Reruns, Retry, Signal,
-        StepOutcome, StopNote, StopPoint, StoredMessage, Taken, Verdict,
+        Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, ChildRequest, DEADLINE_KEY, Death, Elapsed, Event, Failures,
+        FiredTimer, Journal, LogLine, Message, Progress, Question, Record, Recovery, Release, Report, Reruns, Retry,
+        Signal, StepOutcome, StopNote, StopPoint, StoredMessage, Taken, Verdict, Withdrawal,
     };
 }
 

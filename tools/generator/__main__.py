@@ -35,12 +35,13 @@ from .oracle.plans.outlines import outline
 from .oracle.plans.repairs import repairable
 from .oracle.sweeps import LOSSES, Sweep
 from .releases import comparison
+from .replays.client import Replay
 from .stops.client import TWIN, Comparison
 
 _PROGRESS_INTERVAL = 30
 _REPAIR_EVERY_SEEDS = 3
 
-Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial | Sweep | Comparison]
+Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial | Sweep | Comparison | Replay]
 """Makes the run of a seed, given the file for its events."""
 
 
@@ -51,9 +52,10 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--programs", type=int, default=1000, help="how many consecutive seeds to run")
     parser.add_argument("--seeds", type=int, nargs="+", help="run these seeds in turn instead, until `--programs` have run")
     parser.add_argument("--seconds", type=float, default=math.inf, help="start no program after this time")
-    parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 200 in a comparison, 100 with --stops, 10 sweeps or 2 batches)")
+    parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 200 in a comparison, 100 with --stops or --replays, 10 sweeps or 2 batches)")
     parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
     parser.add_argument("--stops", action="store_true", help="compare stopped workflows with plain asyncio instead")
+    parser.add_argument("--replays", action="store_true", help="compare each replay of racing Python workflows with their first run instead")
     parser.add_argument("--edition", type=int, choices=(1, 2, 3), help="of the app, for --oracle, --edits and --stops (default: $TEST_EDITION, or 3)")
     parser.add_argument("--no-edition", action="store_true", help="name none, for a release that lacks it")
     parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
@@ -91,6 +93,10 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
         if options.oracle or options.edits or options.record or options.compare or options.attached:
             parser.error("--stops excludes the other modes and --attached")
         options.edition, options.concurrency = options.edition or 3, options.concurrency or 100
+    if options.replays:
+        if options.stops or options.oracle or options.edits or options.record or options.compare or options.attached or options.language != "python":
+            parser.error("--replays needs --language python, and excludes the other modes and --attached")
+        options.concurrency = options.concurrency or 100
     if options.every_pair and not options.oracle:
         parser.error("--every-pair needs --oracle")
     if options.every_point:
@@ -212,6 +218,13 @@ def _run_stops(options: argparse.Namespace, binary: Path, app: Path, directory: 
         return asyncio.run(_search(options, cluster.endpoints, killer, prepare))
 
 
+def _run_replays(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
+    logging.getLogger("rekindle").setLevel(logging.ERROR)
+    warnings.filterwarnings("ignore", ".* has orphaned steps")
+    with interpreters.serve_killable(binary, app.with_name("races.py"), directory, options.python_sdk.absolute(), 1, None) as (cluster, _):
+        return asyncio.run(_search(options, cluster.endpoints, Killer(directory, max_wait=10), Replay))
+
+
 def main(arguments: list[str] | None = None) -> int:
     """Returns 1 if a program fails, and then keeps the events and the cluster's logs."""
     options = _parse(arguments)
@@ -222,7 +235,7 @@ def main(arguments: list[str] | None = None) -> int:
     elif options.record or options.compare:
         has_passed = (comparison.record if options.record else comparison.compare)(options, binary, app, directory)
     else:
-        mode = _run_stops if options.stops else _run_plans if options.oracle else _run_programs
+        mode = _run_replays if options.replays else _run_stops if options.stops else _run_plans if options.oracle else _run_programs
         has_passed = mode(options, binary, app, directory)
         times = os.times()
         client, children = times.user + times.system, times.children_user + times.children_system

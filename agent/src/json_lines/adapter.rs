@@ -243,6 +243,7 @@ impl Adapter {
             }
             ToWorker::Abort { .. } => self.end(FromWorker::Aborted),
             ToWorker::Fired { .. }
+            | ToWorker::Elapsed { .. }
             | ToWorker::Child { .. }
             | ToWorker::Adopt { .. }
             | ToWorker::Signal { .. }

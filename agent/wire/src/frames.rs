@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::from_worker::{CallInfo, FromWorker, LinkRequest, Take, credit_cost};
 pub use self::start::{Borrowed, FamilyInfo, ForkInfo, LedgerInfo, Restart, RestartKind, Settle, Trace, Undo};
-pub use self::to_worker::ToWorker;
+pub use self::to_worker::{Firing, ToWorker};
 
 pub const VERSION: u32 = 2;
 /// The flow-control credit that an instance starts with.

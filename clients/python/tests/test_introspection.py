@@ -14,7 +14,7 @@ ALLOWED = {
     "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
     "lint/patterns lint/sources lint/statements worker/values/assignments",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
-    "worker/replay/places worker/replay/primitives worker/transport/introspection",
+    "worker/released/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection",
     "ctypes": "codecs/sets worker/transport/mappings",
 }
 # For each file, the names under which the manual lists its patches.
@@ -29,11 +29,10 @@ PATCHES = {
     "worker/diagnostics/debugger": "sys.breakpointhook",
     "worker/diagnostics/logs": "logging.Logger.filter logging.lastResort",
     "worker/diagnostics/mistakes": "warnings.showwarning",
-    "worker/host": "set_task_factory",
+    "worker/host": "set_task_factory call_at",
     "worker/replay/checkpoints/progress": "getrandbits",
     "worker/replay/primitives": "asyncio.Lock",
     "worker/replay/tasks": "asyncio.as_completed",
-    "worker/stopping/timers": "call_at",
 }
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (

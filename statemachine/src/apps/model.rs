@@ -34,8 +34,9 @@ pub use self::interactions::ledger::{Decision, Link};
 pub use self::interactions::permits::{Limit, PermitChange, Rate, StepLimit};
 pub(crate) use self::interactions::timers::{NEVER, Timer, Timers};
 pub use self::journal::{
-    Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Death, Event, Failures, FiredTimer, Journal, LogLine,
-    Message, Progress, Question, Recovery, Signal, StepOutcome, StopPoint, StoredMessage, Taken, Verdict,
+    Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Death, Elapsed, Event, Failures, FiredTimer, Journal,
+    LogLine, Message, Progress, Question, Recovery, Signal, StepOutcome, StopPoint, StoredMessage, Taken, Verdict,
+    Withdrawal,
 };
 pub(crate) use self::lineage::EarlierCopy;
 pub use self::lineage::Original;

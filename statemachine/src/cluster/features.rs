@@ -103,6 +103,8 @@ pub enum Feature {
     Links,
     /// The roles that one worker's death restarts share one recovery.
     SharedRecoveries,
+    /// Journals record withdrawn waits and the timers of a role's language. The successes beside an abandoned call are listed.
+    ExactReplay,
 }
 
 impl Feature {
@@ -138,6 +140,7 @@ impl Feature {
             Feature::UnnamedSchedules => Level(10),
             Feature::Deadlines => Level(10),
             Feature::Links | Feature::SharedRecoveries => Level(10),
+            Feature::ExactReplay => Level(10),
         }
     }
 }

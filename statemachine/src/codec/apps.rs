@@ -134,6 +134,16 @@ impl AppCommand {
         }
     }
 
+    /// Whether it needs [`Feature::ExactReplay`].
+    fn uses_exact_replay(&self) -> bool {
+        let is_new = |record: &Record| matches!(record, Record::Event { event, .. } if event.uses_exact_replay());
+        match self {
+            AppCommand::Restore(restore) => restore.saved.uses_exact_replay(),
+            AppCommand::Report(report) => report.records.iter().any(is_new),
+            _ => false,
+        }
+    }
+
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
         if let AppCommand::Operate(_, command) = self {
@@ -146,6 +156,9 @@ impl AppCommand {
         };
         if let Some(feature) = role_feature {
             return feature;
+        }
+        if self.uses_exact_replay() {
+            return Feature::ExactReplay;
         }
         let needs_repairs = match self {
             AppCommand::Rewind(request) => request.rewind.repair.is_some(),
@@ -250,6 +263,11 @@ impl Saved {
     /// Whether it needs [`Feature::Links`].
     fn uses_links(&self) -> bool {
         self.inbox.as_ref().is_some_and(|inbox| !inbox.links.is_empty())
+    }
+
+    /// Whether it needs [`Feature::ExactReplay`].
+    fn uses_exact_replay(&self) -> bool {
+        self.journals().any(|journal| journal.events.iter().any(Event::uses_exact_replay))
     }
 
     /// Whether it needs [`Feature::Stops`].

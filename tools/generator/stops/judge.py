@@ -104,8 +104,20 @@ class _Judge:
             if self._fate(id) is None:
                 yield "unlisted", f"step {id} was refused or has failed a cleanup, and is not listed"
         for id in sorted(self._reference.effects):
-            if fate := self._fate(id):
+            if (fate := self._fate(id)) and not (fate == "unreceived" and self._overlaps_abandoned_call(id)):
                 yield "needless report", f"step {id} is listed as {fate}, but its caller has received it"
+
+    def _overlaps_abandoned_call(self, id: int) -> bool:
+        """The agent cannot tell whether the result of such a step was lost with its block."""
+        first, never = self._first, len(self._outcome.events)
+        for op in self._ops.values():
+            if op.kind not in ("step", "child") or any(it.id == id for it in op.walk()):
+                continue
+            is_abandoned = f"cancel {op.id}" in first or not (f"return {op.id}" in first or f"error {op.id}" in first)
+            has_begun = first.get(f"begin {op.id}", never) < first.get(f"return {id}", never)
+            if is_abandoned and has_begun and first.get(f"effect {id}", never) < first.get(f"cancel {op.id}", never):
+                return True
+        return False
 
     def statuses(self) -> Iterator[tuple[str, str]]:
         expected = self._reference.statuses | ({self._case.program.id: "timed_out"} if self._case.stop == "timeout" else {})

@@ -99,3 +99,8 @@ def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailab
 @pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
 def test_stopped_workflows_clean_up_as_in_asyncio(language):
     assert run(language, range(1, 41), "--stops", "--edition", "3") == 0
+
+
+def test_a_replay_takes_the_branch_of_its_first_run(capsys):
+    assert run("python", range(1, 41), "--replays") == 0
+    assert " replays" in capsys.readouterr().out

@@ -3,23 +3,25 @@
 
 use rekindle_statemachine::apps::journal::{Event, Record, StopNote, Verdict};
 use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, STARTED_KEY};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Memo, ReplayNote, STARTED_KEY};
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Place;
 
-use super::instance::{Interest, SleepTag, Step};
-use super::{CallLog, Cancel, Instance, StepTag};
+use super::instance::{Abandoned, Interest, SleepTag, Step};
+use super::{CallLog, Cancel, Instance, StepTag, overlaps};
 use crate::journal::{Env, Reporter, Track};
 
 /// Precedes a step's key in that of its compensation.
 const UNDO_KEY: &str = "undo/";
+/// Precedes the key of an abandoned step in that of a memo. Its value is the position from which successes were lost with the step.
+const REQUEST_MEMO: &str = "overlap/";
 
 /// Handles `abandon`. `attempt` is 0 for a child.
 pub(crate) fn abandon(
     (track, instance): (&Track, &mut Instance),
-    (key, attempt, grace_ms): (&str, u32, Option<u64>),
+    (key, attempt, grace_ms, after_failure): (&str, u32, Option<u64>, bool),
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
@@ -45,6 +47,56 @@ pub(crate) fn abandon(
     if may_have_ended && has_succeeded(track, calls, &key) && !has_succeeded(track, calls, &format!("{UNDO_KEY}{key}"))
     {
         note_success((track, instance), &key, env, reporter, calls);
+    }
+    if env.rules.exact_replay {
+        list_overlapping((track, instance), (&key, attempt, after_failure), env, reporter, calls);
+    }
+}
+
+/// Lists the successes that were lost with the abandoned call. They are not compensated, because the role may have used them.
+fn list_overlapping(
+    (track, instance): (&Track, &mut Instance),
+    (key, attempt, after_failure): (&str, u32, bool),
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+) {
+    let pending = instance.steps.with_key(&format!("{key}/{attempt}")).next().map(|(_, step)| step.position);
+    let has_ended = pending.is_none() && instance.sleeps.with_key(key).next().is_none();
+    let (memo, admitted) = (format!("{REQUEST_MEMO}{key}"), calls.call(track.role, key).map(|call| call.position));
+    let stored = calls.state.replays_of(track.role).and_then(|it| it.memos.get(&memo)?.value.parse::<u64>().ok());
+    let delayed = instance.abandoned_calls.delayed.get(key).copied();
+    let Some(requested) = [pending, admitted, stored, delayed].into_iter().flatten().min() else { return };
+    let Abandoned { keys, searched, .. } = &mut instance.abandoned_calls;
+    // A wide fan-out is not searched again for each call. One that has ended may have looked like the winner of a race.
+    let earlier = searched.as_deref().filter(|(at, _)| *at == track.progress.position).map(|(_, since)| *since);
+    if earlier.is_some_and(|since| since <= requested) && !has_ended {
+        return;
+    }
+    let since = earlier.map_or(requested, |since| since.min(requested));
+    *searched = Some(Box::new((track.progress.position, since)));
+    let listed = overlaps::listed_successes(track, calls, since);
+    let is_live = track.recorded().is_none();
+    let lost = if is_live { overlaps::lost_successes(track, calls, keys, (since, after_failure)) } else { Vec::new() };
+    keys.extend(listed);
+    if !lost.is_empty() && stored.is_none() && admitted.is_none_or(|at| since < at) {
+        let note = ReplayNote::Memo { key: memo, memo: Memo { value: since.to_string(), position: Some(track.end()) } };
+        calls.decide(Decision::Replay { role: track.role, note }, env, reporter);
+    }
+    for key in lost {
+        if !has_succeeded(track, calls, &format!("{UNDO_KEY}{key}")) {
+            instance.abandoned_calls.keys.insert(key.clone());
+            note_success((track, instance), &key, env, reporter, calls);
+        }
+    }
+}
+
+/// Keeps the position of a step's request beyond its outcome, which may cross its abandonment.
+pub(super) fn note_delay((track, instance): (&Track, &mut Instance), step: &Step, calls: &CallLog) {
+    let key = step.attempt.step();
+    let is_later = || calls.call(track.role, key).is_some_and(|call| step.position < call.position);
+    if step.position < track.progress.position && is_later() {
+        instance.abandoned_calls.delayed.insert(key.to_owned(), step.position);
     }
 }
 
@@ -118,6 +170,7 @@ pub(crate) fn reconcile(
     if track.recorded().is_some() || instance.cancel != Cancel::NotSent || track.is_retired() {
         return;
     }
+    instance.abandoned_calls.delayed.clear();
     let keys = &mut instance.abandoned_calls.keys;
     let mut listed = calls.state.calls_of(track.role).filter(|(_, call)| call.is_unreceived).peekable();
     let since = if listed.peek().is_some() { track.resume_position() } else { 0 };

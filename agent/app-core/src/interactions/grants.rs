@@ -145,6 +145,7 @@ pub(crate) fn restore_step(instance: &mut Instance, grant: &StepGrant, call: Opt
     instance.steps.push(Step {
         request: grant.request,
         attempt: grant.attempt.clone(),
+        position: call.map_or(u64::MAX, |call| call.position),
         assigned: None,
         begin,
         compensates,

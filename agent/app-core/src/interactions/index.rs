@@ -24,6 +24,8 @@ pub(crate) struct Index {
     pub(crate) undoing: Vec<LeftoverId>,
     /// The kept effects whose discrepancy an operator has accepted.
     pub(crate) consented: Vec<LeftoverId>,
+    /// The steps that accepted code has not claimed, and that a stop can compensate.
+    pub(crate) removed: Vec<LeftoverId>,
     /// The kept effects. No set is empty.
     pub(super) owed: ByRole,
     /// The same, by the role among whose outcomes each is ranked.
@@ -107,6 +109,9 @@ impl Index {
         } else if it.standing == Standing::Orphaned {
             self.orphans.entry(ranked_as).or_default().insert(entry.clone());
             self.undisturbed.extend((!it.is_disturbed && !it.is_loose).then_some(role));
+        }
+        if it.is_loose && it.class() == Class::Reversible && it.success().is_some_and(|it| it.value.describes_undo()) {
+            self.removed.push(id.clone());
         }
         if it.is_loose && it.call.signature.is_some() {
             self.loose.entry((role, request_of(&it.call).1)).or_default().insert(entry.clone());

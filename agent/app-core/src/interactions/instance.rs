@@ -1,6 +1,6 @@
 //! The agent's state for one instance of a role: its pending requests, and its queued frames in both directions.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_statemachine::apps::inbox::{Listener, Note};
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
@@ -14,6 +14,7 @@ use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, LinkRequest, Restart, ToWork
 
 use super::Arrival;
 use super::claims::Contests;
+use super::firings::DueTimers;
 use super::forecasts::Forecast;
 use super::matching::Matcher;
 use super::permits::Limited;
@@ -49,6 +50,9 @@ pub(crate) struct Instance {
     /// Keys of the timers that it abandoned during replay.
     pub(crate) abandoned: Vec<String>,
     pub(crate) abandoned_calls: Abandoned,
+    pub(crate) due_timers: Option<Box<DueTimers>>,
+    /// Until when its replay waits for it to repeat a withdrawal.
+    pub(crate) withdrawal_deadline: Option<EntryTime>,
     pub(crate) outbox: Outbox,
     /// The credit that the instance has used and that has not been returned.
     pub(crate) spent: u64,
@@ -105,6 +109,10 @@ pub(crate) struct Abandoned {
     pub(crate) deadline: Option<EntryTime>,
     /// A step that the stop has kept from running has been named.
     pub(super) has_named_step: bool,
+    /// The position at which the successes beside them were last searched, and from which.
+    pub(super) searched: Option<Box<(u64, u64)>>,
+    /// The positions of the requests of ended steps that had to wait, so that their calls have later ones.
+    pub(super) delayed: BTreeMap<String, u64>,
 }
 
 /// Whether a role of edition 3 still wants the outcome of a step or child.
@@ -252,6 +260,8 @@ pub(crate) struct Listen {
     pub(crate) listener: Listener,
     /// The role has stopped waiting for the signal.
     pub(super) is_withdrawn: bool,
+    /// The replay has passed its recorded withdrawal while the role was still waiting.
+    pub(super) outlasts_withdrawal: bool,
     /// The role has saved its state together with the wait.
     pub(super) is_saved: bool,
     /// The deadline that it has kept through a rollback, if that had passed when the role asked again.
@@ -271,6 +281,8 @@ pub(crate) enum Cause {
 pub(crate) struct Step {
     pub(crate) request: u64,
     pub(crate) attempt: Attempt,
+    /// The role's position when the request arrived.
+    pub(super) position: u64,
     /// The step's key, if the worker has asked for another.
     pub(super) assigned: Option<String>,
     pub(crate) begin: bool,
@@ -443,6 +455,7 @@ impl Instance {
         self.sleeps.clear();
         self.steps.clear();
         self.places.wanted = 0;
+        self.due_timers = None;
         self.contests.clear();
         self.matcher.forget_requests();
     }

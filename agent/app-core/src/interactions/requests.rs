@@ -127,10 +127,7 @@ fn queue(
         FromWorker::Call { sizes, .. }
             if sizes.keys().map(|family| family.len() + 1).sum::<usize>() > limits::KEY_BYTES =>
         {
-            return Err(Violation::Frame(format!(
-                "the family names in the sizes of a child session exceed {} bytes",
-                limits::KEY_BYTES
-            )));
+            return Err(long_sizes());
         }
         listen @ FromWorker::Listen { .. } => signals::accept(instance, env, listen, input)?,
         FromWorker::Receive { request, from, take } => {
@@ -157,6 +154,7 @@ fn queue(
             instance.steps.push(Step {
                 request,
                 attempt: Attempt { key, name, number: attempt },
+                position: track.progress.position,
                 assigned,
                 begin,
                 compensates,
@@ -240,4 +238,8 @@ pub(super) fn shortened(mut id: String) -> SessionId {
 
 fn long_key() -> Violation {
     Violation::Frame(format!("the key of a step, timer or call exceeds {} bytes", limits::KEY_BYTES))
+}
+
+fn long_sizes() -> Violation {
+    Violation::Frame(format!("the family names in the sizes of a child session exceed {} bytes", limits::KEY_BYTES))
 }

@@ -8,7 +8,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::expectations::signal_key;
 use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_name};
-use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
+use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal, Withdrawal};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
@@ -17,7 +17,7 @@ use rekindle_statemachine::shared::Place;
 use rekindle_wire::frames::{FromWorker, LinkRequest, ToWorker};
 
 use super::instance::{Cause, Listen, SleepTag};
-use super::{Action, CallLog, Instance, Sleep, links};
+use super::{Action, CallLog, Instance, Sleep, links, withdrawals};
 use crate::journal::{Env, Reporter, Ticket, Track, Violation};
 
 /// The signals and fired timers that no role has consumed.
@@ -64,17 +64,20 @@ impl Inbox {
         &mut self,
         track: &mut Track,
         instance: &mut Instance,
+        env: &Env,
         reporter: &mut Reporter,
     ) -> bool {
         if instance.sleeps.find(SleepTag::Listening).is_none() {
             return false;
         }
-        let is_withdrawn = |sleep: &Sleep| sleep.listen.as_ref().is_some_and(|listen| listen.is_withdrawn);
-        let withdrawn = instance.sleeps.tagged(SleepTag::Listening).find(|(_, it)| is_withdrawn(it));
-        let event = if let Some((at, _)) = withdrawn {
-            let (Sleep { request, key, .. }, time) = (instance.sleeps.remove(at), track.progress.now);
-            instance.outbox.write(ToWorker::Fired { request, now: time.0 });
-            Event::Fired(Box::new(FiredTimer { key, time, outcome: None }))
+        let withdrawn = instance.sleeps.tagged(SleepTag::Listening).find(|(_, it)| it.is_withdrawn()).map(|(at, _)| at);
+        let event = if let Some(at) = withdrawn {
+            let key = withdrawals::end(track, instance, at);
+            if env.rules.exact_replay {
+                Event::Withdrawn(Box::new(Withdrawal { key }))
+            } else {
+                Event::Fired(Box::new(FiredTimer { key, time: track.progress.now, outcome: None }))
+            }
         } else {
             let mut own = self.signals.iter().enumerate().filter(|(_, signal)| signal.role == track.role);
             let Some((at, wait)) =
@@ -122,7 +125,13 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
             let (type_name, about) = (excerpt(&type_name, limits::LABEL_BYTES), exclusive.then_some(body));
             let listener = Listener { key: key.clone(), name, type_name, about };
             let cause = Some(Cause::Signal(Box::new(Note::Listen { listener: listener.clone(), timeout_ms })));
-            let listen = Some(Box::new(Listen { listener, is_withdrawn: false, is_saved: saved, expired: None }));
+            let listen = Some(Box::new(Listen {
+                listener,
+                is_withdrawn: false,
+                outlasts_withdrawal: false,
+                is_saved: saved,
+                expired: None,
+            }));
             instance.sleeps.push(Sleep { listen, signature, ..Sleep::new(request, key, cause) });
             return Ok(());
         }

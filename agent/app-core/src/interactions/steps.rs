@@ -444,6 +444,7 @@ impl StepLog {
         let unknown = || Violation::Frame("it completed a step that it was not told to run".to_owned());
         let step = instance.steps.remove(running.ok_or_else(unknown)?);
         value.check("the outcome of a step")?;
+        abandonment::note_delay((track, instance), &step, calls);
         if !instance.is_rolled_back {
             calls.check_supplied((track.role, &step.attempt), facts, &error)?;
         }

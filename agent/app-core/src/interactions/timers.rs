@@ -12,7 +12,7 @@ use rekindle_wire::frames::ToWorker;
 
 use super::claims::{Ruling, pool_of};
 use super::instance::{Cause, SleepTag};
-use super::{CallLog, Inbox, Instance, Interest, Sleep, abandonment, describe};
+use super::{CallLog, Inbox, Instance, Interest, Sleep, abandonment, describe, withdrawals};
 use crate::journal::{Env, Reporter, Track};
 
 /// Each notice repeats the timers and children whose delivery is not reported yet. From this many on, a report is cheaper.
@@ -75,7 +75,7 @@ pub(crate) fn admit(
                         call.execution = calls.execution(role);
                     }
                     if let Some((request, ruling)) = calls.hear((track, contests), &sleep.call, (call, false), env) {
-                        if let Some(timer) = elapsed(&ruling, calls) {
+                        if let Some(timer) = elapsed(&ruling, calls).filter(|_| !sleep.cannot_time_out()) {
                             sleep.cause = None;
                             inbox.fired.push_back((role, timer));
                         }
@@ -257,6 +257,9 @@ pub(crate) fn deliver(
     let Some((_, timer)) = inbox.fired.remove(*skipped) else { return false };
     let has_completed = timer.outcome.as_ref().is_some_and(|it| it.status == Status::Completed);
     let child = instance.sleeps.with_key(&timer.key).next().filter(|_| has_completed).map(|(_, it)| it.call.clone());
+    if instance.sleeps.with_key(&timer.key).any(|(_, it)| it.listen.is_some()) {
+        withdrawals::note_timeout(track, env, reporter, calls);
+    }
     fire(track, instance, &timer);
     reporter.record(track, Event::Fired(Box::new(timer)));
     if let Some(key) = child {

@@ -18,6 +18,10 @@ pub(crate) struct Outbox {
     /// The count in the instance's last frame, if that was `idle`.
     seen: Option<u64>,
     pub(crate) idle: bool,
+    /// The instance's last frame was `stalled`, so it is idle only while it replays.
+    is_stalled: bool,
+    /// The number of frames up to the last one that repeats an event.
+    replayed: u64,
 }
 
 impl Outbox {
@@ -105,7 +109,26 @@ impl Outbox {
     /// Updates the idle flag. `seen` is the frame count of an `idle` frame, or `None` for any other frame.
     pub(crate) fn set_idle(&mut self, seen: Option<u64>) {
         self.idle = self.frames.is_empty() && seen == Some(self.written);
-        self.seen = seen;
+        (self.seen, self.is_stalled) = (seen, false);
+    }
+
+    /// Handles `stalled` during a replay.
+    pub(crate) fn set_stalled(&mut self, seen: u64) {
+        self.set_idle(Some(seen));
+        self.is_stalled = true;
+    }
+
+    /// Notes that the replay has passed an event, and whether that was its last.
+    pub(crate) fn note_replayed(&mut self, is_last: bool) {
+        self.replayed = self.written + self.frames.len() as u64;
+        if is_last && self.is_stalled {
+            self.set_idle(None);
+        }
+    }
+
+    /// Whether an instance that had handled so many frames had yet to see a part of its replay.
+    pub(crate) fn has_unseen_replay(&self, seen: u64) -> bool {
+        seen < self.replayed
     }
 
     /// Whether an instance that is never sent its `run` frames has handled all others.

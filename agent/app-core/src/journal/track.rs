@@ -254,7 +254,10 @@ impl Track {
     /// The number of answers that the instance has yet to get from the journal.
     pub(crate) fn recorded_answers(&self) -> usize {
         let is_answer = |event: &&Event| {
-            matches!(event, Event::Received { .. } | Event::Step(_) | Event::Fired(_) | Event::Signal(_))
+            matches!(
+                event,
+                Event::Received { .. } | Event::Step(_) | Event::Fired(_) | Event::Signal(_) | Event::Withdrawn(_)
+            )
         };
         self.visible_from(self.progress.position).filter(is_answer).count()
     }
@@ -281,7 +284,7 @@ impl Track {
     pub(super) fn last_progress_position(&self) -> u64 {
         let is_progress = |event: &Event| match event {
             Event::Step(outcome) => outcome.verdict == Verdict::Ok,
-            event => !matches!(event, Event::Fired(_) | Event::Shown),
+            event => !matches!(event, Event::Fired(_) | Event::Shown | Event::Withdrawn(_) | Event::Elapsed(_)),
         };
         self.base.position + self.events.iter().rposition(is_progress).map_or(0, |at| at as u64 + 1)
     }
@@ -337,6 +340,17 @@ impl Track {
         &self.events[..count.min(self.events.len())]
     }
 
+    /// The event that the role has just passed.
+    pub(crate) fn previous(&self) -> Option<&Event> {
+        self.passed().last()
+    }
+
+    /// The events that the role has passed from this position on, with their positions.
+    pub(crate) fn passed_since(&self, position: u64) -> impl DoubleEndedIterator<Item = (u64, &Event)> {
+        let skipped = usize::try_from(position.saturating_sub(self.base.position)).unwrap_or(usize::MAX);
+        self.passed().iter().enumerate().skip(skipped).map(|(at, event)| (self.base.position + at as u64, event))
+    }
+
     /// The sender of the last message, if the role has done nothing in the protocol since.
     pub(crate) fn last_sender(&self) -> Option<RoleId> {
         let mut events = self.passed().iter().rev().take_while(|event| !matches!(event, Event::Taken(_)));
@@ -374,7 +388,9 @@ impl Track {
 
     /// Selects the step outcomes that are followed only by other outcomes and timers, so that deleting them changes no message.
     pub(crate) fn retractable(&self, steps: impl Iterator<Item = u64>) -> Vec<u64> {
-        let tail = self.events.iter().rev().take_while(|event| matches!(event, Event::Step(_) | Event::Fired(_)));
+        let tail = self.events.iter().rev().take_while(|event| {
+            matches!(event, Event::Step(_) | Event::Fired(_) | Event::Withdrawn(_) | Event::Elapsed(_))
+        });
         let is_in_tail = |order: &u64| tail.clone().any(|event| event.is_outcome_of(&[*order]));
         steps.filter(|order| self.recorded().is_none() && is_in_tail(order)).collect()
     }

@@ -41,7 +41,10 @@ pub(crate) fn await_members(slots: &mut [Slot], env: &Env, calls: &mut CallLog) 
 pub(super) fn accept_decided(env: &Env, stores: &mut Stores) {
     let index = stores.calls.index();
     let (leftovers, cause) = match env.stop {
-        Some(_) => (index.owed().cloned().collect(), "the session is stopping"),
+        Some(_) => {
+            let is_left = |id: &&LeftoverId| env.rules.exact_replay && stores.calls.state.leftover(id).is_some();
+            (index.owed().chain(index.removed.iter().filter(is_left)).cloned().collect(), "the session is stopping")
+        }
         None => (index.consented.clone(), "an operator has accepted the discrepancy"),
     };
     if !leftovers.is_empty() {

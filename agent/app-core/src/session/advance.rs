@@ -187,7 +187,12 @@ impl Session {
         let reviews = coded_roles(&self.slots).filter_map(|role| role.instance.matcher.deadline);
         let stops = coded_roles(&self.slots).flat_map(|Role { instance, .. }| {
             let edition = instance.edition_deadline.filter(|_| !instance.has_shown_edition);
-            [instance.stop.deadline(instance.stopping_since), instance.abandoned_calls.deadline, edition]
+            [
+                instance.stop.deadline(instance.stopping_since),
+                instance.abandoned_calls.deadline,
+                instance.withdrawal_deadline,
+                edition,
+            ]
         });
         let own = restarts
             .chain(checkpoints)

@@ -9,6 +9,7 @@ use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 
 use super::stopping;
+use crate::interactions::firings::{self, DueTimers};
 use crate::interactions::matching::memos;
 use crate::interactions::{
     Action, CallLog, Cancel, Completion, Instance, StepTag, abandonment, forecasts, requests, signals,
@@ -59,7 +60,11 @@ pub(super) fn accept(
         }
         return Ok(());
     }
-    instance.outbox.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
+    match header {
+        FromWorker::Idle { seen } => instance.outbox.set_idle(Some(seen)),
+        FromWorker::Stalled { seen } if track.recorded().is_some() => instance.outbox.set_stalled(seen),
+        _ => instance.outbox.set_idle(None),
+    }
     instance.spent += credit_cost(&header, &data);
     if env.spec.is_attached() {
         check_backlog(instance, &header, &data)?;
@@ -69,21 +74,30 @@ pub(super) fn accept(
         return Ok(());
     }
     // A restart can take back the abandonment of a step, but not the cancellation of a child.
-    if !matches!(
-        header,
-        FromWorker::Idle { .. }
-            | FromWorker::Log { .. }
-            | FromWorker::Stream { .. }
-            | FromWorker::Complete { .. }
-            | FromWorker::Abandon { attempt: 1.., .. }
-            | FromWorker::Abandon { grace_ms: None, .. }
-    ) {
+    let is_undone_by_restart = env.rules.exact_replay && matches!(header, FromWorker::Withdraw { .. });
+    if !is_undone_by_restart
+        && !matches!(
+            header,
+            FromWorker::Idle { .. }
+                | FromWorker::Stalled { .. }
+                | FromWorker::Elapse { .. }
+                | FromWorker::Log { .. }
+                | FromWorker::Stream { .. }
+                | FromWorker::Complete { .. }
+                | FromWorker::Abandon { attempt: 1.., .. }
+                | FromWorker::Abandon { grace_ms: None, .. }
+        )
+    {
         instance.failed_steps.clear();
     }
     // These refer to the requests before them.
     let refers_back = matches!(
         header,
-        FromWorker::Checkpoint { .. } | FromWorker::Withdraw { .. } | FromWorker::Abandon { .. } | FromWorker::Stopped
+        FromWorker::Checkpoint { .. }
+            | FromWorker::Withdraw { .. }
+            | FromWorker::Abandon { .. }
+            | FromWorker::Stopped
+            | FromWorker::Elapse { optional: false, .. }
     );
     if instance.matcher.held() > 0 && refers_back {
         requests::settle((track, instance), env, reporter, calls)?;
@@ -106,8 +120,14 @@ fn accept_stop(
         return Err(Violation::Frame("it uses the frames of edition 3, which need feature level 9".to_owned()));
     }
     match header {
-        FromWorker::Abandon { key, attempt, grace_ms } if key.len() <= limits::KEY_BYTES => {
-            abandonment::abandon((track, &mut role.instance), (&key, attempt, grace_ms), env, reporter, calls);
+        FromWorker::Abandon { key, attempt, grace_ms, after_failure } if key.len() <= limits::KEY_BYTES => {
+            abandonment::abandon(
+                (track, &mut role.instance),
+                (&key, attempt, grace_ms, after_failure),
+                env,
+                reporter,
+                calls,
+            );
         }
         FromWorker::Rejoin { key, attempt } => {
             abandonment::rejoin((track, &mut role.instance), (&key, attempt), env, reporter, calls);
@@ -217,6 +237,9 @@ fn dispatch(
         }
         FromWorker::Abandon { .. } | FromWorker::Rejoin { .. } | FromWorker::Omitted { .. } | FromWorker::Stopped => {
             return accept_stop(role, track, env, (reporter, calls), header);
+        }
+        FromWorker::Elapse { timers, seen, optional } => {
+            return firings::accept(instance, env, DueTimers { timers, seen, is_optional: optional });
         }
         FromWorker::Send { to, label, content_type, place, digest } => {
             requests::send((track.role, instance), env, (to, label, place), (payload(content_type), digest));

@@ -8,6 +8,7 @@ use rekindle_wire::frames::{FamilyInfo, LedgerInfo, Restart, ToWorker, Trace, Un
 use rekindle_wire::machine::Machine;
 
 use super::{Output, lineage};
+use crate::interactions::firings;
 use crate::interactions::matching::{Matcher, memos};
 use crate::journal::{Env, Marks, Track};
 use crate::recovery::{Compensation, Duty, Gate, Lifecycle, Role, Slot, Stores, compensation};
@@ -135,6 +136,7 @@ fn ledger(
         extended: true,
         stops: env.rules.stops,
         links: env.rules.links,
+        firings: firings::recorded(track, env),
         reference: env.rules.matching.then_some(env.generation.0),
         uuids: calls.uuid_info(track.role),
         fork: lineage::info(track, &calls.state, &env.network, prompts),

@@ -47,9 +47,12 @@ pub(super) fn divergence(track: &Track, instance: &Instance, calls: &CallLog, ne
         }
         Some(Event::Fired(timer)) if timer.outcome.is_some() => "call a child session".to_owned(),
         Some(Event::Fired(timer)) => format!("wait for the timer `{}`", timer.key),
+        Some(Event::Withdrawn(wait)) => format!("begin and cancel the wait `{}`", wait.key),
         Some(Event::Output) => "emit an output".to_owned(),
         Some(Event::Signal(signal)) => format!("wait for the signal `{}`", signal.name()),
-        Some(Event::Stopped(_) | Event::Cancelled | Event::Taken(_) | Event::Shown) | None => "stop".to_owned(),
+        Some(Event::Stopped(_) | Event::Cancelled | Event::Taken(_) | Event::Shown | Event::Elapsed(_)) | None => {
+            "stop".to_owned()
+        }
     };
     let instead = match (instance.actions.front(), instance.steps.iter().next()) {
         (Some(Action::Send { to, label, .. }), _) => format!("sends `{label}` to `{to}`"),

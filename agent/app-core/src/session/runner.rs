@@ -12,7 +12,7 @@ use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 use super::{monitor, review, stopping};
 use crate::channels::{Receiver, receives, request_for};
 use crate::interactions::{
-    Action, Arrival, Cancel, Expected, Instance, StepLog, abandonment, prompts, signals, timers,
+    Action, Arrival, Cancel, Expected, Instance, StepLog, abandonment, firings, prompts, signals, timers, withdrawals,
 };
 use crate::journal::{Env, Track, Violation, digests};
 use crate::recovery::{
@@ -113,7 +113,7 @@ impl Runner<'_> {
                 self.instance.matcher.deadline = None;
             } else if self.settle()? {
                 has_recalled = false;
-            } else {
+            } else if !self.fire_due_timers() {
                 break;
             }
         }
@@ -141,6 +141,13 @@ impl Runner<'_> {
         }
         // The loop above has taken it for busy.
         if has_awaited_places && self.instance.is_idle() { self.run(turn) } else { Ok(RunOutcome::Blocked) }
+    }
+
+    /// A replay that waits for another role is not stuck, so its timers wait too.
+    fn fire_due_timers(&mut self) -> bool {
+        self.instance.due_timers.is_some()
+            && !self.awaits_sender()
+            && firings::answer(self.track, self.instance, &mut self.stores.reporter)
     }
 
     fn is_admitted(&mut self) -> Result<bool, Violation> {
@@ -457,9 +464,13 @@ impl Runner<'_> {
                 true
             }
             (Event::Step(outcome), _) => self.steps.repeat((self.track, self.instance), self.env, *outcome),
-            // The recorded run may not have checkpointed where this one abandoned the timer.
             (Event::Fired(timer), _) => {
-                timers::fire(self.track, self.instance, &timer) || self.instance.abandoned.contains(&timer.key)
+                withdrawals::repeat_fired((self.track, self.instance), &timer, self.env, &self.stores.calls)?
+            }
+            (Event::Withdrawn(wait), _) => withdrawals::repeat(self.track, self.instance, &wait.key, self.env),
+            (Event::Elapsed(elapsed), _) => {
+                firings::repeat(self.instance, &elapsed.timers);
+                true
             }
             (Event::Shown, action) => action.is_some() || self.instance.pending() > 0,
             (Event::Stopped(point), _) => stopping::repeat(self.track, self.instance, point, self.env),
@@ -477,6 +488,7 @@ impl Runner<'_> {
         if repeated {
             self.track.pass(None);
             stopping::overtake(self.track, self.instance, queued, self.env);
+            self.instance.outbox.note_replayed(self.track.recorded().is_none());
             // The role may fail in every round. Then the checkpoint that follows this answer is its last chance to save for a resize.
             if !self.env.borders.is_empty()
                 && self.instance.outbox.queued() > queued
@@ -486,7 +498,9 @@ impl Runner<'_> {
             }
         } else if self.instance.matcher.held() == 0
             && (matches!(self.instance.actions.front(), Some(Action::Done { .. }))
-                || (self.is_stuck_in_replay() && !self.skip_optional()))
+                || (self.is_stuck_in_replay()
+                    && !self.skip_optional()
+                    && !withdrawals::catch_up(self.track, self.instance)))
         {
             return Err(self.divergence(network));
         }
@@ -540,7 +554,7 @@ impl Runner<'_> {
         };
         let is_race = self.instance.pending() > 1;
         let Stores { reporter, calls, inbox, .. } = &mut *self.stores;
-        let is_delivered = inbox.deliver_signal(self.track, self.instance, reporter)
+        let is_delivered = inbox.deliver_signal(self.track, self.instance, self.env, reporter)
             || timers::deliver(self.track, self.instance, (only, skipped_timers), self.env, reporter, calls, inbox)
             || (only.is_none() && self.receiver().deliver(is_race));
         *self.repeats_logs &= !is_delivered;

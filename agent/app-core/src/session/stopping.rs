@@ -145,7 +145,12 @@ pub(super) fn confirm(role: &mut Role, track: &mut Track, env: &Env, reporter: &
 ///
 /// That effect must not start, as after a pause. But it may also be the role's cleanup, which the stop must not hit.
 fn precedes_new_effect(role: &Role, track: &Track, position: u64, calls: &CallLog) -> bool {
-    let [.., Event::Step(_) | Event::Fired(_) | Event::Signal(_), Event::Stopped(point)] = track.events() else {
+    let [
+        ..,
+        Event::Step(_) | Event::Fired(_) | Event::Signal(_) | Event::Withdrawn(_) | Event::Elapsed(_),
+        Event::Stopped(point),
+    ] = track.events()
+    else {
         return false;
     };
     let is_new = |key: &str| calls.call(track.role, key).is_none();

@@ -96,6 +96,7 @@ impl Instance {
             ToWorker::Credit { .. }
             | ToWorker::Undo { .. }
             | ToWorker::Forecast { .. }
+            | ToWorker::Elapsed { .. }
             | ToWorker::Reserve { .. }
             | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }

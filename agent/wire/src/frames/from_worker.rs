@@ -159,7 +159,7 @@ pub enum FromWorker {
         place: Option<String>,
         content_type: Option<String>,
     },
-    /// Ends the `listen` with this key as its timeout would, unless it is answered already.
+    /// Ends the `listen` with this key with `fired`, unless it is answered already.
     Withdraw {
         key: String,
     },
@@ -172,6 +172,23 @@ pub enum FromWorker {
         /// Set in edition 3: the role's next effect waits so long for the step, and a child is cancelled.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         grace_ms: Option<u64>,
+        /// A task of the role has just raised an exception.
+        #[serde(default, skip_serializing_if = "is_default")]
+        after_failure: bool,
+    },
+    /// Timers of the role's own language are due. The worker fires them when `elapsed` answers, and has one such frame open at most.
+    Elapse {
+        /// Names them, in a form that only the SDK reads.
+        timers: String,
+        /// As in `Idle`.
+        seen: u64,
+        /// They only end sleeps, so a replay without their record loses nothing but time.
+        #[serde(default, skip_serializing_if = "is_default")]
+        optional: bool,
+    },
+    /// The instance is idle unless a timeout of its language expires. It counts as `idle` in a replay, which would have that expiry.
+    Stalled {
+        seen: u64,
     },
     /// An equal call has claimed an abandoned step.
     Rejoin {

@@ -61,6 +61,9 @@ pub struct LedgerInfo {
     /// Whether a `callback` may have a `link`. Set from feature level 10 on.
     #[serde(skip_serializing_if = "is_default")]
     pub links: bool,
+    /// The number of `elapsed` frames in the replay. The instance may send `elapse` and `stalled` only if this is set.
+    #[serde(skip_serializing_if = "is_default")]
+    pub firings: Option<usize>,
 }
 
 /// What an instance of a fork borrows from other sessions.

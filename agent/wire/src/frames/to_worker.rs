@@ -158,6 +158,11 @@ pub enum ToWorker {
         request: u64,
         now: u64,
     },
+    /// Answers `elapse`, or repeats a firing from the journal. It has its place among the answers, but does not count as one.
+    Elapsed {
+        timers: String,
+        firing: Firing,
+    },
     Child {
         request: u64,
         id: String,
@@ -212,6 +217,19 @@ pub enum ToWorker {
         #[serde(default, skip_serializing_if = "is_default")]
         stopping: bool,
     },
+}
+
+/// What a worker does with the timers of an `elapsed` frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Firing {
+    /// It fires them once the role has set them. The frame answers no `elapse`.
+    Replayed,
+    Recorded,
+    /// It fires them without a record, as when a replay cannot continue otherwise.
+    Unrecorded,
+    /// It asks again if they are still due, because the replay has continued meanwhile.
+    Declined,
 }
 
 impl ToWorker {

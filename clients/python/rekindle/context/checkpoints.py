@@ -10,10 +10,10 @@ from typing import Any
 from .. import codecs, hooks
 from ..errors import PayloadError
 from ..roles import Role
+from ..worker.released import timeouts
 from ..worker.replay import upgrade
 from ..worker.replay.checkpoints.progress import NO_STATE
 from ..worker.steps import readings
-from ..worker.stopping import timeouts
 from ..worker.transport.introspection import Answer
 from .base import Base
 

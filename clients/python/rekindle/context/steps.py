@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, overload
 
@@ -12,11 +14,11 @@ from ..durations import Duration, seconds
 from ..errors import UsageError, printable
 from ..retry import Retry
 from ..roles import Reading
+from ..worker.released import timeouts
 from ..worker.replay import places
 from ..worker.steps.call import Call
 from ..worker.steps.compensations import Compensation, check_reading, needed_keywords
 from ..worker.steps.step import Step
-from ..worker.stopping import timeouts
 from .base import Base
 
 T = TypeVar("T")
@@ -178,13 +180,16 @@ class Steps(Base):
         self._enter("cleanup")
         task = asyncio.ensure_future(work if inspect.isawaitable(work) else work())
         cancellation = None
-        while not task.done():
-            try:
-                await asyncio.shield(task)
-            except asyncio.CancelledError as error:
-                if self._run.link.is_closed:
-                    raise
-                cancellation = error
+        # anyio cancels a task again in every iteration of the loop, unless a scope of its own shields it.
+        anyio = sys.modules.get("anyio")
+        with contextlib.nullcontext() if anyio is None else anyio.CancelScope(shield=True):
+            while not task.done():
+                try:
+                    await asyncio.shield(task)
+                except asyncio.CancelledError as error:
+                    if self._run.link.is_closed:
+                        raise
+                    cancellation = error
         result: T = task.result()
         if cancellation is not None:
             raise cancellation

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import Callable
+from typing import Any
 
 from ..app import App
 from ..codecs.envelope import Body
@@ -12,11 +13,12 @@ from .diagnostics import logs
 from .idle import IdleSweeper
 from .instance import Instance
 from .loading import Loader
+from .released import timer_markers
 from .replay import primitives, tasks
 from .replay.resources import Resources
 from .replay.run import RoleRun
 from .replay.scope import current_run
-from .stopping import stragglers, timers
+from .stopping import stragglers
 from .transport import Header, introspection
 from .transport.link import Link, Write
 
@@ -45,7 +47,7 @@ class Host:
         loop.set_task_factory(tasks.create)
         tasks.order_as_completed()
         primitives.track()
-        timers.track(loop)
+        _track_timers(loop)
         logs.observe()
 
     def receive(self, id: int, header: Header, body: Body) -> None:
@@ -112,3 +114,24 @@ class Host:
                 self._settling[instance] = 0
         if self._settling:
             self.loop.call_soon(self._deliver, context=self.context)
+
+
+def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
+    """Hands the timers that roles set on `loop` to their instances."""
+    if "call_at" in vars(loop):
+        return
+    original = loop.call_at
+
+    def call_at(
+        when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
+    ) -> asyncio.TimerHandle:
+        run = current_run.get() if context is None else context.get(current_run)
+        if run is not None and not run.records_timers:
+            run.tasks.has_set_timer = True
+            return timer_markers.set_timer(run, original, when, (callback, *args), context)
+        if run is None or run.wake is None:
+            return original(when, callback, *args, context=context)
+        run.tasks.has_set_timer = True
+        return run.firings.set(original, run.wake, when, (callback, *args), context)
+
+    vars(loop)["call_at"] = call_at

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Container
 from contextvars import Context
+from typing import NamedTuple
 
 from .instance import Instance
 from .replay.scope import current_run
@@ -62,18 +63,29 @@ class IdleSweeper:
                 self._remaining_sweeps.pop(instance.link.id, None)
         self._replay_interval = min(max(_REPLAY_INTERVAL, (self._loop.time() - began) / _MAX_REPLAY_SHARE), _SWEEP_INTERVAL)
 
-    def _busy(self) -> Container[object]:
-        return introspection.runnable(self._loop, current_run) | introspection.with_timers(self._loop, current_run)
+    def _busy(self) -> _Busy:
+        return _Busy(introspection.runnable(self._loop, current_run), introspection.with_timers(self._loop, current_run))
 
 
-def _report(instance: Instance, busy: Container[object]) -> bool:
+class _Busy(NamedTuple):
+    runnable: Container[object]
+    with_timers: Container[object]
+
+
+def _report(instance: Instance, busy: _Busy) -> bool:
     """Reports the instance if it is blocked. Returns False if it has to be examined again even without a frame."""
     instance.link.is_active = False
     if not instance.run.has_requests() or instance.steps.attempts.open:
         return True
     if any(straggler.call.compensation is not None for straggler in instance.steps.attempts.stragglers):
         return True
-    if instance.run in busy or not instance.is_blocked():
+    run, kind = instance.run, "idle"
+    if run in busy.with_timers:
+        is_replaying = run.records_timers and run.recorded.is_replaying and not run.tasks.framework_waits
+        if not (is_replaying and run.tasks.has_set_timer and run.firings.awaits_only_timeouts()):
+            return False
+        kind = "stalled"
+    if run in busy.runnable or not instance.is_blocked():
         return False
-    instance.link.write(f'{{"type":"idle","seen":{instance.seen}}}')
+    instance.link.write(f'{{"type":"{kind}","seen":{instance.seen}}}')
     return True

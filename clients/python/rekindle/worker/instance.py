@@ -18,7 +18,7 @@ from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, child_error, summary, terminal_error
 from ..roles import Role
 from .diagnostics import mistakes
-from .released import hash_order
+from .released import hash_order, timer_markers
 from .replay import decoding, patches, upgrade
 from .replay.lineage import ANSWERS
 from .replay.mailbox import Delivery
@@ -30,7 +30,7 @@ from .steps import intents
 from .steps.ahead import Forecast
 from .steps.readings import Readings
 from .steps.step import Step, StepTable
-from .stopping import stragglers, timers
+from .stopping import stragglers, survivors
 from .stopping.cancellation import Cancellation
 from .stopping.stop import Stop, end_tasks
 from .transport import Header
@@ -97,7 +97,7 @@ class Instance:
             return
         if kind in _CONTROL_FRAMES:
             self._control(kind, header, body)
-        elif self._answers or kind in ("stop", "cancel") or (kind != "run" and (self.run.tasks.is_concurrent or self.run.tasks.has_set_timer)):
+        elif self._answers or kind in ("stop", "cancel", "elapsed") or (kind != "run" and (self.run.tasks.is_concurrent or self.run.tasks.has_set_timer)):
             self.steps.attempts.is_stopping |= kind == "stop"
             self._answers.append((kind, header, body))
             self._host.deliver_when_blocked(self)
@@ -125,16 +125,37 @@ class Instance:
             self._abort(header.get("abandoned", False))
 
     def deliver_next(self) -> bool:
-        """Hands over one queued answer. Returns whether more are ready."""
-        if self._answers and (timers.comes_first(self.run) or self._is_loading()):
+        """Hands over one queued answer, or else asks to fire the timers that are due. Returns whether more is ready."""
+        run = self.run
+        if self._answers and self._must_wait():
             if self._retry is not None:
                 self._retry.cancel()
             host = self._host
             self._retry = host.loop.call_later(_TIMER_POLL_INTERVAL, host.deliver_when_blocked, self, context=host.context)
             return False
-        if self._answers:
-            self._deliver(*self._answers.popleft())
-        return bool(self._answers)
+        has_timers = run.records_timers and run.tasks.has_set_timer
+        if not self._answers:
+            if has_timers:
+                run.firings.ask(self.seen, time.monotonic() - run.credit.resumed_at)
+            return False
+        kind, header, body = self._answers.popleft()
+        if kind != "elapsed":
+            self._deliver(kind, header, body)
+        elif run.records_timers:
+            run.unseen_firings -= header["firing"] == "replayed" and run.unseen_firings > 0
+            run.firings.deliver(header)
+        return bool(self._answers) or (has_timers and run.firings.has_due)
+
+    def _must_wait(self) -> bool:
+        """Whether the first queued answer waits for the role."""
+        run, (kind, header, _) = self.run, self._answers[0]
+        if not run.records_timers:
+            return timer_markers.comes_first(run) or self._is_loading()
+        if kind != "elapsed":
+            return self._is_loading()
+        if run.wake is None:
+            return not self.link.is_closed
+        return run.firings.must_wait(header, lambda: not run.credit.waiters and run.tasks.are_blocked(self._main))
 
     def _is_loading(self) -> bool:
         """Whether a stop has to wait until the role's function is back where an earlier instance has left it."""
@@ -156,7 +177,7 @@ class Instance:
             run.cursor.note_frame(kind)
         if run.lineage.originals:
             run.lineage.note_frame(kind)
-        if kind in ANSWERS:
+        if not run.records_timers and kind in ANSWERS:
             run.crossings.note_answer(header.get("request", 0), not run.recorded.answers)
         if run.recorded.is_replaying:
             run.recorded.note_frame(kind)
@@ -204,7 +225,8 @@ class Instance:
 
     def is_blocked(self) -> bool:
         """Whether only a further frame lets a task continue."""
-        return not self._answers and self.run.tasks.are_blocked(self._main)
+        has_due_timer = self.run.tasks.has_set_timer and self.run.firings.has_due
+        return not (self._answers or has_due_timer) and self.run.tasks.are_blocked(self._main)
 
     # Life cycle
 
@@ -316,7 +338,7 @@ class Instance:
         if self._stop is not None:
             self._stop.list_failures(failure, self.steps.failed_cleanups)
         if self.run.tasks.running or self.steps.pending:
-            await self.run.tasks.finish()
+            await survivors.finish(self.run, self.steps)
             for step in list(self.steps.pending.values()):
                 step.abandon()
                 # The agent cannot apply the grace period, because it learns of the error only after the steps.
@@ -347,7 +369,7 @@ class Instance:
         if self._stop is None:
             for step in steps.pending.values():
                 step.is_left = not step.call.answer.done()
-        await end_tasks(run, None if self._stop is None else self._stop.reason)
+        await end_tasks(run, steps, None if self._stop is None else self._stop.reason)
         steps.abandoned.interrupt()
         if has_failed or self._stop is not None:
             for request, key in list(run.children.awaited.items()):
@@ -390,7 +412,8 @@ class Instance:
         except PayloadError as error:
             raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
         self._in_role = True
-        self.run.tasks.record_timer = partial(timers.record_cancellation, self.run, self.steps)
+        if not self.run.records_timers:
+            self.run.tasks.record_timer = partial(timer_markers.record_cancellation, self.run, self.steps)
         try:
             self.run.loaded = await self._host.loader.load(role.name)
             self._start_span()
@@ -401,6 +424,7 @@ class Instance:
             self.run.cursor.begin()
             if self._app.role_hooks:
                 self._observation = Observation(self._app.role_hooks, describe(self.run), self.link.warn_once)
+            self.run.wake = partial(self._host.deliver_when_blocked, self)
             self.run.progress.main = main = role.function(self.context, *arguments)
             value = await main
         finally:
@@ -485,7 +509,9 @@ class Instance:
         if self.link.holdback is not None:
             self.link.holdback.flush()
         self.link.is_closed = self.link.is_gone = True
-        self.link.on_divergence = self.link.on_crash = self.link.on_result = self.link.on_request = None
+        self.link.on_divergence = self.link.on_crash = self.link.on_result = self.link.on_request = self.run.wake = None
+        if self.run.tasks.has_set_timer:
+            self.run.firings.release()
         self._answers.clear()
         self._host.remove(self, failure)
 
@@ -506,6 +532,9 @@ class Instance:
 
     def _cancel(self, reason: str) -> None:
         self.link.write('{"type":"cancelled"}')
+        if self.run.tasks.has_set_timer:
+            # The agent drops the frames that have crossed `cancel`.
+            self.run.firings.is_asking = False
         if self.link.is_cancelled:
             return
         self.link.is_stopped = self.link.is_cancelled = True
@@ -524,6 +553,8 @@ class Instance:
     def _abort(self, is_abandoned: bool, failure: str | None = None) -> None:
         self.link.is_closed = self.link.is_aborted = True
         self._answers.clear()
+        if self.run.tasks.has_set_timer:
+            self.run.firings.release()
         for answer in self._forget_requests():
             answer.set_exception(Aborted())
             answer.exception()  # Marks it as retrieved, because not every future has a waiter.

@@ -195,8 +195,11 @@ impl<'a> Run<'a> {
                 Incoming::Worker(frame) => match frame.header {
                     FromWorker::Complete { request, .. } => attempts.complete(request, frame),
                     // The real clock decides when a role sends these, so they would make runs differ.
-                    FromWorker::Idle { .. } | FromWorker::Log { .. } | FromWorker::Checkpoint { local: true, .. } => {}
-                    FromWorker::Abandon { ref key, attempt, grace_ms: Some(grace_ms) } => {
+                    FromWorker::Idle { .. }
+                    | FromWorker::Stalled { .. }
+                    | FromWorker::Log { .. }
+                    | FromWorker::Checkpoint { local: true, .. } => {}
+                    FromWorker::Abandon { ref key, attempt, grace_ms: Some(grace_ms), .. } => {
                         if let Some(at) = players.running(frame.instance) {
                             let identity = (players.all[at].name.clone(), format!("{key}/{attempt}"));
                             attempts.abandon(identity, Duration::from_millis(grace_ms));

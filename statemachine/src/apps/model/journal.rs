@@ -162,6 +162,22 @@ pub enum Event {
     Shown,
     /// The session's stop has arrived at the calls that a role of edition 3 awaits. Its cleanup follows, and then [`Event::Cancelled`].
     Stopped(StopPoint),
+    /// The role has stopped waiting for a signal. Below feature level 10, [`Event::Fired`] stands for this too.
+    Withdrawn(Box<Withdrawal>),
+    /// Timers of the role's own language have fired together.
+    Elapsed(Box<Elapsed>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Withdrawal {
+    /// That of the wait's timer.
+    pub key: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Elapsed {
+    /// Names them, in a form that only the SDK reads.
+    pub timers: String,
 }
 
 /// Where a replay has to be when it gets [`Event::Stopped`].
@@ -177,6 +193,11 @@ impl Event {
     /// Whether a cleanup follows it.
     pub fn is_stop(&self) -> bool {
         matches!(self, Event::Cancelled | Event::Stopped(_))
+    }
+
+    /// Whether it needs feature level 10.
+    pub(crate) fn uses_exact_replay(&self) -> bool {
+        matches!(self, Event::Withdrawn(_) | Event::Elapsed(_))
     }
 
     pub fn outcome(&self) -> Option<&StepOutcome> {
@@ -198,6 +219,8 @@ impl Event {
                 }
                 Event::Taken(taken) => size_of::<Taken>() + taken.payload.size(),
                 Event::Signal(signal) => size_of::<Signal>() + signal.payload.size(),
+                Event::Withdrawn(wait) => size_of::<Withdrawal>() + wait.key.len(),
+                Event::Elapsed(elapsed) => size_of::<Elapsed>() + elapsed.timers.len(),
                 Event::Sent { .. }
                 | Event::Received { .. }
                 | Event::Output

@@ -137,7 +137,9 @@ impl Saved {
                 | Event::Output
                 | Event::Cancelled
                 | Event::Shown
-                | Event::Stopped(_) => None,
+                | Event::Stopped(_)
+                | Event::Withdrawn(_)
+                | Event::Elapsed(_) => None,
             }));
         }
         values

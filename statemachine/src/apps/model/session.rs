@@ -169,7 +169,8 @@ impl AppSession {
         let signal = self.signals.buffered.iter().find(|signal| signal.number == number)?;
         let journal = &self.roles[signal.role.index()].journal;
         let timers = || self.timers.iter().filter(|timer| timer.role == signal.role);
-        let has_timed_out = timers().next().is_some() || matches!(journal.events.last(), Some(Event::Fired(_)));
+        let has_timed_out =
+            timers().next().is_some() || matches!(journal.events.last(), Some(Event::Fired(_) | Event::Withdrawn(_)));
         let may_return = has_timed_out
             && timers().all(|timer| timer.due <= signal.time)
             && journal.begun.is_empty()

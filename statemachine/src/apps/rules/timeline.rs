@@ -54,6 +54,9 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
             let (app, id, input) = (request.app.clone(), request.id.clone(), input.unwrap_or_default());
             note_entry(session, now, *role, Kind::ChildRequested { key, app, id, input });
         }
+        Record::Event { role, event: Event::Withdrawn(wait) } => {
+            note_entry(session, now, *role, Kind::Dropped { key: wait.key.clone() });
+        }
         Record::Event { role, event: Event::Fired(timer) } => {
             let key = timer.key.clone();
             let kind = match timer.outcome.as_deref() {

@@ -110,6 +110,7 @@ fn compared(header: &FromWorker) -> FromWorker {
             }
         }
         FromWorker::Send { place, .. } => *place = None,
+        FromWorker::Abandon { after_failure, .. } => *after_failure = false,
         FromWorker::Omitted { error: Some(error), .. } => error.clear(),
         FromWorker::Call { trace, signature, place, .. } => (*trace, *signature, *place) = (None, None, None),
         FromWorker::Listen { signature, place, .. } => (*signature, *place) = (None, None),
@@ -140,6 +141,8 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Withdraw { .. }
         | FromWorker::Abandon { .. }
         | FromWorker::Rejoin { .. }
+        | FromWorker::Elapse { .. }
+        | FromWorker::Stalled { .. }
         | FromWorker::Omitted { .. }
         | FromWorker::Stopped
         | FromWorker::Publish { .. }
@@ -185,6 +188,7 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Credit { .. }
         | ToWorker::Undo { .. }
         | ToWorker::Forecast { .. }
+        | ToWorker::Elapsed { .. }
         | ToWorker::Reserve { .. }
         | ToWorker::Unreserve { .. }
         | ToWorker::Stopping { .. }

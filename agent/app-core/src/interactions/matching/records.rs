@@ -132,6 +132,7 @@ fn answered_id(event: &Event) -> Option<&str> {
     match event {
         Event::Step(outcome) => Some(outcome.attempt.step()),
         Event::Fired(timer) => Some(timer.key.strip_suffix(STARTED_KEY).unwrap_or(&timer.key)),
+        Event::Withdrawn(wait) => Some(&wait.key),
         Event::Signal(signal) => signal.answered().map(|(id, _)| id),
         _ => None,
     }

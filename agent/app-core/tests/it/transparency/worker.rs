@@ -174,6 +174,7 @@ impl Instance {
             ToWorker::Due { .. }
             | ToWorker::Credit { .. }
             | ToWorker::Forecast { .. }
+            | ToWorker::Elapsed { .. }
             | ToWorker::Reserve { .. }
             | ToWorker::Unreserve { .. }
             | ToWorker::Stopping { .. }

@@ -50,6 +50,10 @@ class Inbox:
         """Whether a checkpoint would lose nothing."""
         return not (self.listens or self._unclaimed)
 
+    def is_awaited(self) -> bool:
+        """Whether a call waits for a signal."""
+        return not all(listen.answer.done() for listen in self.listens.values())
+
     async def wait(
         self, name: str, label: str, fields: dict[str, Any], about: Encoded | None, delivered: int
     ) -> Delivery | None:

@@ -29,6 +29,9 @@ class RoleTask(asyncio.Task[Any]):
     """It has asked for a step or a child."""
     is_cleanup = False
     """It exists only to be shielded, unlike a wait that a loop keeps open."""
+    is_handling = False
+    """It made its last call while it handled an exception, or works for a task that did."""
+    was_made_by_handler = False
     creator: RoleTask | None = None
     on_cancel: Callable[[], None] | None = None
     on_discard: Callable[[], None] | None = None
@@ -108,6 +111,7 @@ class Tasks:
         """A cancelled task may not have run since, so its step may not know that it is abandoned."""
         self.are_ending = False
         """The role's function has ended, or a stop has reached it."""
+        self._on_call: Callable[[], None] | None = None
         self._link = link
         self._changed: introspection.Answer | None = None
 
@@ -165,13 +169,23 @@ class Tasks:
         if self.settles_calls and not (self._link.is_closed or self._link.is_aborted):
             self.has_new_cancellation = True
             self._link.hold_effects().note_cancellation(self._link.last_request)
-            self._link.on_request = self._note_recovery
+            self._link.on_request = self._note_request
 
-    def _note_recovery(self) -> None:
+    def watch_calls(self, on_call: Callable[[], None] | None) -> None:
+        """Keeps `is_handling` up to date from now on. `on_call` follows each call of a task."""
+        self._link.on_request, self._on_call = self._note_request, on_call
+
+    def _note_request(self) -> None:
         """A task that makes a call outside its handlers has survived its cancellation, so the role's end cancels it again."""
-        task = asyncio.current_task() if self.running and not self.are_ending else None
-        if isinstance(task, RoleTask) and sys.exc_info()[1] is None:
+        task = asyncio.current_task() if self.running else None
+        if not isinstance(task, RoleTask):
+            return
+        is_in_handler = sys.exc_info()[1] is not None
+        task.is_handling = is_in_handler or task.was_made_by_handler
+        if self.settles_calls and not (self.are_ending or is_in_handler):
             task.was_cancelled = False
+        if self._on_call is not None:
+            task.get_loop().call_soon(self._on_call)
 
     def _on_task_done(self, task: RoleTask) -> None:
         self.running.discard(task)
@@ -190,13 +204,6 @@ class Tasks:
         self._changed = introspection.Answer()
         await self._changed
 
-    async def finish(self) -> None:
-        """Cancels the tasks, and waits until they have ended."""
-        for task in self.running:
-            task.cancel()
-        while self.running:
-            await self.change()
-
 
 def create(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
     """The task factory of a host's loop."""
@@ -206,6 +213,7 @@ def create(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> a
     task = RoleTask(coroutine, run.progress.task_hash(), loop=loop, **options)
     if isinstance(creator := asyncio.current_task(loop), RoleTask):
         task.creator = creator
+        task.is_handling = task.was_made_by_handler = creator.was_made_by_handler or sys.exc_info()[1] is not None
     run.tasks.adopt(task)
     return task
 

@@ -42,7 +42,7 @@ class Forecast:
         run = call.run
         if not self._steps or run.link.last_request != self._after or run.tasks.running or run.has_requests():
             return None
-        if run.crossings.awaits_marker():
+        if not run.records_timers and run.crossings.awaits_marker():
             return None
         step = self._steps.popleft()
         recorded = step["key"], step["version"], step["arguments"], step["code"]
@@ -72,7 +72,7 @@ class Early:
             return None
         if run.rules.settles_calls and now - self.granted > _MAX_UNREAD_STOP_SECONDS:
             return None
-        if run.rules.records_timeouts and run.tasks.has_set_timer:
+        if run.tasks.has_set_timer and (run.records_timers or run.rules.records_timeouts):
             return None
         if run.link.last_request != request or run.tasks.running or call.answer.done():
             return None

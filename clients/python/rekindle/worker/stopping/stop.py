@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from typing import Any
 
 from ...errors import leaves, summary
 from ..replay.run import RoleRun
 from ..replay.tasks import RoleTask
+from ..steps.step import StepTable
 from ..transport import introspection
+from .survivors import Survivors
 
 
 class Stop:
@@ -52,18 +55,27 @@ class Stop:
             self._run.link.write(json.dumps({"type": "omitted", "name": name, "error": summary(error)}))
 
 
-async def end_tasks(run: RoleRun, reason: str | None) -> None:
-    """Waits for the tasks that outlive the role's function. Each is cancelled once, unless it is a shielded cleanup."""
+async def end_tasks(run: RoleRun, steps: StepTable, reason: str | None) -> None:
+    """Waits for the tasks that outlive the role's function. Each is cancelled once, unless it is a shielded cleanup.
+
+    One that is already unwinding is cancelled only if it has outlasted the grace, and its cleanup has made no call.
+    """
     tasks, told = run.tasks, set[RoleTask]()
-    tasks.are_ending = True
-    while tasks.running:
-        others = (it for it in tasks.running - told if not (_is_cleaning_up(it) or _is_cleaning_up(it.creator)))
-        unwanted = [it for it in others if not _is_protected(run, it)]
-        # If a member of a task group came first, its group would cancel it again inside its `finally`.
-        for task in sorted(unwanted, key=lambda it: it.number):
-            task.cancel(reason)
-        told.update(unwanted)
-        await tasks.change()
+    tasks.are_ending, spares_unwinding = True, True
+    if not tasks.running:
+        return
+    with contextlib.closing(Survivors(run, steps)) as survivors:
+        while tasks.running:
+            others = [it for it in tasks.running - told if not _is_protected(run, it)]
+            unwanted = [it for it in others if not (spares_unwinding and (_is_cleaning_up(it) or _is_cleaning_up(it.creator)))]
+            # If a member of a task group came first, its group would cancel it again inside its `finally`.
+            for task in sorted(unwanted, key=lambda it: it.number):
+                task.cancel(reason)
+            told.update(unwanted)
+            if await survivors.outlast_grace():
+                if not spares_unwinding or tasks.running <= told:
+                    survivors.leave()
+                spares_unwinding = False
 
 
 def _is_protected(run: RoleRun, task: RoleTask) -> bool:

@@ -29,7 +29,7 @@ class Holdback:
         self._write = write
         self._loop = asyncio.get_running_loop()
         self._remaining = 0
-        self._has_failure = False
+        self._has_failure = self._is_failure_recent = False
         self._last_before_cancellation: int | None = None
 
     def add(self, request: int | None, header: str, parts: Sequence[Part]) -> None:
@@ -40,8 +40,13 @@ class Holdback:
 
     def note_failure(self) -> None:
         """Notes that a task has raised."""
-        self._has_failure = True
+        self._has_failure = self._is_failure_recent = True
         self._wait()
+
+    @property
+    def follows_failure(self) -> bool:
+        """Whether the exception of a task is on its way through the role."""
+        return self._is_failure_recent
 
     def note_cancellation(self, last_request: int) -> None:
         """Notes that a task was cancelled."""
@@ -94,5 +99,5 @@ class Holdback:
         if self._remaining:
             self._loop.call_soon(self._count_down)
         else:
-            self._last_before_cancellation = None
+            self._last_before_cancellation, self._is_failure_recent = None, False
             self.flush()

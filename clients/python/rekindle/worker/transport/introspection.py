@@ -98,15 +98,6 @@ def with_timers(loop: Any, owner: ContextVar[T]) -> set[T]:
     return {handle._context.get(owner) for handle in loop._scheduled if not handle.cancelled()}
 
 
-def sets_timeout() -> bool:
-    """Whether `asyncio.timeout` or `asyncio.wait_for` has called the `call_at` that calls this."""
-    frame: FrameType | None = sys._getframe(2)
-    if frame is not None and frame.f_code.co_name == "call_later":
-        frame = frame.f_back
-    module = frame and frame.f_globals.get("__name__")
-    return frame is not None and (module == "asyncio.timeouts" or (module, frame.f_code.co_name) == ("asyncio.tasks", "wait_for"))
-
-
 def awaited_by(task: Any) -> object:
     """The future for which `task` waits, if any."""
     return task._fut_waiter
@@ -180,6 +171,9 @@ def is_woken_by_agent(task: Any, siblings: Collection[Any], is_own_primitive: Ca
     module = frame.f_globals.get("__name__")
     if module == "asyncio.tasks" and frame.f_code.co_name == "_wait":
         return all(future.done() or _is_internal(future, siblings) for future in frame.f_locals["fs"])
+    # Up to Python 3.11, it waits for a future of its own.
+    if frame.f_code is asyncio.wait_for.__code__:
+        return _is_internal(frame.f_locals["fut"], siblings)
     return bool(module == "asyncio.taskgroups")
 
 

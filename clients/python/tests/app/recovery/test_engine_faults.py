@@ -111,7 +111,7 @@ def test_a_resume_asks_a_failed_lookup_again_instead_of_running_its_step(client,
 
 def test_an_asyncio_timer_that_cancelled_a_call_wins_again_on_replay(client, tmp_path):
     session = Session(client, "cancelled_call", tmp_path)
-    until(lambda: any("a timer of asyncio cancelled a call" in it and "faults.py:" in it for it in session.logs()))
+    until(session.notes)
     session.handle.signal("user", "go")
     assert session.result() == "timer"
 

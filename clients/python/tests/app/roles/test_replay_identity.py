@@ -95,6 +95,7 @@ async def step_changes_its_arguments(ctx):
 async def timer_cancels_a_sleep(ctx):
     with pytest.raises(asyncio.TimeoutError):
         await asyncio.wait_for(ctx.sleep("1h"), 0.001)
+    return await ctx.step("fallback", abs, 1, idempotent=True)
 
 
 @pytest.mark.parametrize(
@@ -105,29 +106,11 @@ async def timer_cancels_a_sleep(ctx):
         two_checkpoints_in_a_round,
         pops_from_a_set,
         step_changes_its_arguments,
+        timer_cancels_a_sleep,
     ],
 )
 def test_every_crash_gives_the_same_result(solo, role):
     assert run(solo(role), crash="everywhere")
-
-
-def test_the_journal_has_the_timer_that_cancelled_a_call(solo):
-    events = rekindle.testing.simulate(solo(timer_cancels_a_sleep)).events["a"]
-    assert any("asyncio timer at test_replay_identity.py:" in event for event in events)
-
-
-def test_timers_that_are_due_together_share_one_record(solo):
-    async def role(ctx):
-        loop, sleeps = asyncio.get_running_loop(), [asyncio.create_task(ctx.sleep("1h")) for _ in range(2)]
-        meanwhile = asyncio.create_task(ctx.step("meanwhile", asyncio.sleep, 0.05))
-        await ctx.step("first", int)
-        when = loop.time() + 0.2
-        for sleep in sleeps:
-            loop.call_at(when, sleep.cancel)
-        await asyncio.wait([*sleeps, meanwhile])
-
-    events = rekindle.testing.simulate(solo(role)).events["a"]
-    assert sum("asyncio timer at" in event for event in events) == 1
 
 
 def test_the_time_before_a_loop_is_the_same_after_a_restore(solo):

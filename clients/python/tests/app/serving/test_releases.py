@@ -258,3 +258,28 @@ def test_a_deleted_open_question_is_named_before_the_next_effect(shop, on_change
             assert shop.charges() == []
         assert (shop.accept() if on_change == "pause" else shop.finish()) == "goods"
     assert shop.listed() == [("approve", "changed")]
+
+
+def test_a_stop_compensates_a_step_that_accepted_code_has_removed(shop):
+    async def bill(ctx, *items):
+        for item in items:
+            await rekindle.step(name=item, idempotent=True, compensate=note_refund)(shop.pay)(item)
+        await ctx.signal("next")
+
+    shop.start(lambda ctx: bill(ctx, "removed", "kept"))
+    with shop.release(lambda ctx: bill(ctx, "kept")):
+        shop.session.send("next")
+        until(lambda: shop.session.status().status == "paused")
+        shop.session.resume(accept_changes=True)
+        shop.question(after=1)
+        assert shop.listed() == [("removed", "uncompensated")]
+        shop.session.cancel()
+        until(lambda: shop.session.status().finished)
+    assert (sorted(REFUNDS), shop.listed()) == (["kept", "removed"], [])
+
+
+REFUNDS = []
+
+
+def note_refund(item):
+    REFUNDS.append(item)

@@ -1,4 +1,7 @@
-"""A timer of asyncio cancels a call whose answer the agent has recorded. The replay must get as far as the first run."""
+"""A timer of asyncio cancels a call whose answer the agent has recorded. The replay must get as far as the first run.
+
+These are the markers with which the SDK records such a timer where the agent records no firings.
+"""
 
 import asyncio
 import contextlib
@@ -10,11 +13,23 @@ import pytest
 
 import rekindle
 from rekindle.worker.diagnostics.mistakes import WorkerLoop
+from rekindle.worker.host import Host
 from rekindle.worker.instance import Instance
 from tools.cluster import TIMEOUT, until
 
 ROUNDS, RACED = 14, 10
 CALLS = {"step": lambda ctx: ctx.step("poll", int, idempotent=True), "sleep": lambda ctx: ctx.sleep(0)}
+
+
+@pytest.fixture(autouse=True)
+def without_firings(monkeypatch):
+    receive = Host.receive
+
+    def withhold(host, id, header, body):
+        header.get("ledger", {}).pop("firings", None)
+        receive(host, id, header, body)
+
+    monkeypatch.setattr(Host, "receive", withhold)
 
 
 class Race:

@@ -44,6 +44,7 @@ pub struct Rules {
     pub stops: bool,
     pub links: bool,
     pub shared_recoveries: bool,
+    pub exact_replay: bool,
 }
 
 impl Rules {
@@ -73,6 +74,7 @@ impl Rules {
             stops: level.has(Feature::Stops),
             links: level.has(Feature::Links),
             shared_recoveries: level.has(Feature::SharedRecoveries),
+            exact_replay: level.has(Feature::ExactReplay),
         }
     }
 }

@@ -50,6 +50,7 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
             }
         }
         Event::Fired(fired) => session.timers.remove_key(id, &fired.key),
+        Event::Withdrawn(wait) => session.timers.remove_key(id, &wait.key),
         Event::Signal(signal) => {
             role.question = None;
             session.signals.buffered.retain(|buffered| buffered.number != signal.number);
@@ -64,7 +65,12 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
             let is_void = |signal: &Signal| signal.role == id && signal.question.is_some();
             session.signals.buffered.retain(|buffered| Some(buffered.number) != taken.signal && !is_void(buffered));
         }
-        Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Shown | Event::Stopped(_) => {}
+        Event::Sent { .. }
+        | Event::Received { .. }
+        | Event::Output
+        | Event::Shown
+        | Event::Stopped(_)
+        | Event::Elapsed(_) => {}
     }
     if matches!(event, Event::Fired(_)) && Mutant::TimerFiresTwice.is_injected() {
         return;

@@ -158,7 +158,11 @@ impl Saved {
         let is_answered =
             since().any(|(_, event)| is_answer(event)) || self.signals.iter().any(|it| it.label == callback.name);
         let is_open = self.inbox.as_ref().is_some_and(|inbox| inbox.callbacks.contains_key(&callback.name));
-        let has_expired = !is_open && kept().any(|event| matches!(event, Event::Fired(it) if it.outcome.is_none()));
+        let ends_wait = |event: &Event| match event {
+            Event::Fired(timer) => timer.outcome.is_none(),
+            event => matches!(event, Event::Withdrawn(_)),
+        };
+        let has_expired = !is_open && kept().any(ends_wait);
         if is_answered || has_expired { Treatment::Borrow } else { Treatment::GoBack }
     }
 }

@@ -35,7 +35,10 @@ impl Instance {
             | Pending::Backoff(Call { key, attempt, request, .. }) = &pending
             {
                 let attempt = if request.action.kind == Kind::Child { 0 } else { *attempt };
-                self.emit(FromWorker::Abandon { key: key.clone(), attempt, grace_ms: Some(GRACE_MS) }, "");
+                self.emit(
+                    FromWorker::Abandon { key: key.clone(), attempt, grace_ms: Some(GRACE_MS), after_failure: false },
+                    "",
+                );
             }
             match pending {
                 Pending::Call(call) => _ = self.pending.insert(request, Pending::Call(call)),

@@ -57,6 +57,8 @@ NO_STATE = NoState()
 
 Compensations = tuple[list[tuple[Any, ...]], dict[int, tuple[Any, ...]]]
 """As the layer above saves them."""
+BEFORE_CHECKPOINT = (-1, 0)
+"""The position of a restored role on the way back to its checkpoint."""
 
 
 class Progress:
@@ -65,7 +67,7 @@ class Progress:
     # Without slots, an object with more than 30 attributes keeps them in a dict of its own, which is slower.
     __slots__ = (
         "__dict__", "_directory", "_dispatch_draws", "_first_calls", "_has_draws", "_head_draws", "_link",
-        "_loop_comes_first", "_marks", "_occurrences", "_passed", "_patch_calls", "_random", "_renewals", "_route",
+        "_loop_comes_first", "_marks", "_occurrences", "_passed", "_patch_calls", "_random", "_renewals", "_round_start", "_route",
         "_saved_calls", "_saved_draws", "_saved_record", "_stable_round", "_start", "_tasks", "_uuids", "calls",
         "checkpoint_calls", "code", "crashed", "dispatching", "has_blank_arguments", "is_restored", "is_source_unchanged",
         "main", "may_repeat_call", "patches", "refused_patches", "replayed_sends", "saved_by", "source", "taken",
@@ -109,6 +111,7 @@ class Progress:
         """The sites of the first calls before its first checkpoint, which a restored role must skip."""
         self._marks: Marks | None = None
         self._occurrences: dict[str, int] = {}
+        self._round_start = 0
         self._stable_round = 0
         self._uuids = 0
         self._renewals: Uuids | None = None
@@ -167,6 +170,15 @@ class Progress:
             return True
         counts = (count for its, count in self._occurrences.items() if self._key_name(its) == name)
         return (int(round), int(occurrence)) <= (self._round(), self._occurrences.get(name) or next(counts, 0))
+
+    def position(self) -> tuple[int, int]:
+        """The number of its calls of `ctx.checkpoint`, and of its other calls since the last of those."""
+        return (self.checkpoint_calls, self.calls - self._round_start) if self._saved_draws is None else BEFORE_CHECKPOINT
+
+    @property
+    def restored_round(self) -> int:
+        """The number of the calls of `ctx.checkpoint` that this instance skips."""
+        return self._saved_calls
 
     def count_patch(self, name: str) -> tuple[int, int]:
         """Returns the place of a call of `ctx.patched`."""
@@ -264,6 +276,7 @@ class Progress:
             self._uuid_draws.begin_round()
             self._random_draws.begin_round()
         self.checkpoint_calls += 1
+        self._round_start = self.calls
         self._occurrences.clear()
         return True
 

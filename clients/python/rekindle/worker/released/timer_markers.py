@@ -3,14 +3,19 @@
 A replay answers at once, so the call would beat the timer. The cancellation therefore adds a step that does nothing to
 the journal. The agent withholds the later answers until the replay requests that step, which it does when the same
 timer has fired again. If the replay goes another way, the agent stops it with the step's name, which holds the line.
+
+This applies where the agent records no firings: below feature level 10, in a journal that has such steps, and in roles
+that vote, are spread or are nondeterministic.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
+import sys
 from collections.abc import Callable
 from functools import partial
+from types import FrameType
 from typing import Any
 
 from ..replay import places
@@ -25,27 +30,25 @@ from .timeouts import Timeout
 _MAX_DEFERRALS = 100
 
 
-def track(loop: asyncio.AbstractEventLoop) -> None:
-    """Makes the timers that roles set on `loop` tell their instance when they fire."""
-    if "call_at" in vars(loop):
-        return
-    original = loop.call_at
+def set_timer(
+    run: RoleRun, original: Callable[..., asyncio.TimerHandle], when: float, call: tuple[Any, ...], context: contextvars.Context | None
+) -> asyncio.TimerHandle:
+    """Does the work of `loop.call_at`. `call` is the callback with its arguments."""
+    schedule = partial(original, when, context=context)
+    timer = _Timer(run, partial(call[0], *call[1:]), schedule)
+    handle = timer.handle = schedule(timer)
+    if run.rules.records_timeouts and _sets_timeout():
+        timer.timeout = Timeout(run, handle, partial(contextvars.copy_context().run, timer.expire))
+    return handle
 
-    def call_at(
-        when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
-    ) -> asyncio.TimerHandle:
-        run = current_run.get() if context is None else context.get(current_run)
-        if run is None:
-            return original(when, callback, *args, context=context)
-        run.tasks.has_set_timer = True
-        schedule = partial(original, when, context=context)
-        timer = _Timer(run, partial(callback, *args), schedule)
-        handle = timer.handle = schedule(timer)
-        if run.rules.records_timeouts and introspection.sets_timeout():
-            timer.timeout = Timeout(run, handle, partial(contextvars.copy_context().run, timer.expire))
-        return handle
 
-    vars(loop)["call_at"] = call_at
+def _sets_timeout() -> bool:
+    """Whether `asyncio.timeout` or `asyncio.wait_for` has called the `call_at` that calls `set_timer`."""
+    frame: FrameType | None = sys._getframe(3)
+    if frame is not None and frame.f_code.co_name == "call_later":
+        frame = frame.f_back
+    module = frame and frame.f_globals.get("__name__")
+    return frame is not None and (module == "asyncio.timeouts" or (module, frame.f_code.co_name) == ("asyncio.tasks", "wait_for"))
 
 
 class _Timer:

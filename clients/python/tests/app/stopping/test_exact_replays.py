@@ -1,0 +1,287 @@
+"""A replay takes the branch that the first run took, whatever a timer of asyncio or a cancellation did in it."""
+
+import asyncio
+import contextlib
+import threading
+import uuid
+
+import pytest
+
+import rekindle
+from tools.cluster import TIMEOUT, Cluster, until
+
+NEVER = 10 * TIMEOUT
+
+
+def replay(provider, handle):
+    """Lets the session be evicted at its wait for `end`, and finishes it."""
+    until(lambda: handle.status().status == "waiting")
+    handle.send("end")
+    return provider.end(handle)
+
+
+async def is_late(kind, task, seconds):
+    try:
+        if kind == "wait":
+            await asyncio.wait([task], timeout=seconds)
+        elif kind == "as_completed":
+            await next(iter(asyncio.as_completed([task], timeout=seconds)))
+        elif kind == "shield":
+            await asyncio.wait_for(asyncio.shield(task), seconds)
+        elif kind == "sleep":
+            await asyncio.wait([task, asyncio.ensure_future(asyncio.sleep(seconds))], return_when="FIRST_COMPLETED")
+        else:
+            await asyncio.to_thread(int)
+            await asyncio.wait([task], timeout=seconds)
+    except asyncio.TimeoutError:
+        return True
+    return not task.done()
+
+
+@pytest.mark.parametrize("edition", [1, 3])
+def test_a_timer_that_cancels_nothing_fires_in_a_replay_without_waiting(make_provider, edition):
+    provider, runs = make_provider(edition=edition, evict_after=0.01), []
+    kinds = ("wait", "as_completed", "shield", "sleep", "thread")
+    provider.hold(*kinds)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        seconds = NEVER if runs else 0.01
+        runs.append(late := [])
+        for kind in kinds:
+            task = asyncio.ensure_future(provider.do(kind))
+            late.append(await is_late(kind, task, seconds))
+            provider.release(kind)
+            await task
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert runs == [[True] * len(kinds)] * 2
+
+
+def test_timers_that_are_due_together_fire_together(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        loop, order = asyncio.get_running_loop(), []
+        when = loop.time() + (NEVER if runs else 0.01)
+        loop.call_at(when, loop.call_soon, order.append, "reaction")
+        loop.call_at(when, order.append, "second")
+        waiting = asyncio.ensure_future(ctx.signal("never"))
+        loop.call_at(when, waiting.cancel)
+        await asyncio.wait([waiting])
+        runs.append(order)
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert runs == [["second", "reaction"]] * 2
+
+
+def test_a_timeout_around_a_loop_fires_in_a_restored_role(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow(checkpoint_every=1)
+    async def flow(ctx):
+        loop, rounds = asyncio.get_running_loop(), ctx.restored or 0
+        with contextlib.suppress(asyncio.CancelledError):
+            loop.call_later(NEVER if runs else 0.3, asyncio.current_task().cancel)
+            while True:
+                await ctx.checkpoint(rounds)
+                await provider.do("poll")
+                rounds += 1
+        runs.append(rounds)
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow))[0] == "completed"
+    assert runs[1:] == runs[:1]
+
+
+@pytest.mark.parametrize(("before", "after"), [(0, 2), (2, 0)])
+def test_an_edit_may_add_or_remove_a_sleep(make_provider, before, after):
+    provider, runs = make_provider(evict_after=0.01), []
+    provider.hold("slow")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        for _ in range(after if runs else before):
+            await asyncio.sleep(0.01)
+        late = await is_late("wait", task := asyncio.ensure_future(provider.do("slow")), NEVER if runs else 0.01)
+        provider.release("slow")
+        runs.append(late)
+        await task
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert runs == [True, True]
+
+
+def test_a_replay_that_differs_inside_a_timeout_pauses_without_waiting_for_it(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    async def block(ctx):
+        await asyncio.sleep(0.01)
+        await (ctx.signal("other") if runs else provider.do("first"))
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await asyncio.wait_for(block(ctx), NEVER)
+        runs.append(None)
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        assert replay(provider, handle)[0] == "paused"
+        assert "its replay differs" in handle.status().reason
+
+
+def define_refund(app, pay, options):
+    """The first run crashes after its wait was withdrawn."""
+    runs = []
+
+    @app.workflow
+    async def refund(ctx):
+        async def payment():
+            await ctx.signal("approve", **options)
+            pay()
+
+        runs.append(task := asyncio.ensure_future(payment()))
+        await ctx.step("check", int, idempotent=True)
+        if len(runs) == 1:
+            task.cancel()
+            await asyncio.wait([task])
+            await ctx.checkpoint()
+            raise MemoryError
+        await task
+
+    return refund
+
+
+@pytest.mark.parametrize("options", [{}, {"timeout": NEVER}, {"about": 990}])
+def test_a_withdrawn_wait_listens_again(provider, options):
+    paid = threading.Event()
+    refund = define_refund(provider.app, paid.set, options)
+    with provider.serve() as client:
+        handle = client.start(refund)
+        until(lambda: paid.is_set() or (handle.status().recoveries and handle.status().questions))
+        assert not paid.is_set()
+        handle.send("approve", question=handle.status().questions[0].number)
+        assert provider.end(handle) == ("completed", [])
+    assert paid.is_set()
+
+
+def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(tmp_path):
+    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=9"]) as cluster:
+        cluster.wait_for_agent()
+        for options in ({}, {"timeout": NEVER}):
+            app, paid = rekindle.App(f"old-{uuid.uuid4().hex}", edition=1), threading.Event()
+            refund = define_refund(app, paid.set, options)
+            with app.serve(endpoints=cluster.endpoints) as client:
+                handle = client.start(refund)
+                until(lambda: paid.is_set() or (handle.status().recoveries and (handle.status().questions or handle.status().status == "paused")))
+                info = handle.status()
+            assert not paid.is_set()
+            assert info.questions or "whether that wait has timed out or was cancelled" in info.reason
+
+
+@pytest.mark.parametrize("ending", ["timer", "failure", "stop"])
+def test_a_finished_branch_of_a_cancelled_block_is_listed_and_not_compensated(make_provider, ending):
+    provider, cancelled = make_provider(evict_after=0.01), []
+    provider.hold("hotel")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await provider.do("earlier")
+        tasks = [asyncio.ensure_future(call) for call in (provider.charge("flight"), provider.do("hotel"))]
+        try:
+            await asyncio.wait(tasks[:1])
+            if ending == "failure":
+                await ctx.step("check", int, "no number")
+            await asyncio.wait(tasks, timeout=0.01 if ending == "timer" else None)
+        except ValueError:
+            pass
+        finally:
+            tasks[1].cancel()
+            cancelled.append(None)
+        await asyncio.wait(tasks)
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        provider.reach("hotel")
+        if ending == "stop":
+            until(lambda: any(step.name == "charge" and step.succeeded for step in handle.status().steps))
+            handle.cancel()
+        until(lambda: cancelled)
+        provider.release("hotel")
+        _, listed = provider.end(handle) if ending == "stop" else replay(provider, handle)
+    assert sorted(listed) == [("charge", "unreceived"), ("do", "unreceived")]
+
+
+def test_the_winner_of_a_race_is_not_listed(provider):
+    provider.hold("loser")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        async def winner():
+            await provider.charge("first")
+            await provider.charge("second")
+
+        loser = asyncio.ensure_future(provider.do("loser"))
+        await asyncio.wait([loser, asyncio.ensure_future(winner())], return_when="FIRST_COMPLETED")
+        loser.cancel()
+        provider.release("loser")
+        await asyncio.wait([loser])
+
+    with provider.serve() as client:
+        assert provider.end(client.start(flow)) == ("completed", [("do", "unreceived")])
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_task_that_ignores_its_cancellation_is_named_and_dropped(make_provider, edition):
+    provider = make_provider(edition=edition, cancel_grace=0.01)
+
+    async def stubborn(ctx):
+        while True:
+            with contextlib.suppress(asyncio.CancelledError):
+                await ctx.sleep(NEVER)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        task = asyncio.ensure_future(stubborn(ctx))
+        await provider.do("work")
+        return task.done()
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        assert provider.end(handle) == ("completed", [])
+        assert any("are dropped" in line.text and "stubborn" in line.text for line in handle.logs())
+
+
+def test_a_cleanup_in_a_task_group_of_anyio_ends(provider):
+    anyio = pytest.importorskip("anyio")
+
+    async def guarded(ctx):
+        await provider.do("lock")
+        try:
+            await ctx.sleep(NEVER)
+        finally:
+            await ctx.cleanup(provider.do("unlock"))
+
+    @provider.app.workflow
+    async def flow(ctx):
+        async with anyio.create_task_group() as group:
+            group.start_soon(guarded, ctx)
+            await ctx.signal("won")
+            group.cancel_scope.cancel()
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: any(step.succeeded for step in handle.status().steps))
+        handle.send("won")
+        assert provider.end(handle) == ("completed", [])
+    assert provider.effects == ["lock", "unlock"]

@@ -1,0 +1,1 @@
+"""Compares each replay of a workflow whose timers race its calls with the first run."""

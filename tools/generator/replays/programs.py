@@ -1,0 +1,66 @@
+"""Programs whose timers of asyncio race their steps, so that most have several right courses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from ..dice import Dice
+
+_MAX_DEPTH = 3
+_CALLS = {"step": 10, "nap": 3, "sleep": 1, "unanswered": 1}
+_BLOCKS = {
+    "gather": 3, "group": 3, "race": 2, "wait_for": 2, "timeout": 2, "nested": 1, "wait": 2, "as_completed": 1, "shielded": 1,
+    "poll": 1, "finally": 2,
+}
+_DELAYS_MS = (1, 5, 20, 50, 50, 150, 400)
+
+
+@dataclass
+class Op:
+    """An operation. [The interpreter](../../generator-app/races.py) is the shortest definition of the kinds.
+
+    Attributes:
+        ms: How long a step takes, or the delay of a timer.
+        variant: A step has a compensation, `wait` cancels what is late, or the wait of `approval` has a timeout.
+    """
+
+    kind: str
+    id: int
+    ms: int = 0
+    variant: bool = False
+    blocks: list[list[Op]] = field(default_factory=list)
+
+    def walk(self) -> Iterator[Op]:
+        """This operation and all within it."""
+        yield self
+        for block in self.blocks:
+            for op in block:
+                yield from op.walk()
+
+
+class Writer(Dice):
+    """Writes the rounds of a program. Each ends with a wait, at which the session is evicted."""
+
+    def program(self) -> Op:
+        """With `variant`, each round begins with a checkpoint."""
+        rounds = [[*self._block(0), self._wait()] for _ in range(self._pick(1, 2, 2, 3))]
+        return Op("program", self._id(), variant=self._chance(0.4), blocks=rounds)
+
+    def _wait(self) -> Op:
+        return Op("approval" if self._chance(0.15) else "signal", self._id(), self._pick(*_DELAYS_MS), self._chance(0.5))
+
+    def _block(self, depth: int) -> list[Op]:
+        weights = _CALLS if depth >= _MAX_DEPTH else _BLOCKS if depth == 0 else _CALLS | {kind: 1 for kind in _BLOCKS}
+        kinds = self._kinds(weights, 1, 1 if depth > 1 else 2)
+        return [self._op(kind, depth + 1) for kind in kinds]
+
+    def _op(self, kind: str, depth: int) -> Op:
+        op = Op(kind, self._id(), self._pick(*_DELAYS_MS), self._chance(0.5))
+        if kind in ("gather", "group", "wait", "as_completed"):
+            op.blocks = [self._block(depth) for _ in range(self._pick(2, 2, 3))]
+            if kind in ("gather", "group") and self._chance(0.3):
+                self._pick(*op.blocks).append(Op("fail", self._id()))
+        elif kind in ("race", "wait_for", "timeout", "nested", "shielded", "finally"):
+            op.blocks = [self._block(depth), self._block(_MAX_DEPTH)]
+        return op
