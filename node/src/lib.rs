@@ -51,9 +51,11 @@ pub use storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
 /// The leader's decisions about apps that need no running node, for a cluster that is simulated in one thread.
 pub mod apps {
     pub use crate::services::apps::directives::Directives;
-    pub use crate::services::apps::revisions::compatibility::count_finding;
+    pub use crate::services::apps::revisions::changes::Changes;
     pub use crate::services::apps::revisions::manifest::{local_revision, service_revision};
+    pub use crate::services::apps::revisions::sizes::for_test;
+    pub use crate::services::apps::revisions::verdicts::{Verdict, count_verdict};
     pub use crate::services::apps::scheduler::children::child_starts;
     pub use crate::services::apps::scheduler::wakes;
-    pub use crate::services::apps::sessions::exports::Exported;
+    pub use crate::services::apps::sessions::exports::{Exported, SessionTrials};
 }

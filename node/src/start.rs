@@ -390,6 +390,7 @@ fn services(
         replica: Arc::clone(&replica),
         compilers: BlockingPool::new(&limiter),
         networks: BlockingPool::new(&limiter),
+        changes: Arc::default(),
         tables: BlockingPool::new(&limiter),
         limiter,
         saving: WorkLimiter::new(),

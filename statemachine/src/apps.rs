@@ -21,7 +21,7 @@ pub use self::model::interactions::{expectations, grants, inbox};
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload};
-pub use self::rules::lifecycle::reshaping;
+pub use self::rules::lifecycle::{moves, reshaping};
 pub use self::rules::operations::RESTORED_LABEL;
 pub use self::state::index::AppIndex;
 pub use self::state::{Apps, SessionRef};
@@ -38,7 +38,8 @@ pub use self::views::waiting;
 
 pub mod command {
     pub use crate::apps::model::{
-        Action, Adoption, AppCommand, AppEffect, HistoryWrite, Rebind, SignalRequest, Start, StartChild, Tick,
+        Action, Adoption, AppCommand, AppEffect, HistoryWrite, Move, Places, Rebind, SignalRequest, Start, StartChild,
+        Tick,
     };
     pub use crate::cluster::leases::Host;
     pub use crate::reply::{AppReply, Refusal};

@@ -357,6 +357,8 @@ impl Context {
     /// after the role has restored a checkpoint of another build that lacks the name. Earlier editions act as
     /// [`patched_each`](Self::patched_each).
     ///
+    /// For the name of a `patch` block of the protocol, it returns the session's answer, which all roles share.
+    ///
     /// # Errors
     /// [`ErrorKind::Usage`] inside a step, or unless `name` has 1 to 200 printable bytes.
     #[track_caller]

@@ -305,6 +305,7 @@ export interface Context extends Signals {
   /**
    * Whether to take the new branch of a change to the code. It is false if the role has already run the old code there.
    * From edition 3 on, the first answer for a name holds for the rest of the role. It does not wait, so `await` is optional.
+   * For the name of a `patch` block of the protocol, it returns the session's answer, which all roles share.
    *
    * @param name Identifies the change, in 1 to 200 bytes.
    * @param options With `each`, it asks again after an answer of false, so that a loop takes the new code in its next round.

@@ -229,6 +229,14 @@ test("in edition 3 a patch keeps an answer of false, unless it is asked each tim
   assert.deepEqual(resultOf(await startEdition3(role, { memos: memosOf(behind) })), [false, true, true]);
 });
 
+test("the agent's answer to a patch of the protocol holds in a replay and after it", async () => {
+  const memos = { "patch/on": "0/0", "patch/off": "4294967295/0" };
+  const role: RoleFunction = (ctx) => Promise.resolve([ctx.patched("on"), ctx.patched("off"), ctx.patched("off", { each: true })]);
+  for (const matching of [{ memos }, { memos, recorded: { answers: 1 } }]) {
+    assert.deepEqual(resultOf(await startEdition3(role, matching)), [true, false, false]);
+  }
+});
+
 test("in edition 3 waits and timers have signatures, and an aborted timer leaves a memo", async () => {
   const frames = await startEdition3(async (ctx) => {
     const controller = new AbortController();

@@ -43,8 +43,8 @@ struct Revision {
 /// The code on trial.
 pub struct Candidate {
     pub spec: Arc<RevisionSpec>,
-    /// Other services have the code of some roles.
-    is_partial: bool,
+    /// Its roles, if other services have the rest.
+    roles: BTreeSet<String>,
     files: Vec<(PathBuf, bytes::Bytes)>,
 }
 
@@ -61,7 +61,7 @@ impl Candidate {
         };
         let spec = service_revision(&manifest, &roles, |path| sources.get(path).cloned());
         let spec = trials::in_one_process(&spec.map_err(anyhow::Error::msg)?).with_recovery_tables();
-        Ok(Candidate { spec: Arc::new(spec), is_partial: !roles.is_empty(), files })
+        Ok(Candidate { spec: Arc::new(spec), roles, files })
     }
 
     /// Replays the sessions, and lists each in the result.
@@ -70,7 +70,7 @@ impl Candidate {
         pipe: &mut Pipe,
         sessions: impl Stream<Item = Result<Exported>>,
     ) -> Result<v1::DeployCheckReply> {
-        trials::run(pipe, &self.spec, self.is_partial, sessions).await
+        trials::run(pipe, &self.spec, &self.roles, sessions).await
     }
 }
 

@@ -8,7 +8,7 @@ mod messages;
 mod retractions;
 mod world;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -50,15 +50,19 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> Result<()> {
 }
 
 /// Compiles a manifest. A file that `sources` lacks is read from the directory of the file `protocol`.
+///
+/// The sessions of the app or workflow `name` have the patches `off` turned off.
 pub(crate) fn compile(
     manifest: &str,
     protocol: &str,
     sources: &BTreeMap<String, String>,
+    (name, off): (&str, &BTreeSet<String>),
 ) -> Result<Arc<RevisionSpec>, String> {
     let directory = Path::new(protocol).parent().unwrap_or(Path::new(""));
     let from_disk = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
     let read = |path: &str| sources.get(path).cloned().or_else(|| from_disk(path));
-    Ok(Arc::new(rekindle_node::apps::local_revision(manifest, read)?.with_recovery_tables()))
+    let revision = rekindle_node::apps::for_test(rekindle_node::apps::local_revision(manifest, read)?, name, off)?;
+    Ok(Arc::new(revision.with_recovery_tables()))
 }
 
 #[derive(Default)]
@@ -95,7 +99,8 @@ impl Server {
     fn request(&mut self, request: Request, data: Bytes) -> Result<Reply> {
         match request {
             Request::Deploy { protocol, sources } => {
-                self.apps.push(compile(std::str::from_utf8(&data)?, &protocol, &sources).map_err(anyhow::Error::msg)?);
+                let compiled = compile(std::str::from_utf8(&data)?, &protocol, &sources, ("", &BTreeSet::new()));
+                self.apps.push(compiled.map_err(anyhow::Error::msg)?);
             }
             Request::Start { app, session, now, content_type } => {
                 self.world = None;

@@ -21,6 +21,7 @@ use rekindle_statemachine::shared::Shared;
 use tokio_util::sync::CancellationToken;
 
 use self::observer::Observer;
+use super::apps::revisions::changes::Changes;
 use super::authorization::{Admission, Caller};
 use crate::admission::blocking_pool::{BlockingPool, WorkLimiter};
 use crate::leases::Leases;
@@ -44,6 +45,8 @@ pub(super) type Compiled = Result<Arc<Command>, RequestError>;
 #[derive(Clone)]
 pub(crate) struct CompiledNetwork {
     pub(crate) network: Shared<Network>,
+    /// The declared roles and families, including those that occur only while a patch is off.
+    pub(crate) roles: Vec<String>,
     /// Families that were given no size. They are compiled at a small default size, so that the protocol can be checked.
     pub(crate) defaulted: Vec<String>,
 }
@@ -58,6 +61,7 @@ pub(crate) struct ClusterService {
     /// Compiles protocols.
     pub(crate) compilers: BlockingPool<Compiled>,
     pub(crate) networks: BlockingPool<Result<CompiledNetwork, RequestError>>,
+    pub(crate) changes: Arc<Changes>,
     /// Computes recovery tables.
     pub(crate) tables: BlockingPool<Arc<request::RecoveryTable>>,
     pub(crate) limiter: WorkLimiter,

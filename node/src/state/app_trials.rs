@@ -4,17 +4,26 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::directive::{Assignment, Finding, TRIAL_CODE_KEPT, ToAgent};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::shared::Shared;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Trials {
-    waiting: BTreeMap<(RevisionId, Generation), Vec<oneshot::Sender<Finding>>>,
+    waiting: BTreeMap<(RevisionId, Generation), Waiting>,
     /// When each revision was last used in a trial. An entry expires before the agent can discard the revision's code.
     recent: BTreeMap<RevisionId, Instant>,
+}
+
+/// The clients that share one trial.
+#[derive(Default)]
+struct Waiting {
+    network: Option<Shared<Network>>,
+    clients: Vec<oneshot::Sender<Finding>>,
 }
 
 impl Trials {
@@ -26,9 +35,14 @@ impl Trials {
         outgoing: &mut Vec<ToAgent>,
     ) -> oneshot::Receiver<Finding> {
         let ((sender, finding), revision) = (oneshot::channel(), assignment.revision);
-        let waiting = self.waiting.entry((revision, assignment.generation)).or_default();
-        waiting.retain(|earlier| !earlier.is_closed());
-        waiting.push(sender);
+        let first = || Waiting { network: assignment.network.clone(), clients: Vec::new() };
+        let waiting = self.waiting.entry((revision, assignment.generation)).or_insert_with(first);
+        if waiting.network != assignment.network {
+            // The finding of the open trial says nothing about other patches, so this client has to retry.
+            return finding;
+        }
+        waiting.clients.retain(|earlier| !earlier.is_closed());
+        waiting.clients.push(sender);
         self.recent.retain(|_, tried| tried.elapsed() < TRIAL_CODE_KEPT);
         if self.recent.insert(revision, Instant::now()).is_none() {
             outgoing.push(ToAgent::TrialCode(revision, Arc::clone(spec)));
@@ -41,7 +55,7 @@ impl Trials {
     pub(crate) fn answer(&mut self, revision: RevisionId, session: Generation, finding: Option<&Finding>) {
         let waiting = self.waiting.remove(&(revision, session)).unwrap_or_default();
         match finding {
-            Some(finding) => waiting.into_iter().for_each(|client| drop(client.send(finding.clone()))),
+            Some(finding) => waiting.clients.into_iter().for_each(|client| drop(client.send(finding.clone()))),
             None => drop(self.recent.remove(&revision)),
         }
     }

@@ -16,7 +16,7 @@ mod stops;
 mod timeline;
 
 use self::context::{ApplyContext, unfinished};
-use self::lifecycle::{control, reshaping, revisions, schedules, scheduling, starting, undone};
+use self::lifecycle::{control, moves, reshaping, revisions, schedules, scheduling, starting, undone};
 use self::placement::{bindings, relocation};
 use self::recovery::rewind;
 pub(crate) use self::signals::awaits_answer;
@@ -39,6 +39,7 @@ impl ApplyContext<'_> {
             AppCommand::Deploy(spec) => revisions::deploy(self, spec),
             AppCommand::Promote(revision) => revisions::promote(self, *revision),
             AppCommand::Adopt(adoption) => reshaping::adopt(self, adoption),
+            AppCommand::Move(command) => moves::apply(self, command),
             AppCommand::Rebind(rebind) => bindings::rebind(self, rebind),
             AppCommand::Rollout(app, rollout) => revisions::store_rollout(self, app, rollout),
             AppCommand::DeleteApp { app } => revisions::delete_app(self, app),

@@ -105,6 +105,8 @@ pub enum Feature {
     SharedRecoveries,
     /// Journals record withdrawn waits and the timers of a role's language. The successes beside an abandoned call are listed.
     ExactReplay,
+    /// Protocols have patches, a session that fits another protocol moves at once, and an upgrade ends once its loop is out of reach.
+    Moves,
 }
 
 impl Feature {
@@ -141,6 +143,7 @@ impl Feature {
             Feature::Deadlines => Level(10),
             Feature::Links | Feature::SharedRecoveries => Level(10),
             Feature::ExactReplay => Level(10),
+            Feature::Moves => Level(10),
         }
     }
 }

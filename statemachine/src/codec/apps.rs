@@ -160,6 +160,13 @@ impl AppCommand {
         if self.uses_exact_replay() {
             return Feature::ExactReplay;
         }
+        let needs_moves = match self {
+            AppCommand::Deploy(spec) => spec.has_patches(),
+            command => matches!(command, AppCommand::Move(_)),
+        };
+        if needs_moves {
+            return Feature::Moves;
+        }
         let needs_repairs = match self {
             AppCommand::Rewind(request) => request.rewind.repair.is_some(),
             AppCommand::Restore(restore) => restore.saved.uses_repairs(),

@@ -146,6 +146,6 @@ fn ledger(
             Duty::Settle(step) => Some(step.clone()),
             Duty::Undo(_) => None,
         }),
-        matching: env.rules.matching.then(|| memos::info(track, matcher, calls, &role.waits, messages())),
+        matching: env.rules.matching.then(|| memos::info((track, matcher), env, calls, &role.waits, messages())),
     })
 }

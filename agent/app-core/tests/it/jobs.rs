@@ -4,6 +4,7 @@ mod crashes;
 mod cuts;
 mod entries;
 mod failures;
+mod moves;
 mod pipelining;
 mod run;
 mod sdk;

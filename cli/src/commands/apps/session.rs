@@ -145,7 +145,7 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
                 };
                 let reply = client.control_app_session(request).await?;
                 rewind::warn_of_trial(&id, &reply.unchecked, &reply.warning);
-                confirm(&id, AppAction::Upgrade, output)?;
+                confirm_upgrade(&id, &reply, output)?;
             }
             AppSession::Export { session, to, .. } => {
                 let id = session.as_deref().unwrap_or_default();
@@ -253,13 +253,22 @@ async fn control(client: &Client, id: &str, action: AppAction, reason: Option<&s
     confirm(id, action, output)
 }
 
+fn confirm_upgrade(id: &str, reply: &v1::AppControlReply, output: &Output) -> Result<()> {
+    let (off, label) = (&reply.patches_off, Some(&reply.loop_label).filter(|label| !label.is_empty()));
+    let when = label.map(|label| format!(" from the head of loop `{}`", shown(label))).unwrap_or_default();
+    let without =
+        if off.is_empty() { String::new() } else { format!(", with these patches off: {}", shown(&off.join(", "))) };
+    let value = json!({"session": id, "outcome": "upgraded", "upgraded": true, "patches_off": off, "loop": label});
+    output.value(&value, |_| format!("session {} is upgraded to the latest revision{when}{without}", shown(id)))
+}
+
 fn confirm(id: &str, action: AppAction, output: &Output) -> Result<()> {
     let (done, remark) = match action {
         AppAction::Cancel => ("cancelled", "; it ends after its cleanup and compensations"),
         AppAction::Terminate => ("terminated", ""),
         AppAction::Pause => ("paused", ""),
         AppAction::Resume => ("resumed", ""),
-        AppAction::Upgrade => ("upgraded", " to the latest revision; if it is running, from the head of its next loop"),
+        AppAction::Upgrade => ("upgraded", " to the latest revision"),
         AppAction::Resize => ("resized", " from the head of its next loop"),
         AppAction::Delete => ("deleted", ""),
         AppAction::Unspecified => ("unchanged", ""),

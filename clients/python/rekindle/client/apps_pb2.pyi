@@ -229,7 +229,7 @@ class DeployCheckRequest(_message.Message):
     def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ...) -> None: ...
 
 class DeployCheckReply(_message.Message):
-    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions", "affected_roles", "unaffected_roles", "changed", "unverified", "changed_sessions", "unverified_sessions", "same_sessions")
+    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions", "affected_roles", "unaffected_roles", "changed", "unverified", "changed_sessions", "unverified_sessions", "same_sessions", "patches_off", "loops", "suggested_patches")
     APP_FIELD_NUMBER: _ClassVar[int]
     COMPATIBLE_FIELD_NUMBER: _ClassVar[int]
     INCOMPATIBLE_FIELD_NUMBER: _ClassVar[int]
@@ -243,6 +243,9 @@ class DeployCheckReply(_message.Message):
     CHANGED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     UNVERIFIED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     SAME_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    PATCHES_OFF_FIELD_NUMBER: _ClassVar[int]
+    LOOPS_FIELD_NUMBER: _ClassVar[int]
+    SUGGESTED_PATCHES_FIELD_NUMBER: _ClassVar[int]
     app: str
     compatible: int
     incompatible: int
@@ -256,7 +259,20 @@ class DeployCheckReply(_message.Message):
     changed_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
     unverified_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
     same_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
-    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., affected_roles: _Optional[_Iterable[str]] = ..., unaffected_roles: _Optional[_Iterable[str]] = ..., changed: _Optional[int] = ..., unverified: _Optional[int] = ..., changed_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unverified_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., same_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ...) -> None: ...
+    patches_off: _containers.RepeatedCompositeFieldContainer[SessionGroup]
+    loops: _containers.RepeatedCompositeFieldContainer[SessionGroup]
+    suggested_patches: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., affected_roles: _Optional[_Iterable[str]] = ..., unaffected_roles: _Optional[_Iterable[str]] = ..., changed: _Optional[int] = ..., unverified: _Optional[int] = ..., changed_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unverified_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., same_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., patches_off: _Optional[_Iterable[_Union[SessionGroup, _Mapping]]] = ..., loops: _Optional[_Iterable[_Union[SessionGroup, _Mapping]]] = ..., suggested_patches: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class SessionGroup(_message.Message):
+    __slots__ = ("name", "count", "sessions")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    count: int
+    sessions: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., count: _Optional[int] = ..., sessions: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CheckedSession(_message.Message):
     __slots__ = ("id", "reason")
@@ -1266,12 +1282,16 @@ class AppControlRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ..., undone: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
-    __slots__ = ("unchecked", "warning")
+    __slots__ = ("unchecked", "warning", "patches_off", "loop_label")
     UNCHECKED_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
+    PATCHES_OFF_FIELD_NUMBER: _ClassVar[int]
+    LOOP_LABEL_FIELD_NUMBER: _ClassVar[int]
     unchecked: str
     warning: str
-    def __init__(self, unchecked: _Optional[str] = ..., warning: _Optional[str] = ...) -> None: ...
+    patches_off: _containers.RepeatedScalarFieldContainer[str]
+    loop_label: str
+    def __init__(self, unchecked: _Optional[str] = ..., warning: _Optional[str] = ..., patches_off: _Optional[_Iterable[str]] = ..., loop_label: _Optional[str] = ...) -> None: ...
 
 class AppOutputsRequest(_message.Message):
     __slots__ = ("id", "role", "after", "follow")

@@ -21,6 +21,8 @@ class Patches(Base):
         From edition 3 on, the first answer for a name holds for the rest of the role, so one name can guard several
         places. The call can be removed when no unfinished session has to replay the old code.
 
+        For the name of a `patch` block of the protocol, it returns the session's answer, which all roles share.
+
         Args:
             name: Identifies the change. Do not use it again for another one.
             each: Asks again after an answer of False, so that a loop takes the new code in its next round. Editions 1

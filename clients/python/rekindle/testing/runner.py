@@ -57,6 +57,7 @@ class RunOptions(TypedDict, total=False):
     cancel: CancelPoints
     check: Check | None
     replay: bool | None
+    patches_off: Iterable[str]
 
 
 @dataclass(frozen=True)
@@ -120,6 +121,7 @@ def run(
     cancel: CancelPoints = None,
     check: Check | None = None,
     replay: bool | None = None,
+    patches_off: Iterable[str] = (),
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
@@ -152,6 +154,7 @@ def run(
         check: Gets the `Outcome` of the first run and of each cancelled one, before the next begins. It may be async.
         replay: Whether a test without crashes replays each role at its waits and before it returns. By default, it
             does so in edition 3.
+        patches_off: The names of `patch` blocks that the session has off, as one that began before them does.
 
     Raises:
         SessionError: The session failed, paused, timed out or was cancelled. The cause is the role's exception.
@@ -179,6 +182,7 @@ def run(
         cancel=cancel,
         check=check,
         replay=replay,
+        patches_off=patches_off,
     ).result
 
 
@@ -207,6 +211,7 @@ def simulate(
     cancel: CancelPoints = None,
     check: Check | None = None,
     replay: bool | None = None,
+    patches_off: Iterable[str] = (),
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
     plan = prepare(
@@ -224,6 +229,7 @@ def simulate(
         cancel=cancel,
         check=check,
         replay=replay,
+        patches_off=patches_off,
     )
     try:
         return execute(plan, crash, max_crashes, kill)
@@ -247,6 +253,7 @@ def prepare(
     cancel: CancelPoints = None,
     check: Check | None = None,
     replay: bool | None = None,
+    patches_off: Iterable[str] = (),
     command_line: bool = False,
 ) -> Plan:
     """Encodes what the session starts with."""
@@ -270,6 +277,7 @@ def prepare(
         cancels=cancel is not None,
         check=check,
         replay=None if replay is None else bool(replay),
+        patches_off=(patches_off,) if isinstance(patches_off, str) else tuple(patches_off),
     )
 
 

@@ -192,6 +192,12 @@ impl<O: Decode> Test<O> {
         self
     }
 
+    /// Runs the session with this `patch` block of the protocol off, as one that began before it.
+    pub fn patch_off(mut self, name: &str) -> Self {
+        self.options.patches_off.push(name.to_owned());
+        self
+    }
+
     /// Adds another app whose sessions the test's session starts. Mocks and crashes apply to it too.
     pub fn child_app(mut self, app: App) -> Self {
         self.apps.push(app);

@@ -169,6 +169,8 @@ export const MESSAGES = {
   AppControlReply: {
     unchecked: [1, "string"],
     warning: [2, "string"],
+    patchesOff: [10, "string", "repeated"],
+    loopLabel: [11, "string"],
   },
   AppRewindRequest: {
     requestId: [1, "bytes"],

@@ -69,6 +69,8 @@ export interface TestOptions {
   id?: string;
   /** By family, instead of its `count`. */
   sizes?: Readonly<Record<string, number>>;
+  /** The names of `patch` blocks that the session has off, as one that began before them does. */
+  patchesOff?: readonly string[];
   /** The other apps whose sessions it starts. */
   apps?: readonly App[];
   /** Becomes `ctx.loaded`. */

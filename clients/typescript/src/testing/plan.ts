@@ -27,7 +27,7 @@ export class Plan {
   /** The fields of the request `search`. */
   readonly #search: object;
 
-  constructor(target: App, input: unknown, { crash, kill, cancel, check, replay, maxCrashes = 200, ...options }: TestOptions) {
+  constructor(target: App, input: unknown, { crash, kill, cancel, check, replay, patchesOff = [], maxCrashes = 200, ...options }: TestOptions) {
     const { id = "test", steps = {}, signals = [], apps = [], sizes, cancelAfter, strict, strictMocks, state, ...rest } = options;
     const [misspelt] = Object.keys(rest);
     if (misspelt !== undefined) throw new UsageError(`a test has no option \`${misspelt}\``);
@@ -51,6 +51,7 @@ export class Plan {
       seed: randomBytes(16).toString("hex"),
       start_ms: Date.now(),
       sizes: checkSizes(sizes, UsageError),
+      patches_off: patchesOff,
       cancel_after_ms: cancelAfter === undefined ? null : milliseconds(cancelAfter),
       inject: kill ? death(kill) : null,
       crash: crash ? selection(crash) : null,

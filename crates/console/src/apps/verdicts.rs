@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_proto::v1::{CheckedSession, DeployCheckReply};
+use rekindle_proto::v1::{CheckedSession, DeployCheckReply, SessionGroup};
 use serde_json::{Value as Json, json};
 
 use crate::terminal::output::shown;
 
 /// The text has at most this many causes for a verdict.
 const SHOWN_CAUSES: usize = 50;
+/// The text names at most this many sessions of a group.
+const SHOWN_SESSIONS: usize = 5;
 const HINT: &str = "; hint: ";
 
 pub fn json(checked: &DeployCheckReply) -> Json {
@@ -25,6 +27,12 @@ pub fn json(checked: &DeployCheckReply) -> Json {
     let sessions = groups.into_iter().flat_map(|(verdict, sessions)| {
         sessions.iter().map(move |session| json!({"session": session.id, "verdict": verdict, "reason": session.reason}))
     });
+    let named = |groups: &[SessionGroup]| -> Vec<_> {
+        groups
+            .iter()
+            .map(|group| json!({"name": group.name, "count": group.count, "sessions": group.sessions}))
+            .collect()
+    };
     json!({
         "app": checked.app,
         "verdicts": {
@@ -39,6 +47,9 @@ pub fn json(checked: &DeployCheckReply) -> Json {
         "unchecked": checked.unchecked,
         "incompatible_sessions": listed(&checked.incompatible_sessions),
         "unchecked_sessions": listed(&checked.unchecked_sessions),
+        "patches_off": named(&checked.patches_off),
+        "loops": named(&checked.loops),
+        "suggested_patches": checked.suggested_patches,
         "affected_roles": checked.affected_roles,
         "unaffected_roles": checked.unaffected_roles,
     })
@@ -49,6 +60,14 @@ pub fn text(checked: &DeployCheckReply) -> String {
     let noun = if total == 1 { "session" } else { "sessions" };
     let mut lines =
         vec![format!("{} of {total} {noun} of app {} can move to this code", checked.compatible, shown(&checked.app))];
+    for group in &checked.patches_off {
+        lines.push(format!("{} would run with patch `{}` off: {}", group.count, shown(&group.name), members(group)));
+    }
+    for group in &checked.loops {
+        let (count, name) = (group.count, shown(&group.name));
+        lines
+            .push(format!("{count} would move at loop `{name}`, after `rekindle session upgrade`: {}", members(group)));
+    }
     let groups = [
         (checked.changed, &checked.changed_sessions, "of them changed, and would take the outcome of another request"),
         (checked.unverified, &checked.unverified_sessions, "of them replayed with unchecked calls"),
@@ -67,6 +86,10 @@ pub fn text(checked: &DeployCheckReply) -> String {
         }
         lines.extend((more > 0).then(|| format!("  and {more} more")));
     }
+    for patch in &checked.suggested_patches {
+        lines.push("hint: put the change under a patch, and guard its code with `ctx.patched`:".to_owned());
+        lines.extend(patch.lines().map(|line| format!("  {}", shown(line))));
+    }
     for (roles, verdict) in
         [(&checked.affected_roles, "must be redeployed"), (&checked.unaffected_roles, "are unaffected")]
     {
@@ -75,6 +98,12 @@ pub fn text(checked: &DeployCheckReply) -> String {
         }
     }
     lines.join("\n")
+}
+
+fn members(group: &SessionGroup) -> String {
+    let named = &group.sessions[..group.sessions.len().min(SHOWN_SESSIONS)];
+    let more = Some(group.count.saturating_sub(named.len() as u64)).filter(|more| *more > 0);
+    format!("{}{}", shown(&named.join(", ")), more.map(|more| format!(" and {more} more")).unwrap_or_default())
 }
 
 /// The first session with each cause and the number of such sessions, most frequent first.

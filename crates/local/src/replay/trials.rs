@@ -1,6 +1,6 @@
 //! Feeds sessions to an engine that runs only trials, and collects its findings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_console::apps::millis;
-use rekindle_node::apps::{Exported, count_finding};
+use rekindle_node::apps::{Changes, Exported, SessionTrials, Verdict, count_verdict};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
@@ -39,23 +39,28 @@ fn now() -> EntryTime {
 pub(super) async fn run(
     pipe: &mut Pipe,
     spec: &Arc<RevisionSpec>,
-    is_partial: bool,
+    roles: &BTreeSet<String>,
     sessions: impl Stream<Item = Result<Exported>>,
 ) -> Result<v1::DeployCheckReply> {
     let mut trials = Trials::new(spec);
+    let changes = Changes::default();
     let mut sessions = pin!(sessions.fuse());
     loop {
         let wake = trials.settle(pipe);
         if sessions.is_done() && trials.open.is_empty() {
             return Ok(trials.into_report(&spec.app));
         }
-        let has_capacity = trials.next.is_none() && trials.open.len() < CONCURRENT_TRIALS;
+        let has_capacity = trials.waiting.is_empty() && trials.open.len() < CONCURRENT_TRIALS;
         tokio::select! {
             biased;
             frame = pipe.read() => trials.accept(frame?),
             session = sessions.next(), if has_capacity && !sessions.is_done() => {
                 if let Some(session) = session.transpose()? {
-                    trials.add(session.id().to_owned(), session.into_trial(spec, is_partial));
+                    let id = session.id().to_owned();
+                    match session.into_trials(spec, roles, &changes).await {
+                        Ok(session) => trials.advance(session, None),
+                        Err(verdict) => trials.verdicts.push((id, *verdict)),
+                    }
                 }
             }
             () = sleep(wake.unwrap_or(FINDING_TIMEOUT)) => {}
@@ -67,11 +72,11 @@ pub(super) async fn run(
 struct Trials {
     engine: Engine,
     instances: BTreeMap<InstanceId, ProcessId>,
-    /// It waits while another copy with its generation is open.
-    next: Option<Assignment>,
-    /// The ids of the sessions in the engine.
-    open: BTreeMap<Generation, String>,
-    findings: Vec<(String, Finding)>,
+    /// A trial waits while another copy with its generation is open.
+    waiting: VecDeque<(Assignment, SessionTrials)>,
+    /// The sessions in the engine.
+    open: BTreeMap<Generation, SessionTrials>,
+    verdicts: Vec<(String, Verdict)>,
     progressed: Instant,
     has_hung: bool,
 }
@@ -83,21 +88,23 @@ impl Trials {
         Trials {
             engine,
             instances: BTreeMap::new(),
-            next: None,
+            waiting: VecDeque::new(),
             open: BTreeMap::new(),
-            findings: Vec::new(),
+            verdicts: Vec::new(),
             progressed: Instant::now(),
             has_hung: false,
         }
     }
 
-    fn add(&mut self, id: String, trial: Result<Assignment, Finding>) {
-        match trial {
+    /// Queues the session's next trial, or notes its verdict. `finding` is that of its last trial.
+    fn advance(&mut self, mut session: SessionTrials, finding: Option<Finding>) {
+        let id = session.id().to_owned();
+        match session.advance(finding) {
             Ok(_) if self.has_hung => {
-                self.findings.push((id, Finding::Unchecked("earlier replays did not finish".to_owned())));
+                self.verdicts.push((id, Finding::Unchecked("earlier replays did not finish".to_owned()).into()));
             }
-            Ok(assignment) => self.next = Some(Assignment { revision: REVISION, ..assignment }),
-            Err(finding) => self.findings.push((id, finding)),
+            Ok(assignment) => self.waiting.push_back((Assignment { revision: REVISION, ..assignment }, session)),
+            Err(verdict) => self.verdicts.push((id, *verdict)),
         }
     }
 
@@ -110,8 +117,10 @@ impl Trials {
     /// Runs the engine until it needs input. Returns the time until its next deadline.
     fn settle(&mut self, pipe: &mut Pipe) -> Option<Duration> {
         loop {
-            if let Some(assignment) = self.next.take_if(|next| !self.open.contains_key(&next.generation)) {
-                self.open.insert(assignment.generation, assignment.id.0.clone());
+            while let Some((assignment, session)) =
+                self.waiting.pop_front_if(|(next, _)| !self.open.contains_key(&next.generation))
+            {
+                self.open.insert(assignment.generation, session);
                 self.progressed = Instant::now();
                 self.engine.handle_directive(ToAgent::Trial(Box::new(assignment)), now());
             }
@@ -137,7 +146,9 @@ impl Trials {
                 pipe.queue(&frame);
             }
             Effect::SendToLeader(ToLeader::Finding { session, finding: Some(finding), .. }) => {
-                self.findings.extend(self.open.remove(&session).map(|id| (id, finding)));
+                if let Some(session) = self.open.remove(&session) {
+                    self.advance(session, Some(finding));
+                }
                 self.progressed = Instant::now();
             }
             _ => {}
@@ -147,17 +158,17 @@ impl Trials {
     fn give_up(&mut self) {
         self.has_hung = true;
         let overdue = format!("its replay did not finish within {} s", FINDING_TIMEOUT.as_secs());
-        for (session, id) in std::mem::take(&mut self.open) {
+        for (session, trials) in std::mem::take(&mut self.open) {
             self.engine.handle_directive(ToAgent::Revoke { session, epoch: None }, now());
-            self.findings.push((id, Finding::Differs(overdue.clone())));
+            self.verdicts.push((trials.id().to_owned(), Finding::Differs(overdue.clone()).into()));
         }
     }
 
     fn into_report(mut self, app: &str) -> v1::DeployCheckReply {
         let mut report = v1::DeployCheckReply { app: app.to_owned(), ..Default::default() };
-        self.findings.sort_by(|(one, _), (other, _)| one.cmp(other));
-        for (id, finding) in self.findings {
-            count_finding(&mut report, id, finding, usize::MAX);
+        self.verdicts.sort_by(|(one, _), (other, _)| one.cmp(other));
+        for (id, verdict) in self.verdicts {
+            count_verdict(&mut report, id, verdict, usize::MAX);
         }
         report
     }

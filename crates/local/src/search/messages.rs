@@ -3,7 +3,7 @@
 //! The test sends its apps and signals, and then `search`. From then on it writes only in answer to `poll`, so neither side blocks the
 //! other. `stopping` and `undo` also arrive on instance 0, as they do from an agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +59,9 @@ pub(super) struct Options {
     #[serde(default)]
     pub(super) content_type: String,
     pub(super) sizes: BTreeMap<String, u32>,
+    /// The patches of the protocol that the session has off.
+    #[serde(default)]
+    pub(super) patches_off: BTreeSet<String>,
     pub(super) cancel_after_ms: Option<u64>,
     /// A crash in the first run.
     pub(super) inject: Option<Crash>,

@@ -138,11 +138,14 @@ fn compile(manifest: &[u8], sources: &Sources, options: &Options) -> Result<Arc<
             adapt(keys, &format!("{app}.{name}"), options)?;
         }
     }
-    simulated::compile(&Value::Object(manifest).to_string(), &sources.protocol, &sources.sources).map_err(|error| {
-        let mut fault = Fault::new(Kind::InvalidApp, format!("app `{app}` is invalid: {error}"));
-        fault.culprit = Some(app);
-        fault
-    })
+    let patches = (options.app.as_str(), &options.patches_off);
+    simulated::compile(&Value::Object(manifest).to_string(), &sources.protocol, &sources.sources, patches).map_err(
+        |error| {
+            let mut fault = Fault::new(Kind::InvalidApp, format!("app `{app}` is invalid: {error}"));
+            fault.culprit = Some(app);
+            fault
+        },
+    )
 }
 
 /// Changes the settings of an app or a workflow for the test.

@@ -33,7 +33,7 @@ use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status, Streaming};
 
 use self::revisions::manifest::Coverage;
-use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
+use self::revisions::{compatibility, listing, manifest, recovery_table, sizes, upgrades};
 use self::scheduler::placement::Placement;
 use self::sessions::{callbacks, exports, follow, interface, lookup, rewinds, search, signals, snapshots, waiting};
 use self::workers::{acceptance, registration, runs, status};
@@ -330,15 +330,20 @@ impl v1::applications_server::Applications for AppsService {
         if action == v1::AppAction::Pause && self.pause_deployment(&caller, request_id, &request).await? {
             return Ok(Response::new(v1::AppControlReply::default()));
         }
-        let (id, upgrades) = (SessionId(request.id), action == v1::AppAction::Upgrade);
+        let id = SessionId(request.id);
+        let mut reply = v1::AppControlReply::default();
         let command = if !request.undone.is_empty() {
             if action != v1::AppAction::Resume || request.rollback || request.accept_changes {
                 let text = "`undone` applies only to `resume`, without `accept_changes` or `rollback`";
                 return Err(RequestError::invalid(text).into());
             }
             AppCommand::ResumeUndone { id, undone: request.undone }
-        } else if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
-            sizes::reshape(&self.cluster, id, &request.sizes, upgrades).await?
+        } else if action == v1::AppAction::Upgrade {
+            let (command, verdict) = upgrades::prepare(&self.cluster, id, &request.sizes, request.force).await?;
+            reply = verdict;
+            command
+        } else if action == v1::AppAction::Resize && !request.sizes.is_empty() {
+            sizes::reshape(&self.cluster, id, &request.sizes, false).await?
         } else if request.accept_changes && action == v1::AppAction::Resume {
             if request.rollback {
                 return Err(RequestError::invalid("`accept_changes` and `rollback` exclude each other").into());
@@ -352,10 +357,6 @@ impl v1::applications_server::Applications for AppsService {
         } else {
             AppCommand::Control { id, action: convert::action(request.action)?, reason: request.reason }
         };
-        let mut reply = v1::AppControlReply::default();
-        if upgrades && !request.force {
-            reply = compatibility::check_upgrade(&self.cluster, &command).await?;
-        }
         self.commit(&caller, Some(request_id), command).await?;
         Ok(Response::new(reply))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rekindle_protocol::network::Network;
+use rekindle_protocol::network::{Cursor, Network};
 use serde::{Deserialize, Serialize};
 
 use super::session::placement::Stage;
@@ -91,6 +91,8 @@ pub enum AppCommand {
     },
     /// From clients: a command for one session, whose timeline records the operation if the command is accepted.
     Operate(Box<Operation>, Box<AppCommand>),
+    /// From the leader or a client, once the leader has found that the session fits.
+    Move(Box<Move>),
 }
 
 impl AppCommand {
@@ -104,6 +106,7 @@ impl AppCommand {
             AppCommand::Signal(signal) => Some(&signal.id),
             AppCommand::Rewind(request) => Some(&request.id),
             AppCommand::Relocate(request) => Some(&request.id),
+            AppCommand::Move(command) => Some(&command.id),
             AppCommand::Control { id, .. }
             | AppCommand::ResumeUndone { id, .. }
             | AppCommand::Reshape { id, .. }
@@ -286,6 +289,34 @@ pub struct Adoption {
     pub tried_at: (Epoch, RevisionId),
     pub revision: RevisionId,
     pub network: Shared<Network>,
+}
+
+/// Moves a session that has run to another protocol at once. It replaces a pending upgrade.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub id: SessionId,
+    /// The session's generation, epoch and revision when the leader compared it.
+    pub tried_at: (Generation, Epoch, RevisionId),
+    pub revision: RevisionId,
+    /// The protocol at the session's sizes and with its patches, if that differs from the revision's.
+    pub network: Option<Shared<Network>>,
+    /// By role. Empty if no role's machine changes.
+    pub places: Vec<Places>,
+    /// Replaces [`Binding::versions`].
+    pub versions: BTreeMap<String, String>,
+    /// The same protocol at the sizes of a resize that stays pending.
+    pub resize: Option<Shared<Network>>,
+}
+
+/// Where a role's journal lies in its new machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Places {
+    pub checkpoint: Option<Cursor>,
+    /// The sends whose edge changes, by the number of sends before them in the journal.
+    pub edges: BTreeMap<u64, u16>,
+    /// For each branch that the runtime has taken: its index, and the place of its choice.
+    pub branches: Vec<(u16, Cursor)>,
+    pub end: Cursor,
 }
 
 /// Gives a session to another call of `app.run` or another version of a service, unless its binding has changed meanwhile.

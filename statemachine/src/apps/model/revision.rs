@@ -70,7 +70,7 @@ pub struct RevisionSpec {
     pub app: String,
     /// The protocol at the app's default sizes. A session may differ: see [`AppSession::network`](crate::apps::model::session::AppSession::network).
     pub network: Shared<Network>,
-    /// Empty unless the protocol has families.
+    /// Empty unless the protocol has families or patches.
     pub source: ProtocolSource,
     /// Families without a default size, for which each start must give one.
     pub needs_sizes: Vec<String>,
@@ -179,6 +179,11 @@ impl RevisionSpec {
     /// The recovery policy of a role, or of a member's family.
     pub fn policy(&self, role: &str) -> Policy {
         Policy::of(&self.policies, role)
+    }
+
+    /// Whether the protocol of the app, or of one of its workflows, has a `patch` block.
+    pub fn has_patches(&self) -> bool {
+        self.protocols().any(|spec| !spec.network.patches.is_empty())
     }
 
     pub fn has_nondeterministic_role(&self) -> bool {

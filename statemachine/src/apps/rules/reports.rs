@@ -235,6 +235,7 @@ fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
 fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
     if matches!(report.records.last(), Some(Record::Release(_))) {
         rewind::upgrade(context, report.session);
+        reshaping::end_hopeless_upgrade(context, report.session);
     }
     children::cancel_dropped(context, report.session);
     children::cancel_orphans(context, report);

@@ -53,7 +53,7 @@ fn buffer(session: &mut AppSession, mut signal: Signal, request: Option<RequestK
 }
 
 /// Whether the protocol has this label as a client's message for the role.
-fn is_in_protocol(spec: &RevisionSpec, role: &Participant, label: &str) -> bool {
+pub(crate) fn is_in_protocol(spec: &RevisionSpec, role: &Participant, label: &str) -> bool {
     let is_external = spec.is_external(&role.name);
     role.nodes.iter().any(|node| {
         let mut actions = node.edges.iter().map(|edge| &edge.action);

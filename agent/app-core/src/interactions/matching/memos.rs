@@ -23,6 +23,10 @@ const MAX_TOTAL_BYTES: usize = 128 << 10;
 /// Counted for each memo in addition to its text.
 const ENTRY_BYTES: usize = 32;
 
+/// The memo of a patch holds the place from which on it is true, as a round and a count. These are before and after every place.
+const ALWAYS: &str = "0/0";
+const NEVER: &str = "4294967295/0";
+
 /// Handles a `memo` frame.
 pub(crate) fn accept(
     (track, matcher): (&Track, &mut Matcher),
@@ -63,9 +67,11 @@ pub(crate) fn accept(
 }
 
 /// `messages` has the answers and the sends that the instance repeats.
+///
+/// The patches of the session's protocol become memos, so no SDK decides them, and all roles get the same answers.
 pub(crate) fn info(
-    track: &Track,
-    matcher: &Matcher,
+    (track, matcher): (&Track, &Matcher),
+    env: &Env,
     calls: &CallLog,
     waits: &OpenWaits,
     messages: Recorded,
@@ -87,8 +93,11 @@ pub(crate) fn info(
     let outputs = track.numbered_from(track.progress.position).filter(|(_, event)| **event == Event::Output).count();
     let recorded = Recorded { outputs, keys: keys.collect(), ..messages };
     let memos = calls.state.replays_of(track.role).into_iter().flat_map(|it| it.memos.pairs());
+    let answers = env.network.patches.iter();
+    let answers =
+        answers.map(|(name, is_on)| (format!("{PATCH_MEMO}{name}"), if *is_on { ALWAYS } else { NEVER }.to_owned()));
     MatchingInfo {
-        memos: memos.map(|(key, memo)| (key.clone(), memo.value.clone())).collect(),
+        memos: memos.map(|(key, memo)| (key.clone(), memo.value.clone())).chain(answers).collect(),
         unsigned: matcher.has_unsigned_steps(),
         build: matcher.build,
         recorded: Some(recorded).filter(|it| *it != Recorded::default()),

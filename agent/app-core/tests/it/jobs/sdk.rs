@@ -59,6 +59,10 @@ impl Ctx {
         self.sizes[family] as u64
     }
 
+    pub(super) fn has_family(&self, family: &str) -> bool {
+        self.sizes.contains_key(family)
+    }
+
     fn emit(&self, header: FromWorker, body: &Value) {
         self.io.borrow_mut().out.push_back((header, body.to_string().into()));
     }

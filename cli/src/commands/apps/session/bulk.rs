@@ -78,6 +78,12 @@ struct Report<'a> {
     /// Those whose replay has a request that changed or cannot be compared.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Remark<'a>>,
+    /// By patch: the upgraded sessions that have it off.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    patches_off: BTreeMap<String, Vec<&'a str>>,
+    /// By loop: the sessions whose upgrade takes effect at its head.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    loops: BTreeMap<String, Vec<&'a str>>,
     /// Set for a deletion.
     #[serde(skip_serializing_if = "Option::is_none")]
     left: Option<Left>,
@@ -134,7 +140,7 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
             return Some(run(bulk, &scope, global, output, &async |client, target| {
                 let request = v1::AppRewindRequest { id: target.session.clone(), ..request.clone() };
                 let v1::AppRewindReply { unchecked, warning, .. } = client.rewind_app_session(request).await?;
-                Ok(v1::AppControlReply { unchecked, warning })
+                Ok(v1::AppControlReply { unchecked, warning, ..<_>::default() })
             }));
         }
         Session::App(AppSession::Pause(Stop { session: None, bulk, reason })) => {
@@ -283,7 +289,13 @@ impl<'a> Report<'a> {
             Err(error) => Err(error.downcast::<ClientError>()?),
         };
         match answer {
-            Ok(v1::AppControlReply { unchecked: reason, warning }) => {
+            Ok(v1::AppControlReply { unchecked: reason, warning, patches_off, loop_label }) => {
+                for patch in patches_off {
+                    self.patches_off.entry(patch).or_default().push(session);
+                }
+                if !loop_label.is_empty() {
+                    self.loops.entry(loop_label).or_default().push(session);
+                }
                 self.warnings.extend((!warning.is_empty()).then_some(Remark { session, reason: warning }));
                 self.sessions.push(target);
                 self.unchecked.extend((!reason.is_empty()).then_some(Remark { session, reason }));
@@ -330,6 +342,16 @@ impl<'a> Report<'a> {
         lines.extend(reasons.into_iter().map(|(reason, count)| {
             format!("warning: {} not replayed against the new code: {}", text::sessions(count), shown(reason))
         }));
+        for (patch, sessions) in &self.patches_off {
+            lines.push(format!("{} with patch `{}` off", text::sessions(sessions.len() as u64), shown(patch)));
+        }
+        for (label, sessions) in &self.loops {
+            lines.push(format!(
+                "{} only from the head of loop `{}`",
+                text::sessions(sessions.len() as u64),
+                shown(label)
+            ));
+        }
         let unanswered = self.matched - self.sessions.len() - self.skipped.len() - self.failed.len();
         let others =
             [(self.skipped.len(), "had changed meanwhile"), (self.failed.len(), "failed"), (unanswered, "left")];

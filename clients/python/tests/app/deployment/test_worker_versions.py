@@ -215,14 +215,16 @@ def test_a_check_verifies_an_https_endpoint_and_takes_the_token_from_a_variable(
 def test_an_upgrade_that_would_wait_for_absent_code_is_refused(team: Team, client: rekindle.Client) -> None:
     old = team.version("v1", LOOP)
     session = client.start(team.app)
+    session.signal("user", "v1")
+    until(lambda: "ok" in json.dumps(team.cluster.json("session", "timeline", session.id)))
     until(lambda: session.status().status == "waiting")
     stop(old)
     assert "the protocol has changed" in team.check(team.write(LOOP)).stdout
     team.version("v2", LOOP)
-    with pytest.raises(rekindle.ClientError, match="no worker has that code"):
+    with pytest.raises(rekindle.ClientError, match="while a worker of its version runs"):
         session.upgrade()
     team.version("v1", LOOP)
-    session.upgrade()
+    assert team.cluster.json("session", "upgrade", session.id)["loop"] == "L"
 
 
 def test_an_old_version_with_other_settings_stays_old(team: Team, client: rekindle.Client) -> None:

@@ -136,7 +136,8 @@ def test_check_finds_the_sessions_that_new_code_would_break(cluster):
     assert "step `wrap`" in broken["s2"] and "step `pack`" in broken["s2"]
     assert "step `audit`" in check(inserted='await ctx.step("audit", note, "audit")')[1]["s1"]
     assert "ZeroDivisionError" in check(inserted="1 / 0")[1]["s1"]
-    assert "another protocol" in check(protocol=PROTOCOL.replace("answer()", "reply()"))[1]["s1"]
+    assert check(status=0, protocol=PROTOCOL.replace("answer()", "reply()")) == (4, {})
+    assert "the protocol has changed: role `a`" in check(protocol=PROTOCOL.replace("ask()", "inquire()"))[1]["s1"]
     assert (cluster.directory / "shop.effects").read_text() == effects
 
     assert call(cluster, "deploy", write(cluster, "shop", wrap="pack"))["revision"] == 2

@@ -80,6 +80,18 @@ mod tests {
     use crate::frames::{Matching, Outbox};
 
     #[test]
+    fn the_answers_to_the_patches_of_a_protocol_always_hold() {
+        let memos = &mut Memos::new(&Outbox::channel().0.to(1), Some(&Matching::default()));
+        memos.put("patch/on", "0/0".to_owned(), true);
+        memos.put("patch/off", "4294967295/0".to_owned(), true);
+        note_other_code(memos);
+        for (is_behind, is_final) in [(true, true), (true, false), (false, true), (false, false)] {
+            let answers = ["on", "off"].map(|name| Patches::default().is_patched(name, is_behind, is_final, memos));
+            assert_eq!(answers, [true, false]);
+        }
+    }
+
+    #[test]
     fn after_a_checkpoint_of_other_code_only_its_own_patches_are_true() {
         let memos = &mut Memos::new(&Outbox::channel().0.to(1), Some(&Matching::default()));
         let mut patches = Patches::default();

@@ -9,16 +9,15 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::Apps;
-use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::directive::{Assignment, Finding};
-use rekindle_statemachine::apps::reshaping::{self, Plan};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::{Policy, Rollback};
 use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::shared::Shared;
 
+use super::verdicts::{Prospects, Verdict, count_verdict};
 use super::{inputs, machines, sizes};
 use crate::services::apps::scheduler::placement::Placement;
 use crate::services::authorization::Caller;
@@ -27,7 +26,6 @@ use crate::services::cluster::ClusterService;
 /// The error reason for a rejected upgrade.
 pub(crate) const INCOMPATIBLE: &str = "INCOMPATIBLE";
 pub(crate) const OTHER_SERVICES: &str = "other services have the code of some of its roles";
-pub(crate) const OTHER_PROTOCOL: &str = "the protocol has changed";
 /// Maximum number of sessions that one check replays concurrently.
 const CONCURRENT_TRIALS: usize = 128;
 /// A reply lists at most this many sessions of each kind; the rest are only counted.
@@ -49,34 +47,15 @@ pub(crate) async fn check_revision(
         spec.app == target.1.app && access.covers_app_session((&spec.app, &spec.workflow), &session.id.0)
     };
     let checks = apps.sessions_from(Generation(u64::MAX)).filter(is_own).map(|it| check(cluster, &apps, it, &target));
-    let mut findings = stream::iter(checks.collect::<Vec<_>>()).buffered(CONCURRENT_TRIALS);
+    let mut verdicts = stream::iter(checks.collect::<Vec<_>>()).buffered(CONCURRENT_TRIALS);
     let mut reply = v1::DeployCheckReply { app: target.1.app.clone(), ..Default::default() };
     if let Some((_, latest)) = apps.latest(&reply.app).filter(|(_, latest)| latest.spec.is_attached()) {
         (reply.affected_roles, reply.unaffected_roles) = machines::changes(cluster, &latest.spec, &target.1).await?;
     }
-    while let Some((id, finding)) = findings.next().await.transpose()? {
-        count_finding(&mut reply, id, finding, LISTED_SESSIONS);
+    while let Some((id, verdict)) = verdicts.next().await.transpose()? {
+        count_verdict(&mut reply, id, verdict, LISTED_SESSIONS);
     }
     Ok(reply)
-}
-
-/// Adds a session's finding to a reply, which lists at most `limit` sessions of each kind.
-pub fn count_finding(reply: &mut v1::DeployCheckReply, id: String, finding: Finding, limit: usize) {
-    let (count, listed, reason) = match finding {
-        Finding::Compatible => (&mut reply.compatible, &mut reply.same_sessions, String::new()),
-        Finding::Changed(reason) => {
-            reply.compatible += 1;
-            (&mut reply.changed, &mut reply.changed_sessions, reason)
-        }
-        Finding::Unverified(reason) => {
-            reply.compatible += 1;
-            (&mut reply.unverified, &mut reply.unverified_sessions, reason)
-        }
-        Finding::Differs(reason) => (&mut reply.incompatible, &mut reply.incompatible_sessions, reason),
-        Finding::Unchecked(reason) => (&mut reply.unchecked, &mut reply.unchecked_sessions, reason),
-    };
-    *count += 1;
-    listed.extend((listed.len() < limit).then_some(v1::CheckedSession { id, reason }));
 }
 
 async fn check(
@@ -84,58 +63,49 @@ async fn check(
     apps: &Apps,
     session: &AppSession,
     (revision, target): &(RevisionId, Arc<RevisionSpec>),
-) -> Result<(String, Finding), RequestError> {
-    let spec = apps.spec_of(session);
-    let plan = async {
-        let workflow = target.successor(session)?;
-        let network = sizes::network(cluster, workflow, &[session.network(spec).sizes()]).await?;
-        // If a running session has no loop head at which to switch revisions, plan as if it were paused first.
-        let plan = |may_switch| reshaping::plan(session, (spec, workflow), &network, may_switch);
-        Ok::<_, RequestError>(plan(session.host().is_none()).or_else(|_| plan(true))?)
+) -> Result<(String, Verdict), RequestError> {
+    let (id, spec) = (session.id.0.clone(), apps.spec_of(session));
+    let prospects = match prospects(cluster, session, (spec, target)).await {
+        Err(error @ RequestError::Rejected(_)) => return Ok((id, Finding::Differs(error.to_string()).into())),
+        prospects => prospects?.with_old_code(session.binding.is_served(spec, &cluster.replica.apps().services())),
     };
-    let finding = match plan.await {
-        Ok(_) if spec.has_several_services() => Finding::Unchecked(OTHER_SERVICES.to_owned()),
-        Ok(Plan { at_once: true, network }) => replay(cluster, (session, None), (*revision, target), network).await?,
-        Ok(Plan { at_once: false, .. }) => Finding::Compatible,
-        Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_))) => Finding::Differs(error.to_string()),
-        Err(error) => return Err(error),
+    // If a running session has no loop head at which to switch revisions, it is checked as if it were paused first.
+    let verdict = match prospects.at_loop().filter(|_| session.host().is_some()) {
+        _ if spec.has_several_services() => prospects.untried(OTHER_SERVICES),
+        Some(at_loop) => at_loop,
+        None => decide(cluster, session, (*revision, target), prospects).await?,
     };
-    Ok((session.id.0.clone(), finding))
+    Ok((id, verdict))
 }
 
-/// Rejects an upgrade after which the session's replay would diverge, or that would wait for code that no worker has. The state
-/// machine does all other validation.
-///
-/// Returns what the client has to be warned of.
-pub(crate) async fn check_upgrade(
+/// The ways in which a session of `spec` may move to the revision `target`.
+pub(crate) async fn prospects(
     cluster: &ClusterService,
-    command: &AppCommand,
-) -> Result<v1::AppControlReply, RequestError> {
-    let approved = || Ok(v1::AppControlReply::default());
-    let AppCommand::Reshape { id, revision, network } = command else { return approved() };
-    let apps = cluster.replica.state().apps().clone();
-    let changes_versions = |session: &AppSession| session.host().is_none() && !session.binding.versions.is_empty();
-    let session = apps.find(id).filter(|session| session.revision != *revision || changes_versions(session));
-    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return approved() };
-    // Skip the replay of a session that is paused because it already diverges on its current revision.
-    let is_broken = is_paused_by_replay(session);
-    let spec = apps.spec_of(session);
-    match reshaping::plan(session, (spec, target.spec.successor(session)?), network, session.host().is_none()) {
-        Ok(Plan { at_once: true, network }) if !is_broken => {
-            check_move(cluster, (session, None), *revision, network).await
+    session: &AppSession,
+    (spec, target): (&RevisionSpec, &Arc<RevisionSpec>),
+) -> Result<Prospects, RequestError> {
+    let (current, workflow) = (session.network(spec), target.successor(session)?);
+    let compile = |off| sizes::with_patches_off(cluster, workflow, sizes::kept(workflow, current), off);
+    let change = cluster.changes.between(current, workflow, compile).await?;
+    let level = cluster.replica.state().level();
+    Ok(Prospects::new(change, session, (spec, workflow), level))
+}
+
+/// Runs the trials that the verdict needs.
+pub(crate) async fn decide(
+    cluster: &ClusterService,
+    session: &AppSession,
+    target: (RevisionId, &Arc<RevisionSpec>),
+    mut prospects: Prospects,
+) -> Result<Verdict, RequestError> {
+    while let Some(candidate) = prospects.candidate() {
+        let copy = candidate.moved.as_ref().unwrap_or(session);
+        let finding = replay(cluster, (copy, None), target, candidate.network.clone()).await?;
+        if let Some(verdict) = prospects.judge(finding) {
+            return Ok(verdict);
         }
-        Ok(Plan { at_once: false, .. }) if !session.binding.is_served(spec, &cluster.replica.apps().services()) => {
-            Err(RequestError::Unfit {
-                reason: INCOMPATIBLE,
-                message: format!(
-                    "session `{id}` cannot move to revision {}: its old code has to take it to the head of a loop first, and no \
-                 worker has that code\nhint: start a worker of its version, which `rekindle session show` names",
-                    target.number
-                ),
-            })
-        }
-        _ => approved(),
     }
+    Ok(prospects.last_resort())
 }
 
 pub(crate) fn is_paused_by_replay(session: &AppSession) -> bool {
@@ -143,19 +113,24 @@ pub(crate) fn is_paused_by_replay(session: &AppSession) -> bool {
         && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
 }
 
-/// Rejects the move of a session to a revision that cannot replay its journals, after a `rewind` if given. The result is as
-/// for [`check_upgrade`].
+/// Rejects the move of a session to a revision that cannot replay its journals, after a `rewind` if given.
+///
+/// Returns what the client has to be warned of.
 pub(crate) async fn check_move(
     cluster: &ClusterService,
     (session, rewind): (&AppSession, Option<&Rollback>),
     revision: RevisionId,
     network: Shared<Network>,
 ) -> Result<v1::AppControlReply, RequestError> {
-    let reply = v1::AppControlReply::default();
-    let Some(target) = cluster.replica.state().apps().revision(revision).cloned() else { return Ok(reply) };
-    let id = &session.id;
+    let Some(target) = cluster.replica.state().apps().revision(revision).cloned() else { return Ok(<_>::default()) };
     let upgraded = session.with_binding(session.binding.without_versions());
-    match replay(cluster, (&upgraded, rewind), (revision, &target.spec), network).await? {
+    reply(&session.id, target.number, replay(cluster, (&upgraded, rewind), (revision, &target.spec), network).await?)
+}
+
+/// The answer to a client that moves a session with this finding to the revision with this number.
+pub(super) fn reply(id: &SessionId, number: u64, finding: Finding) -> Result<v1::AppControlReply, RequestError> {
+    let reply = v1::AppControlReply::default();
+    match finding {
         Finding::Compatible => Ok(reply),
         Finding::Changed(reason) => {
             Ok(v1::AppControlReply { warning: format!("has a changed request: {reason}"), ..reply })
@@ -167,9 +142,8 @@ pub(crate) async fn check_move(
         Finding::Differs(reason) => Err(RequestError::Unfit {
             reason: INCOMPATIBLE,
             message: format!(
-                "session `{id}` cannot move to revision {}: {reason}\n\
-                 hint: let it finish on its revision, or deploy code that repeats its past; --force upgrades it anyway",
-                target.number
+                "session `{id}` cannot move to revision {number}: {reason}\n\
+                 hint: let it finish on its revision, or deploy code that repeats its past; --force upgrades it anyway"
             ),
         }),
     }

@@ -185,6 +185,25 @@ pub(crate) async fn revision(
     request: v1::DeployRequest,
     coverage: Coverage<'_>,
 ) -> Result<RevisionSpec, RequestError> {
+    with_sources(cluster, caller, request, coverage).await.map(without_needless_sources)
+}
+
+/// A revision stores a protocol's source only if sessions need it compiled with other sizes or patches.
+fn without_needless_sources(mut revision: RevisionSpec) -> RevisionSpec {
+    for spec in revision.protocols_mut() {
+        if spec.network.families.is_empty() && spec.network.patches.is_empty() {
+            spec.source = ProtocolSource::default();
+        }
+    }
+    revision
+}
+
+async fn with_sources(
+    cluster: &ClusterService,
+    caller: &Caller,
+    request: v1::DeployRequest,
+    coverage: Coverage<'_>,
+) -> Result<RevisionSpec, RequestError> {
     let parts = Parts::parse(&request.manifest).map_err(RequestError::invalid)?;
     caller.check_app_access(&parts.app.name)?;
     let files: BTreeMap<_, _> = request.sources.into_iter().collect();
@@ -204,7 +223,9 @@ pub(crate) async fn revision(
     spec.apps = caller.access()?.apps;
     let level = cluster.replica.state().level();
     let takeover = spec.protocols().find_map(|it| it.takeover_ms).map(|_| ("takeover", Feature::Grants));
-    let mut settings = spec.ledger_setting().map(|name| (name, Feature::Ledger)).into_iter().chain(takeover);
+    let patch = spec.has_patches().then_some(("patch", Feature::Moves));
+    let ledger = spec.ledger_setting().map(|name| (name, Feature::Ledger));
+    let mut settings = ledger.into_iter().chain(takeover).chain(patch);
     if let Some((setting, feature)) = settings.find(|(_, feature)| !level.has(*feature)) {
         let message = format!(
             "`{setting}` needs feature level {}, and the cluster is at {level}\n\
@@ -216,7 +237,8 @@ pub(crate) async fn revision(
     Ok(spec)
 }
 
-/// Like [`revision`]. If several services share the app, the manifest may be that of any one.
+/// Like [`revision`], but keeps the sources, from which a check derives the patch to write. If several services share the app, the manifest
+/// may be that of any one.
 pub(crate) async fn for_check(
     cluster: &ClusterService,
     caller: &Caller,
@@ -226,7 +248,7 @@ pub(crate) async fn for_check(
     let is_shared =
         cluster.replica.state().apps().latest(&app).is_some_and(|(_, latest)| latest.spec.has_several_services());
     let required = BTreeSet::new();
-    revision(cluster, caller, request, if is_shared { Coverage::Roles(&required) } else { Coverage::Whole }).await
+    with_sources(cluster, caller, request, if is_shared { Coverage::Roles(&required) } else { Coverage::Whole }).await
 }
 
 /// A manifest, and a complete one for each of its workflows.
@@ -280,7 +302,8 @@ impl Parts {
     ) -> Result<RevisionSpec, String> {
         let without_protocol = |name: &str, roles: &[&str]| {
             let network = Shared::new(Network::without_messages(name, roles));
-            (ProtocolSource::default(), CompiledNetwork { network, defaulted: Vec::new() })
+            let roles = roles.iter().map(|role| (*role).to_owned()).collect();
+            (ProtocolSource::default(), CompiledNetwork { network, roles, defaulted: Vec::new() })
         };
         let mut protocols = protocols.into_iter();
         let scheduled = self.app.schedules.iter().filter_map(|it| Some((it.name.clone(), it.workflow.clone()?)));
@@ -347,10 +370,10 @@ impl RoleManifest {
 
 /// Builds a revision whose workers are never started. `read` returns the text of a protocol file, given its path.
 pub fn local_revision(manifest: &str, read: impl Fn(&str) -> Option<String>) -> Result<RevisionSpec, String> {
-    service_revision(manifest, &BTreeSet::new(), read)
+    service_revision(manifest, &BTreeSet::new(), read).map(without_needless_sources)
 }
 
-/// Like [`local_revision`], for a service that has only these roles. None stands for the whole app.
+/// Like [`local_revision`], for the check of a service that has only these roles. None stands for the whole app.
 pub fn service_revision(
     manifest: &str,
     roles: &BTreeSet<String>,
@@ -401,8 +424,8 @@ impl Manifest {
         if self.keep_checkpoints > Some(MAX_KEPT_CHECKPOINTS) {
             return Err(format!("`keep_checkpoints` must be at most {MAX_KEPT_CHECKPOINTS}"));
         }
-        let CompiledNetwork { network, defaulted } = compiled;
-        let names = network.declared();
+        let CompiledNetwork { network, roles, defaulted } = compiled;
+        let names: Vec<&str> = roles.iter().map(String::as_str).collect();
         let defaults = || names.iter().map(|name| ((*name).to_owned(), RoleManifest::default())).collect();
         let mut declared: BTreeMap<String, RoleManifest> = self.roles.unwrap_or_else(defaults);
         if let Some(unknown) = declared.keys().find(|name| !names.contains(&name.as_str())) {
@@ -449,7 +472,7 @@ impl Manifest {
             durable_messages: self.durable_messages,
             spread: self.spread,
             schedules: self.schedules.into_iter().map(schedule).collect::<Result<_, _>>()?,
-            source: if network.families.is_empty() { ProtocolSource::default() } else { source },
+            source,
             needs_sizes: defaulted,
             network,
             max_concurrent_per_key: self.max_concurrent_per_key,

@@ -1,6 +1,6 @@
-//! Compiles a revision's protocol at the sizes that a start, a resize or an upgrade asks for.
+//! Compiles a revision's protocol at the sizes that a start, a resize or an upgrade asks for, and with a session's patches.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use rekindle_proto::payload::Format;
@@ -10,10 +10,10 @@ use rekindle_protocol::diagnostics::Report;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::{DeclaredFamily, DeclaredSize, Program};
 use rekindle_statemachine::apps::command::{Action, AppCommand, Refusal};
-use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::ProtocolSource;
 use rekindle_statemachine::apps::session::Pin;
+use rekindle_statemachine::apps::{limits, reshaping};
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Shared;
@@ -36,7 +36,13 @@ pub(crate) fn compile(program: &Program, name: Option<&str>, sizes: &Sizes) -> R
     if !defaulted.is_empty() {
         sizes.extend(program.typical_sizes(name).into_iter().flatten().filter(|(it, _)| defaulted.contains(it)));
     }
-    Ok(CompiledNetwork { network: Shared::new(program.compile_network(name, &sizes)?), defaulted })
+    let network = Shared::new(program.compile_network(name, &sizes)?);
+    let mut roles: Vec<String> = network.declared().into_iter().map(str::to_owned).collect();
+    if let Some(protocol) = program.protocols().find(|it| !network.patches.is_empty() && it.name == network.name) {
+        roles = protocol.roles;
+    }
+    let defaulted = defaulted.into_iter().filter(|family| network.family(family).is_some()).collect();
+    Ok(CompiledNetwork { network, roles, defaulted })
 }
 
 pub(crate) async fn compile_in_pool(
@@ -45,15 +51,29 @@ pub(crate) async fn compile_in_pool(
     sizes: Sizes,
     external: Vec<String>,
 ) -> Result<CompiledNetwork, RequestError> {
-    let key = *blake3::hash(&INPUT.encode(&(&source, &sizes, &external))).as_bytes();
+    compile_variant(cluster, source, (sizes, external), BTreeSet::new()).await
+}
+
+async fn compile_variant(
+    cluster: &ClusterService,
+    source: ProtocolSource,
+    (sizes, external): (Sizes, Vec<String>),
+    off: BTreeSet<String>,
+) -> Result<CompiledNetwork, RequestError> {
+    let key = *blake3::hash(&INPUT.encode(&(&source, &sizes, &external, &off))).as_bytes();
     let compiled = cluster.networks.result(key, move |demand| {
         let demand = Arc::clone(demand);
         let program = source.load().map(|program| program.with_continue_check(move || demand.is_wanted()));
         program
-            .and_then(|program| compile(&program.with_external(external), source.global_protocol.as_deref(), &sizes))
-            .map_err(|report| RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() })
+            .map(|program| program.with_external(external).with_patches_off(off))
+            .and_then(|program| compile(&program, source.global_protocol.as_deref(), &sizes))
+            .map_err(|report| invalid(&report))
     });
     compiled.await.ok_or_else(stopping)?
+}
+
+fn invalid(report: &Report) -> RequestError {
+    RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() }
 }
 
 /// The sizes that a client asks for, by family. A name may also be a size parameter, and sets every family that shares it.
@@ -107,23 +127,81 @@ pub(crate) async fn network(
     spec: &RevisionSpec,
     wanted: &[Sizes],
 ) -> Result<Shared<Network>, RequestError> {
-    let sizes = complete(spec, wanted);
-    if sizes == spec.network.sizes() {
-        return Ok(spec.network.clone());
-    }
-    Ok(compile_in_pool(cluster, spec.source.clone(), sizes, spec.external_roles()).await?.network)
+    with_patches_off(cluster, spec, complete(spec, wanted), BTreeSet::new()).await
 }
 
-/// Whether a session's network is this revision's protocol at the session's sizes. It may compile on the calling thread.
-pub(crate) fn has_protocol(spec: &RevisionSpec, current: &Network) -> bool {
-    let is_current = |network: &Network| network.renumbered(current) == *current;
-    let sizes = complete(spec, &[current.sizes()]);
-    if sizes == spec.network.sizes() {
-        return is_current(&spec.network);
+/// The protocol at these sizes, with these patches off.
+pub(crate) async fn with_patches_off(
+    cluster: &ClusterService,
+    spec: &RevisionSpec,
+    sizes: Sizes,
+    off: BTreeSet<String>,
+) -> Result<Shared<Network>, RequestError> {
+    if off.is_empty() && sizes == spec.network.sizes() {
+        return Ok(spec.network.clone());
     }
-    let program = spec.source.load().map(|program| program.with_external(spec.external_roles()));
-    let compiled = program.and_then(|program| compile(&program, spec.source.global_protocol.as_deref(), &sizes));
-    compiled.is_ok_and(|compiled| is_current(&compiled.network))
+    Ok(compile_variant(cluster, spec.source.clone(), (sizes, spec.external_roles()), off).await?.network)
+}
+
+/// Like [`with_patches_off`], on the calling thread.
+pub(crate) fn compile_here(
+    spec: &RevisionSpec,
+    sizes: &Sizes,
+    off: BTreeSet<String>,
+) -> Result<Shared<Network>, RequestError> {
+    if off.is_empty() && *sizes == spec.network.sizes() {
+        return Ok(spec.network.clone());
+    }
+    let program = spec.source.load().map(|program| program.with_external(spec.external_roles()).with_patches_off(off));
+    let compiled = program.and_then(|program| compile(&program, spec.source.global_protocol.as_deref(), sizes));
+    compiled.map(|compiled| compiled.network).map_err(|report| invalid(&report))
+}
+
+/// A revision whose app or workflow `name` starts its sessions with these patches off, as a test needs it.
+pub fn for_test(mut revision: RevisionSpec, name: &str, off: &BTreeSet<String>) -> Result<RevisionSpec, String> {
+    for spec in revision.protocols_mut().into_iter().filter(|spec| !off.is_empty() && spec.name() == name) {
+        if let Some(unknown) = off.iter().find(|patch| !spec.network.patches.contains_key(*patch)) {
+            let known: Vec<&str> = spec.network.patches.keys().map(String::as_str).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            return Err(format!(
+                "its protocol has no patch `{}`; it has {known}",
+                excerpt(unknown, limits::NAME_BYTES)
+            ));
+        }
+        spec.network = compile_here(spec, &spec.network.sizes(), off.clone()).map_err(|error| error.to_string())?;
+        spec.has_prompts = spec.network.has_prompts();
+    }
+    Ok(revision)
+}
+
+/// The sizes that a session with the network `current` has in a revision. A family may exist only while a patch is off.
+pub(crate) fn kept(spec: &RevisionSpec, current: &Network) -> Sizes {
+    let mut sizes = current.sizes();
+    sizes.retain(|family, _| !spec.network.patches.is_empty() && spec.settings(family).is_some());
+    sizes.extend(complete(spec, &[current.sizes()]));
+    sizes
+}
+
+/// Whether a family that both networks have differs in size.
+pub(crate) fn is_resized(current: &Network, wanted: &Network) -> bool {
+    let sizes = current.sizes();
+    wanted.sizes().iter().any(|(family, size)| sizes.get(family).is_some_and(|own| own != size))
+}
+
+/// The patches of a revision that a session with the network `current` has off there, if it gets no new one.
+pub(crate) fn patches_off_after(current: &Network, spec: &RevisionSpec) -> BTreeSet<String> {
+    spec.network.patches.keys().filter(|name| current.patches.get(*name) != Some(&true)).cloned().collect()
+}
+
+/// The revision's protocol for journals of the network `saved`, as compiled and with their role ids. `None` if it has other machines.
+pub(crate) async fn for_journals(
+    cluster: &ClusterService,
+    spec: &RevisionSpec,
+    saved: &Network,
+) -> Result<Option<(Shared<Network>, Shared<Network>)>, RequestError> {
+    let compiled = with_patches_off(cluster, spec, kept(spec, saved), patches_off_after(saved, spec)).await?;
+    let renumbered = Shared::new(compiled.renumbered(saved));
+    Ok(reshaping::has_same_machines(&renumbered, saved).then_some((compiled, renumbered)))
 }
 
 pub(crate) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId, Arc<RevisionSpec>), Refusal> {
@@ -178,6 +256,8 @@ pub(crate) async fn reshape(
     if upgrades {
         (target, spec) = latest(cluster, &spec.name())?;
     }
-    let wanted = [asked_sizes(&spec, asked)?, current.sizes()];
-    Ok(AppCommand::Reshape { id, revision: target, network: network(cluster, &spec, &wanted).await? })
+    let mut sizes = kept(&spec, current);
+    sizes.extend(asked_sizes(&spec, asked)?);
+    let off = if session.placement.epoch.0 == 0 { BTreeSet::new() } else { patches_off_after(current, &spec) };
+    Ok(AppCommand::Reshape { id, revision: target, network: with_patches_off(cluster, &spec, sizes, off).await? })
 }

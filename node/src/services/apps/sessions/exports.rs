@@ -7,8 +7,10 @@ use rekindle_proto::payload::Format;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::declared_name;
 use rekindle_statemachine::apps::directive::{Assignment, Finding};
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
 use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::summary::Status;
@@ -19,7 +21,9 @@ use serde::{Deserialize, Serialize};
 use super::lookup::{self, Found};
 use super::{rewinds, snapshots};
 use crate::runtime::threads::run_blocking;
-use crate::services::apps::revisions::compatibility::{self, OTHER_PROTOCOL, OTHER_SERVICES};
+use crate::services::apps::revisions::changes::Changes;
+use crate::services::apps::revisions::compatibility::{self, OTHER_SERVICES};
+use crate::services::apps::revisions::verdicts::{Prospects, Verdict};
 use crate::services::apps::revisions::{inputs, sizes};
 use crate::services::cluster::ClusterService;
 
@@ -103,30 +107,86 @@ impl Exported {
         &self.app
     }
 
-    /// The trial against a revision, or the finding if there is nothing to replay. `is_partial` is set for one of several services.
-    pub fn into_trial(self, target: &Arc<RevisionSpec>, is_partial: bool) -> Result<Assignment, Finding> {
-        let workflow = target.successor(&self.session);
-        if is_partial && !workflow.as_ref().is_ok_and(|workflow| workflow.is_plain) {
-            return Err(Finding::Unchecked(OTHER_SERVICES.to_owned()));
+    /// Compares the session with a revision. `roles` are those of the service on trial, or empty if it has the whole app.
+    pub async fn into_trials(
+        mut self,
+        target: &Arc<RevisionSpec>,
+        roles: &BTreeSet<String>,
+        changes: &Changes,
+    ) -> Result<SessionTrials, Box<Verdict>> {
+        let verdict = |finding: Finding| Box::new(Verdict::from(finding));
+        let shared = || verdict(Finding::Unchecked(OTHER_SERVICES.to_owned()));
+        let differs = |reason: String| if roles.is_empty() { verdict(Finding::Differs(reason)) } else { shared() };
+        let workflow = target.successor(&self.session).map_err(|refusal| differs(refusal.to_string()))?;
+        self.session.placement.epoch = self.circumstances.epoch;
+        let spec = self.spec(workflow);
+        let current = self.session.network(&spec);
+        let compile = |off| std::future::ready(sizes::compile_here(workflow, &sizes::kept(workflow, current), off));
+        let change = changes.between(current, workflow, compile).await.map_err(|error| differs(error.to_string()))?;
+        let is_new = self.circumstances.epoch.0 == 0;
+        let prospects = Prospects::new(change, &self.session, (&spec, workflow), Level::HIGHEST).with_old_code(false);
+        if !roles.is_empty() && !workflow.is_plain {
+            // A service's copy of the protocol may be outdated where it concerns only other roles.
+            let is_own = prospects.candidate().is_some() || roles.contains(declared_name(prospects.misfit_role()));
+            return Err(if is_own { Box::new(prospects.untried(OTHER_SERVICES)) } else { shared() });
         }
-        let workflow = workflow.map_err(|refusal| Finding::Differs(refusal.to_string()))?;
-        let Circumstances { generation, epoch, children, follows_eviction, stop } = self.circumstances;
-        let has_protocol =
-            workflow.external_roles() == self.external && sizes::has_protocol(workflow, self.session.network(workflow));
-        let can_replay = has_protocol && compatibility::unreplayable(workflow).is_none();
-        if epoch.0 == 0 && !(can_replay && inputs::has_fields(&self.session)) {
-            return Err(Finding::Compatible);
+        let unreplayable = compatibility::unreplayable(workflow);
+        let has_roles = prospects.candidate().is_some_and(|it| it.network.roles.len() == self.session.roles.len());
+        if is_new && !(has_roles && unreplayable.is_none() && inputs::has_fields(&self.session)) {
+            return Err(verdict(Finding::Compatible));
         }
-        if !has_protocol {
-            return Err(Finding::Differs(OTHER_PROTOCOL.to_owned()));
+        Ok(SessionTrials { exported: self, prospects, unreplayable })
+    }
+
+    /// Stands in for the session's revision, of which only the external roles matter.
+    fn spec(&self, target: &RevisionSpec) -> RevisionSpec {
+        let network = self.session.network(target).clone();
+        let settings = |name: &str| {
+            let is_external = self.external.iter().any(|it| it == name);
+            let hosting = if is_external { Hosting::External } else { Hosting::default() };
+            RoleSettings { name: name.to_owned(), hosting, ..RoleSettings::default() }
+        };
+        let present = network.declared().into_iter();
+        let present =
+            present.filter(|name| network.role(name).is_none_or(|id| !network.roles[id.index()].is_retired()));
+        RevisionSpec { roles: present.map(settings).collect(), network, ..RevisionSpec::default() }
+    }
+}
+
+/// The trials that the verdict on an exported session needs.
+pub struct SessionTrials {
+    exported: Exported,
+    prospects: Prospects,
+    unreplayable: Option<Finding>,
+}
+
+impl SessionTrials {
+    /// The session's id.
+    pub fn id(&self) -> &str {
+        self.exported.id()
+    }
+
+    /// Takes the finding of the previous trial, if there was one. Returns the next trial, or else the verdict.
+    pub fn advance(&mut self, mut finding: Option<Finding>) -> Result<Assignment, Box<Verdict>> {
+        loop {
+            if let Some(verdict) = finding.and_then(|finding| self.prospects.judge(finding)) {
+                return Err(Box::new(verdict));
+            }
+            let Some(candidate) = self.prospects.candidate() else {
+                return Err(Box::new(self.prospects.last_resort()));
+            };
+            finding = self.unreplayable.clone();
+            if finding.is_none() {
+                let Circumstances { generation, epoch, children, follows_eviction, stop } =
+                    self.exported.circumstances.clone();
+                let recorded =
+                    Assignment::at_level(candidate.moved.as_ref().unwrap_or(&self.exported.session), Level::HIGHEST);
+                let network = Some(candidate.network.clone());
+                let mut assignment = Assignment { generation, epoch, network, children, follows_eviction, ..recorded };
+                assignment.notices.stop = stop;
+                assignment.cut(&[]);
+                return Ok(assignment);
+            }
         }
-        if let Some(finding) = compatibility::unreplayable(workflow) {
-            return Err(finding);
-        }
-        let recorded = Assignment::at_level(&self.session, Level::HIGHEST);
-        let mut assignment = Assignment { generation, epoch, children, follows_eviction, ..recorded };
-        assignment.notices.stop = stop;
-        assignment.cut(&[]);
-        Ok(assignment)
     }
 }

@@ -40,6 +40,8 @@ struct Continuation {
     spec: Arc<RevisionSpec>,
     /// The protocol compiled for the latest revision; set only if the request asks for an upgrade.
     network: Option<Shared<Network>>,
+    /// The protocol with the role ids of the journals. The revision's new patches are off.
+    renumbered: Shared<Network>,
 }
 
 pub(crate) async fn rewind(
@@ -69,7 +71,7 @@ pub(crate) async fn rewind(
             "the last step of session `{id}` has not failed: name a step or a role"
         )));
     }
-    let Continuation { revision, spec, network } =
+    let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
     let upgrade = network.filter(|_| session.revision != revision).map(|network| (revision, network));
     let is_running = upgrade.is_none() && session.host().is_some();
@@ -87,8 +89,7 @@ pub(crate) async fn rewind(
     if rewind.upgrade.is_some() && !request.force {
         // Whether the result decodes is a separate question.
         let cuts = Rollback { terms: None, ..plan.clone() };
-        let network = saved.network.clone();
-        let checked = compatibility::check_move(cluster, (session, Some(&cuts)), revision, network).await?;
+        let checked = compatibility::check_move(cluster, (session, Some(&cuts)), revision, renumbered.clone()).await?;
         reply.unchecked = checked.unchecked;
         if reply.warning.is_empty() {
             reply.warning = checked.warning;
@@ -97,7 +98,7 @@ pub(crate) async fn rewind(
     if request.result.is_some() && !request.force {
         // A trial has no instance of a nondeterministic role to continue with.
         let plan = run_blocking(|| saved.plan(&spec, &rewind, false, now)).unwrap_or(plan);
-        check_result(cluster, (session, &plan), revision, saved.network.clone()).await?;
+        check_result(cluster, (session, &plan), revision, renumbered).await?;
     }
     if !request.dry_run {
         let command = AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }));
@@ -166,7 +167,8 @@ async fn fork(
     let (cluster, id) = (&*service.cluster, SessionId(request.fork_as.clone()));
     let (original, mut saved) = (found.summary(), journals(cluster, found).await?);
     let (role, step) = (given(&request.role), given(&request.step));
-    let Continuation { revision, spec, .. } = continuation(cluster, &original, &saved, request.upgrade).await?;
+    let Continuation { revision, spec, renumbered, .. } =
+        continuation(cluster, &original, &saved, request.upgrade).await?;
     let level = cluster.replica.state().level();
     let planned = if level.has(Feature::SafeForks) {
         forks::plan(cluster, (found, saved), &spec, (role, step)).await
@@ -181,7 +183,11 @@ async fn fork(
     if planned.is_err() && !request.dry_run && lookup::summary(cluster, &id).is_ok_and(is_its_fork) {
         return Ok(v1::AppRewindReply::default());
     }
-    let Fork { saved, mut labels, plan, borrowed } = planned?;
+    let Fork { mut saved, mut labels, plan, borrowed } = planned?;
+    // A kept checkpoint may have other sizes.
+    if saved.network.patches != renumbered.patches {
+        saved.network = Shared::new(Network { patches: renumbered.patches.clone(), ..(*saved.network).clone() });
+    }
     let mut reply =
         v1::AppRewindReply { plan: Some(convert::fork(&plan, &borrowed, &roles(&saved, &spec))), ..Default::default() };
     if !request.dry_run {
@@ -231,16 +237,15 @@ async fn continuation(
                 summary.revision
             ))
         })?;
-        return Ok(Continuation { revision, spec: Arc::clone(own), network: None });
+        return Ok(Continuation { revision, spec: Arc::clone(own), network: None, renumbered: saved.network.clone() });
     }
     let (revision, spec) = sizes::latest(cluster, &saved.name())?;
-    let network = sizes::network(cluster, &spec, &[saved.network.sizes()]).await?;
-    if network.renumbered(&saved.network) != *saved.network {
+    let Some((network, renumbered)) = sizes::for_journals(cluster, &spec, &saved.network).await? else {
         return Err(RequestError::invalid(format!(
             "the latest revision of app `{app}` has another protocol than session `{id}`, so it cannot replay its journals"
         )));
-    }
-    Ok(Continuation { revision, spec, network: Some(network) })
+    };
+    Ok(Continuation { revision, spec, network: Some(network), renumbered })
 }
 
 async fn start(service: &AppsService, caller: &Caller, mut restore: Restore) -> Result<AppReply, RequestError> {

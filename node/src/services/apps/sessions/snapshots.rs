@@ -129,7 +129,7 @@ pub(crate) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
 ) -> Result<T, RequestError> {
     cluster.consensus.read_barrier().await?;
     let level = cluster.replica.state().level();
-    let (id, saved) = (SessionId(request.id), run_blocking(|| decode(&request.state, level))?);
+    let (id, mut saved) = (SessionId(request.id), run_blocking(|| decode(&request.state, level))?);
     let app = saved.app.clone();
     if app != request.app && saved.name() != request.app {
         return Err(RequestError::invalid(format!(
@@ -137,12 +137,12 @@ pub(crate) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
         )));
     }
     let (revision, spec) = sizes::latest(cluster, &saved.name())?;
-    let network = sizes::network(cluster, &spec, &[saved.network.sizes()]).await?;
-    if network.renumbered(&saved.network) != *saved.network {
+    let Some((_, network)) = sizes::for_journals(cluster, &spec, &saved.network).await? else {
         return Err(RequestError::invalid(format!(
             "the latest revision of app `{app}` has another protocol than the snapshot\nhint: deploy the protocol that the session had"
         )));
-    }
+    };
+    saved.network = network;
     let (timeout_ms, labels) = (Some(request.timeout_ms).filter(|ms| *ms > 0), request.labels.into_iter().collect());
     commit_with_values(cluster, Restore { id, revision, timeout_ms, labels, saved }, commit).await
 }

@@ -12,7 +12,7 @@ use rekindle_statemachine::ids::SessionId;
 use tokio::time::timeout;
 
 use crate::services::apps::revisions::compatibility::{self, INCOMPATIBLE};
-use crate::services::apps::revisions::sizes;
+use crate::services::apps::revisions::upgrades;
 use crate::services::cluster::{ClusterService, stopping};
 use crate::state::app_workers::Stranded;
 
@@ -33,7 +33,7 @@ pub(crate) async fn prepare<F: Future<Output = Result<AppReply, RequestError>>>(
         return Err(RequestError::Unfit { reason: INCOMPATIBLE, message });
     }
     let control = |action| AppCommand::Control { id: id.clone(), action, reason: String::new() };
-    let upgrade = sizes::reshape(cluster, id.clone(), &HashMap::new(), true).await?;
+    let (upgrade, _) = upgrades::prepare(cluster, id.clone(), &HashMap::new(), true).await?;
     // It has not run, so it has no replay that could stop.
     if stranded.tried_at.0.0 == 0 {
         return commit(upgrade).await.map(|_| false);

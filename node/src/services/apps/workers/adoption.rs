@@ -10,16 +10,17 @@ use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::Service;
 use rekindle_statemachine::apps::command::{Adoption, AppCommand, Rebind};
 use rekindle_statemachine::apps::directive::Finding;
-use rekindle_statemachine::apps::reshaping::{self, Plan};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{AppSession, Binding};
 use rekindle_statemachine::apps::successors::destination;
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::promotion::propose;
 use super::rounds::{REST, Round};
 use crate::runtime::threads::run_blocking;
+use crate::services::apps::revisions::verdicts::{Route, Verdict};
 use crate::services::apps::revisions::{compatibility, sizes};
 use crate::services::cluster::ClusterService;
 use crate::state::app_workers::Stranded;
@@ -170,30 +171,39 @@ async fn try_move(
         }
         return Ok(finding);
     }
-    if session.reshape.is_some() {
+    if session.reshape.is_some() && !cluster.replica.state().level().has(Feature::Moves) {
         return Ok(Finding::Unchecked("it waits for a resize or an upgrade".to_owned()));
     }
-    let workflow = target.successor(session)?;
-    let network = sizes::network(cluster, workflow, &[session.network(spec).sizes()]).await?;
     // A change at the head of a loop would need the old code to get there.
-    let Ok(Plan { at_once: true, network: renumbered }) = reshaping::plan(session, (spec, workflow), &network, true)
-    else {
-        return Ok(Finding::Unchecked(compatibility::OTHER_PROTOCOL.to_owned()));
+    let prospects = compatibility::prospects(cluster, &rebound, (spec, target)).await?.with_old_code(false);
+    let Verdict { finding, route, .. } =
+        compatibility::decide(cluster, &rebound, (revision, target), prospects).await?;
+    let candidate = match (route, &finding) {
+        (Route::Now(candidate), finding) if is_passed(finding) => candidate,
+        // No operator can accept this difference.
+        (Route::Misfit, Finding::Differs(reason)) => return Ok(Finding::Unchecked(reason.clone())),
+        _ => return Ok(finding),
     };
-    let finding = compatibility::replay(cluster, (&rebound, None), (revision, target), renumbered).await?;
-    if is_passed(&finding) {
+    let (workflow, network) = (target.successor(session)?, candidate.compiled.clone());
+    if let Some(mut command) = candidate.command(&rebound, (revision, workflow)) {
+        if let Some(pending) = session.reshape.as_ref().filter(|it| sizes::is_resized(&network, &it.network)) {
+            let wanted = sizes::kept(workflow, &pending.network);
+            command.resize = Some(sizes::with_patches_off(cluster, workflow, wanted, network.patches_off()).await?);
+        }
+        propose(cluster, AppCommand::Move(Box::new(command))).await?;
+    } else {
         rebind(cluster, session, binding).await?;
         let tried_at = (session.placement.epoch, session.revision);
         let adoption = Adoption { session: session.generation, tried_at, revision, network };
         propose(cluster, AppCommand::Adopt(Box::new(adoption))).await?;
-        if let Finding::Changed(change) = &finding {
-            tracing::warn!(
-                app = spec.app,
-                session = session.id.0,
-                change,
-                "a session has moved to code that changes a request"
-            );
-        }
+    }
+    if let Finding::Changed(change) = &finding {
+        tracing::warn!(
+            app = spec.app,
+            session = session.id.0,
+            change,
+            "a session has moved to code that changes a request"
+        );
     }
     Ok(finding)
 }

@@ -174,7 +174,8 @@ async fn with_protocols(
         let fits = |(role, old): (&String, &u64)| {
             machines.get(role).is_some_and(|new| new == old || spec.version_of(role).is_none())
         };
-        if theirs.network.declared() != spec.network.declared() || !old.machines.iter().all(fits) {
+        let has_same_roles = theirs.roles.iter().map(|role| &role.name).eq(spec.roles.iter().map(|role| &role.name));
+        if !has_same_roles || !old.machines.iter().all(fits) {
             continue;
         }
         spec.network = sizes::network(cluster, theirs, &[spec.network.sizes()]).await?;

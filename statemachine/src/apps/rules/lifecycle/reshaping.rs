@@ -1,19 +1,21 @@
 //! Moves a session to other family sizes or another revision.
 //!
-//! A session that has run changes at the head of a loop: its agent holds each role there, commits its checkpoint, and releases the
-//! session. The change is that one record, so a crash leaves the session either before it, with the request still pending, or after it.
+//! A session that has run changes at the head of a loop, unless it [moves](super::moves) at once: its agent holds each role there, commits
+//! its checkpoint, and releases the session. The change is that one record, so a crash leaves the session either before it, with the
+//! request still pending, or after it.
 //!
 //! Invariant: once a session has run, a role keeps its id. A member that is removed stays, with nothing to do.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Network};
 
-use super::{renumbering, revisions, validation};
+use super::{moves, renumbering, revisions, validation};
 use crate::apps::model::{
     Adoption, AppSession, Checkpoint, Hosting, Journal, Payload, Progress, Reshape, RevisionId, RevisionSpec, RoleState,
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::dismiss_survivors;
+use crate::apps::rules::recovery::trace::Trace;
 use crate::cluster::features::Feature;
 use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};
@@ -80,18 +82,15 @@ pub fn plan(
     may_switch: bool,
 ) -> Result<Plan, Refusal> {
     let id = &session.id;
-    validation::check_roles(&target.roles, network)?;
+    check_target((spec, target), network)?;
     let current = session.network(spec);
-    let changes_kind = |name: &&str| {
-        let kinds = spec.settings(name).zip(target.settings(name));
-        kinds.is_some_and(|(old, new)| (old.hosting == Hosting::External) != (new.hosting == Hosting::External))
-    };
-    if let Some(role) = network.declared().into_iter().find(changes_kind) {
-        return Err(Refusal::Invalid(format!("role `{role}` is external in only one of the two revisions")));
-    }
     let has_run = session.placement.epoch.0 > 0;
+    // Only a move that has been tried can turn a patch on.
+    if has_run && network.patches.iter().any(|(name, is_on)| is_on != current.patches.get(name).unwrap_or(&false)) {
+        return Err(changed_meanwhile(session));
+    }
     let network = if has_run { Shared::new(network.renumbered(current)) } else { network.clone() };
-    let is_same = *network == **current;
+    let is_same = has_same_machines(&network, current);
     let at_once = !has_run || (is_same && may_switch);
     if !at_once && borders(current, &network).next().is_none() {
         return Err(Refusal::Invalid(if is_same {
@@ -104,6 +103,64 @@ pub fn plan(
         }));
     }
     Ok(Plan { at_once, network })
+}
+
+/// Verifies that a session of `spec` could run the roles of `target`, whose compiled protocol is `network`.
+pub fn check_target((spec, target): (&RevisionSpec, &RevisionSpec), network: &Network) -> Result<(), Refusal> {
+    validation::check_roles(&target.roles, network)?;
+    let changes_kind = |name: &&str| {
+        let kinds = spec.settings(name).zip(target.settings(name));
+        kinds.is_some_and(|(old, new)| (old.hosting == Hosting::External) != (new.hosting == Hosting::External))
+    };
+    match network.declared().into_iter().find(changes_kind) {
+        Some(role) => Err(Refusal::Invalid(format!("role `{role}` is external in only one of the two revisions"))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the journals of one network are also journals of the other. Their patches may differ.
+pub fn has_same_machines(one: &Network, other: &Network) -> bool {
+    (&one.name, &one.roles, &one.families) == (&other.name, &other.roles, &other.families)
+}
+
+pub(super) fn changed_meanwhile(session: &AppSession) -> Refusal {
+    Refusal::Invalid(format!("session `{}` has run since it was checked\nhint: repeat the command", session.id))
+}
+
+/// The first of the [`borders`] whose head every role can still reach.
+pub fn open_border(session: &AppSession, spec: &RevisionSpec, to: &Network) -> Option<String> {
+    let (network, rollbacks) = (session.network(spec), session.peek_rollbacks());
+    borders(network, to).next().filter(|_| session.lifecycle.stop.is_none())?;
+    let journals: Vec<&Journal> = session.roles.iter().map(|role| &role.journal).collect();
+    let states = Trace::of(spec, network, &journals).states;
+    let is_open = |border: &&String| {
+        network.role_ids().zip(&network.roles).zip(journals.iter().zip(&states)).all(
+            |((id, role), (journal, state))| {
+                moves::is_down(journal)
+                    || moves::has_stable_return(rollbacks.as_deref(), id, journal)
+                    || state.zip(role.loops.get(*border)).is_none_or(|(state, head)| role.reaches(state, *head, None))
+            },
+        )
+    };
+    borders(network, to).find(is_open).cloned()
+}
+
+/// Ends the pending upgrade of a released session that has left every loop at which it could take effect.
+pub(crate) fn end_hopeless_upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
+    let Some(session) = context.state.session(generation).filter(|_| context.level.has(Feature::Moves)) else { return };
+    let Some(pending) = session.reshape.as_ref().filter(|it| it.revision != session.revision) else { return };
+    if open_border(session, context.state.spec_of(session), &pending.network).is_some() {
+        return;
+    }
+    let (target, now) = (pending.revision, context.now);
+    let text = "the pending upgrade has ended, because the session will not return to the head of a loop\n\
+                hint: `rekindle session upgrade` tries to move it from where it is now";
+    // The session exists: it was found above.
+    drop(context.change(generation, |session, _, _| {
+        session.reshape = None;
+        session.log_line(RoleId(0), "warning", text.to_owned(), now);
+    }));
+    revisions::collect(context, target);
 }
 
 /// The labels of the loops at whose head a session can change from one network to the other.

@@ -132,7 +132,11 @@ fn start_from(
             let retry = || Refusal::QueueFull(format!("app `{}` was deployed during the start", start.app));
             let revision = context.state.revision(*compiled_for).ok_or_else(retry)?;
             let spec = revision.spec.workflow(&spec.workflow).ok_or_else(retry)?;
-            validation::check_roles(&spec.roles, network)?;
+            if saved.is_some() && context.level.has(Feature::Moves) {
+                validation::check_saved_roles(&spec.roles, network)?;
+            } else {
+                validation::check_roles(&spec.roles, network)?;
+            }
             (*compiled_for, spec)
         }
         None => match spec.needs_sizes.first() {

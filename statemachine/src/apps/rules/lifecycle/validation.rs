@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rekindle_protocol::network::{Network, Participant};
+use rekindle_protocol::network::{Network, Participant, declared_name};
 
 use super::{confinement, replication};
 use crate::apps::model::revision::attached::Service;
@@ -199,12 +199,33 @@ fn check_resources(role: &RoleSettings) -> Result<(), Refusal> {
 
 /// Verifies that roles with these settings can run a network.
 pub(crate) fn check_roles(roles: &[RoleSettings], network: &Network) -> Result<(), Refusal> {
-    if !roles.iter().map(|role| role.name.as_str()).eq(network.declared()) {
-        return Err(Refusal::Invalid("the manifest must list exactly the roles of the protocol".to_owned()));
+    let (names, declared) = (|| roles.iter().map(|role| role.name.as_str()), network.declared());
+    // A network lacks the roles that only its other patches have.
+    let is_listed = |name: &&str| network.patches.is_empty() || declared.contains(name);
+    if !names().filter(is_listed).eq(declared.iter().copied()) {
+        return Err(unlisted_roles());
     }
+    check_machines(roles, network)
+}
+
+/// Like [`check_roles`], for the network of a session that may have moved. Its roles keep their order, and dropped ones stay.
+pub(crate) fn check_saved_roles(roles: &[RoleSettings], network: &Network) -> Result<(), Refusal> {
+    let is_listed = |role: &Participant| roles.iter().any(|settings| settings.name == declared_name(&role.name));
+    let is_dropped = |role: &Participant| role.is_retired() && network.roles.len() > 1;
+    if !network.roles.iter().all(|role| is_listed(role) || is_dropped(role)) {
+        return Err(unlisted_roles());
+    }
+    check_machines(roles, network)
+}
+
+fn unlisted_roles() -> Refusal {
+    Refusal::Invalid("the manifest must list exactly the roles of the protocol".to_owned())
+}
+
+fn check_machines(roles: &[RoleSettings], network: &Network) -> Result<(), Refusal> {
     check_size(network)?;
     let is_external = |role: &Participant| {
-        let declared = rekindle_protocol::network::declared_name(&role.name);
+        let declared = declared_name(&role.name);
         roles.iter().any(|settings| settings.name == declared && settings.hosting == Hosting::External)
     };
     network.roles.iter().filter(|role| !is_external(role)).try_for_each(check_fallbacks)

@@ -80,10 +80,14 @@ pub(crate) fn note_fork(session: &mut AppSession, network: &Network) {
 /// Whether the session is a fork that has never run. Any cleanup would concern its original.
 pub(crate) fn is_unstarted_fork(session: &AppSession) -> bool {
     let has_only_borrowed = |rollbacks: &Rollbacks| {
-        let ends = session.roles.iter().map(|role| role.journal.end());
+        // A move may have added roles.
+        let is_at = |line: &[u64]| {
+            let line = line.iter().copied().chain(std::iter::repeat(0));
+            session.roles.iter().zip(line).all(|(role, position)| role.journal.end() == position)
+        };
         rollbacks.inherited == session.steps
             && rollbacks.leftovers().next().is_none()
-            && rollbacks.originals.last().is_some_and(|original| ends.eq(original.line.iter().copied()))
+            && rollbacks.originals.last().is_some_and(|original| is_at(&original.line))
     };
     session.placement.epoch.0 == 1
         && session.rollbacks.as_deref().is_some_and(has_only_borrowed)

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use rekindle_protocol::fit::fit;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
-use rekindle_statemachine::apps::command::{Action, Adoption, AppCommand, SignalRequest, Start, StartChild, Tick};
+use rekindle_statemachine::apps::command::{
+    Action, Adoption, AppCommand, Move, SignalRequest, Start, StartChild, Tick,
+};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::inbox::{Delivery, callback_name};
 use rekindle_statemachine::apps::journal::Report;
+use rekindle_statemachine::apps::moves;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::relocation::RelocationRequest;
 use rekindle_statemachine::apps::revision::{Policy, RevisionId, RevisionSpec, Schedule};
@@ -15,6 +19,7 @@ use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::rewind::{Rewind, RewindRequest, Target};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
+use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::spread::{Place, Seat, Share, Stage};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId, SessionSecret};
 use rekindle_statemachine::shared::Shared;
@@ -181,6 +186,7 @@ impl Script {
                 revision: self.numbered_revision(arguments),
                 network: spec.network.clone(),
             })),
+            "evolve" => self.evolve(session, arguments),
             "start-child" => {
                 let child = session.children.sized().next().expect("a requested child");
                 let network = Ok(self.compile_latest(&child.app, arguments));
@@ -221,6 +227,27 @@ impl Script {
             }
             other => panic!("unknown directive `{other}`"),
         }
+    }
+
+    /// Moves the session to the latest revision, with the patch `off=` turned off.
+    fn evolve(&self, session: &AppSession, arguments: &mut Arguments<'_>) -> AppCommand {
+        let apps = self.fixture.machine.apps();
+        let (spec, epoch) = (apps.spec_of(session), arguments.number("epoch").map_or(session.placement.epoch, Epoch));
+        let (revision, latest) = apps.latest(&spec.app).expect("a deployed app");
+        let program =
+            latest.spec.source.load().expect("valid").with_patches_off(arguments.word("off").into_iter().collect());
+        let network = program.compile_network(None, &<_>::default()).expect("valid");
+        let (old, past) = (session.network(spec), moves::past(session, spec));
+        let places = moves::places(&past, &fit(old, &network.renumbered(old), &past).expect("it fits"));
+        AppCommand::Move(Box::new(Move {
+            id: session.id.clone(),
+            tried_at: (session.generation, epoch, session.revision),
+            revision,
+            network: Some(Shared::new(network)),
+            places,
+            versions: <_>::default(),
+            resize: None,
+        }))
     }
 
     fn numbered_revision(&self, arguments: &mut Arguments<'_>) -> RevisionId {

@@ -1,0 +1,108 @@
+//! Compares a session's protocol with that of a revision. Sessions share few protocols and positions, so each result is cached.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use rekindle_proto::status::RequestError;
+use rekindle_protocol::fit::{Misfit, Past, fit};
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::command::Places;
+use rekindle_statemachine::apps::moves;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::shared::Shared;
+
+use super::sizes;
+use crate::runtime::threads::run_blocking;
+
+const CACHED_CHANGES: usize = 32;
+const CACHED_POSITIONS: usize = 1_024;
+/// A longer past is unlikely to recur, and would take much memory.
+const MAX_CACHED_STEPS: usize = 256;
+
+/// The most recent comparisons.
+#[derive(Default)]
+pub struct Changes(Mutex<VecDeque<Arc<Change>>>);
+
+/// The protocols that sessions with the network `current` could have in a revision.
+pub(crate) struct Change {
+    current: Shared<Network>,
+    target: Weak<RevisionSpec>,
+    /// With the revision's new patches on. `None` if it has none.
+    pub(super) patched: Option<Variant>,
+    /// With its new patches off, or why that protocol is invalid.
+    pub(super) unpatched: Result<Variant, String>,
+    suggestion: OnceLock<Option<String>>,
+}
+
+pub(super) struct Variant {
+    pub(super) compiled: Shared<Network>,
+    /// With the session's role ids.
+    pub(super) renumbered: Shared<Network>,
+    positions: Mutex<HashMap<Past, Result<Vec<Places>, Misfit>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Changes {
+    /// `compile` returns the protocol of `target` at the sizes of `current`, with these patches off.
+    pub(crate) async fn between<F: Future<Output = Result<Shared<Network>, RequestError>>>(
+        &self,
+        current: &Shared<Network>,
+        target: &Arc<RevisionSpec>,
+        compile: impl Fn(BTreeSet<String>) -> F,
+    ) -> Result<Arc<Change>, RequestError> {
+        let is_known = |it: &&Arc<Change>| it.target.as_ptr() == Arc::as_ptr(target) && it.current == *current;
+        let known = lock(&self.0).iter().find(is_known).cloned();
+        if let Some(change) = known {
+            return Ok(change);
+        }
+        let variant = |compiled: Result<Shared<Network>, RequestError>| match compiled {
+            Ok(compiled) => {
+                let renumbered = Shared::new(compiled.renumbered(current));
+                Ok(Ok(Variant { compiled, renumbered, positions: Mutex::default() }))
+            }
+            Err(error @ RequestError::Invalid { .. }) => Ok(Err(error.to_string())),
+            Err(error) => Err(error),
+        };
+        let all = sizes::patches_off_after(current, target);
+        let kept: BTreeSet<String> = all.intersection(&current.patches_off()).cloned().collect();
+        let patched = if kept == all { None } else { variant(compile(kept).await)?.ok() };
+        let unpatched = variant(compile(all).await)?;
+        let (current, target) = (current.clone(), Arc::downgrade(target));
+        let change = Arc::new(Change { current, target, patched, unpatched, suggestion: OnceLock::new() });
+        let mut changes = lock(&self.0);
+        changes.truncate(CACHED_CHANGES - 1);
+        changes.push_front(Arc::clone(&change));
+        Ok(change)
+    }
+}
+
+impl Change {
+    pub(super) fn places(&self, variant: &Variant, past: &Past) -> Result<Vec<Places>, Misfit> {
+        if let Some(known) = lock(&variant.positions).get(past) {
+            return known.clone();
+        }
+        let places = run_blocking(|| fit(&self.current, &variant.renumbered, past)).map(|it| moves::places(past, &it));
+        if past.roles.iter().map(|role| role.steps.len() + role.stored.len()).sum::<usize>() <= MAX_CACHED_STEPS {
+            let mut positions = lock(&variant.positions);
+            if positions.len() >= CACHED_POSITIONS {
+                positions.clear();
+            }
+            positions.insert(past.clone(), places.clone());
+        }
+        places
+    }
+
+    /// The `patch` blocks with which the sessions could keep their protocol. It needs the target's source, which few revisions store.
+    pub(super) fn suggested_patch(&self) -> Option<String> {
+        let suggest = || {
+            let target = self.target.upgrade()?;
+            let program = target.source.load().ok()?.with_external(target.external_roles());
+            let program = program.with_patches_off(sizes::patches_off_after(&self.current, &target));
+            program.suggest_patch(&self.current, target.source.global_protocol.as_deref())
+        };
+        self.suggestion.get_or_init(|| run_blocking(suggest)).clone()
+    }
+}

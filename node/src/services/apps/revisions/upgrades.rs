@@ -1,0 +1,117 @@
+//! Turns `session upgrade` into the command that its verdict calls for, or refuses it.
+
+use std::collections::HashMap;
+
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::command::{AppCommand, Refusal};
+use rekindle_statemachine::apps::directive::Finding;
+use rekindle_statemachine::apps::reshaping;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::ids::SessionId;
+
+use super::compatibility::{self, INCOMPATIBLE};
+use super::sizes;
+use super::verdicts::{Prospects, Route, Verdict};
+use crate::services::cluster::ClusterService;
+
+/// The command that moves a session to the latest revision, and what the client has to know about it. `force` skips the trial.
+pub(crate) async fn prepare(
+    cluster: &ClusterService,
+    id: SessionId,
+    asked: &HashMap<String, u32>,
+    force: bool,
+) -> Result<(AppCommand, v1::AppControlReply), RequestError> {
+    let command = sizes::reshape(cluster, id, asked, true).await?;
+    let AppCommand::Reshape { id, revision, network } = &command else { return Ok((command, <_>::default())) };
+    let apps = cluster.replica.state().apps().clone();
+    let changes_versions = |session: &AppSession| session.host().is_none() && !session.binding.versions.is_empty();
+    let session = apps.find(id).filter(|session| session.revision != *revision || changes_versions(session));
+    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok((command, <_>::default())) };
+    let (spec, number) = (apps.spec_of(session), target.number);
+    let has_old_code = force || session.binding.is_served(spec, &cluster.replica.apps().services());
+    let upgraded = session.with_binding(session.binding.without_versions());
+    let mut prospects = compatibility::prospects(cluster, &upgraded, (spec, &target.spec)).await?;
+    prospects = prospects.with_old_code(has_old_code);
+    let verdict = if session.placement.epoch.0 > 0 && sizes::is_resized(session.network(spec), network) {
+        at_loop_with_sizes(session, (spec, network), has_old_code)
+    } else if session.host().is_some() {
+        while_running(session, &prospects)?
+    } else if force || compatibility::is_paused_by_replay(session) {
+        // The replay of a session that has paused in its replay would prove nothing, and its old code cannot reach a loop.
+        without_trial(prospects.with_old_code(force && !compatibility::is_paused_by_replay(session)))
+    } else {
+        compatibility::decide(cluster, &upgraded, (*revision, &target.spec), prospects).await?
+    };
+    let patches_off = verdict.patches_off.into_iter().collect();
+    match (verdict.route, verdict.finding) {
+        (Route::Misfit, Finding::Differs(reason)) => {
+            Err(misfit(id, number, &reason, verdict.suggested_patch.as_deref()))
+        }
+        (Route::AtLoop(loop_label), _) => {
+            Ok((command, v1::AppControlReply { patches_off, loop_label, ..<_>::default() }))
+        }
+        (route, finding) => {
+            let reply = v1::AppControlReply { patches_off, ..compatibility::reply(id, number, finding)? };
+            let Route::Now(candidate) = route else { return Ok((command, reply)) };
+            let own = candidate.command(&upgraded, (*revision, target.spec.successor(session)?));
+            Ok((own.map_or(command, |own| AppCommand::Move(Box::new(own))), reply))
+        }
+    }
+}
+
+fn at_loop_with_sizes(session: &AppSession, (spec, network): (&RevisionSpec, &Network), has_old_code: bool) -> Verdict {
+    let reason = match reshaping::open_border(session, spec, network) {
+        Some(border) if has_old_code => {
+            return Verdict {
+                route: Route::AtLoop(border),
+                patches_off: network.patches_off(),
+                ..Finding::Compatible.into()
+            };
+        }
+        Some(_) => {
+            "its old code has to take it to the head of a loop first, and no worker has that code\
+             ; hint: start a worker of its version, which `rekindle session show` names"
+        }
+        None => {
+            "its sizes change only at the head of a `rec` loop that both protocols have, and it will not reach one\
+             ; hint: let it finish; new sessions can have any size"
+        }
+    };
+    Verdict { route: Route::Misfit, ..Finding::Differs(reason.to_owned()).into() }
+}
+
+fn while_running(session: &AppSession, prospects: &Prospects) -> Result<Verdict, Refusal> {
+    match prospects.at_loop() {
+        None if prospects.candidate().is_some() => Err(Refusal::Invalid(format!(
+            "session `{}` is running\nhint: pause it, upgrade it, then resume it",
+            session.id
+        ))),
+        at_loop => Ok(at_loop.unwrap_or_else(|| prospects.last_resort())),
+    }
+}
+
+fn without_trial(mut prospects: Prospects) -> Verdict {
+    while prospects.candidate().is_some() {
+        if let Some(verdict) = prospects.judge(Finding::Unchecked(String::new())) {
+            return verdict;
+        }
+    }
+    prospects.last_resort()
+}
+
+fn misfit(id: &SessionId, number: u64, reason: &str, patch: Option<&str>) -> RequestError {
+    let patch = patch.map(|patch| patch.split_whitespace().collect::<Vec<_>>().join(" "));
+    let (problem, hint) = match (reason.split_once("; hint: "), patch) {
+        (Some((problem, hint)), _) => (problem, hint.to_owned()),
+        (None, Some(patch)) => (reason, format!("put the change under a patch: {patch}")),
+        (None, None) => (
+            reason,
+            "let it finish on its revision, or put the change under the `patch` that `--check` prints".to_owned(),
+        ),
+    };
+    let message = format!("session `{id}` cannot move to revision {number}: {problem}\nhint: {hint}");
+    RequestError::Unfit { reason: INCOMPATIBLE, message }
+}
