@@ -15,7 +15,7 @@ tests:
       - {series: 'rekindle_history_bytes{job="nodes", instance="a"}', values: 1000x10 1000+1000x20}
       - {series: 'rekindle_history_budget_bytes{job="nodes", instance="a"}', values: 100000x31}
       - {series: 'rekindle_app_retry_age_seconds{job="nodes", instance="a", app="shop"}', values: 0+60x31}
-      - {series: 'rekindle_app_orphaned_steps_total{job="nodes", instance="a", app="shop"}', values: 0x20 1x10}
+      - {series: 'rekindle_app_unresolved_steps{job="nodes", instance="a", app="shop"}', values: 0x20 1x10}
       - {series: 'rekindle_app_workers_absent{job="nodes", instance="a", app="shop"}', values: 0x10 1x20}
       - {series: 'rekindle_cluster_problem{job="nodes", instance="a", problem="node_absent"}', values: 0x10 1x20}
       - {series: 'rekindle_agent_holds_lease{job="agents", instance="b"}', values: 1x10 stale}

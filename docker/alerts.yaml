@@ -50,11 +50,11 @@ groups:
           summary: "A step of {{ $labels.app }} has been failing for more than 15 minutes"
           description: "`rekindle session list --retrying` shows the steps and their errors."
       - alert: RekindleStepsOrphaned
-        expr: sum by (job, app) (increase(rekindle_app_orphaned_steps_total[1h])) > 0
+        expr: max by (job, app) (rekindle_app_unresolved_steps) > 0
         labels: {severity: warning}
         annotations:
           summary: "Steps of {{ $labels.app }} may have taken effect, and were not undone"
-          description: "`rekindle session list --app {{ $labels.app }}` marks the sessions, and `rekindle session show` names the steps."
+          description: "`rekindle session list --app {{ $labels.app }} --orphaned` lists the sessions, and `rekindle session resolve` closes each case."
       - alert: RekindleWorkersAbsent
         expr: max by (job, app) (rekindle_app_workers_absent) == 1
         for: 5m

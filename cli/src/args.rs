@@ -11,6 +11,7 @@ pub(crate) mod mcp;
 mod node;
 mod protocol;
 mod recovery;
+pub(crate) mod repair;
 mod run;
 pub(crate) mod schedules;
 pub(crate) mod serving;

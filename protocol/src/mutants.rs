@@ -172,6 +172,16 @@ pub enum Mutant {
     ReorderingRollsBack,
     /// Concurrent opaque calls are never reported.
     ShiftIgnored,
+    /// In a repair, a call claims its leftover although an effect before it is no longer made.
+    RepairIgnoresDroppedEffects,
+    /// In a repair, a call claims its leftover although a claimed effect now comes before it.
+    RepairIgnoresNewOrder,
+    /// In a repair, a new read runs while later effects stand.
+    RepairReadsEarly,
+    /// A repair gives up an irreversible effect without a pause.
+    RepairNeverPauses,
+    /// A repair keeps an answer without an operator's decision.
+    RepairKeepsAnswers,
 }
 
 impl Mutant {

@@ -17,7 +17,7 @@ pub(crate) mod rules;
 pub(crate) mod state;
 pub(crate) mod views;
 
-pub use self::model::interactions::{expectations, grants, inbox};
+pub use self::model::interactions::{expectations, grants, inbox, resolutions};
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload};
@@ -38,8 +38,8 @@ pub use self::views::waiting;
 
 pub mod command {
     pub use crate::apps::model::{
-        Action, Adoption, AppCommand, AppEffect, HistoryWrite, Move, Places, Rebind, SignalRequest, Start, StartChild,
-        Tick,
+        Action, Adoption, AppCommand, AppEffect, HistoryWrite, Move, Places, Rebind, Resolve, SignalRequest, Start,
+        StartChild, Tick,
     };
     pub use crate::cluster::leases::Host;
     pub use crate::reply::{AppReply, Refusal};
@@ -78,14 +78,17 @@ pub mod relocation {
 
 pub mod rollback {
     pub use crate::apps::model::interactions::{effects, ledger, signature};
-    pub use crate::apps::model::{AffectedStep, Arrow, Change, Cut, Origin, Policy, Reason, Rollback, Rollbacks};
+    pub use crate::apps::model::{
+        AffectedStep, Arrow, Change, Cut, Origin, Policy, Reason, Resolution, Rollback, Rollbacks,
+    };
     pub use crate::apps::rules::recovery::cuts::{repeat_signals, withdraw_answers};
     pub use crate::apps::rules::recovery::plan;
     pub use crate::apps::rules::recovery::trace::{Points, Timeline, Trace};
 
     pub mod rewind {
-        pub use crate::apps::model::{Repair, Rewind, RewindRequest, Target};
+        pub use crate::apps::model::{Corrections, Repair, Rewind, RewindRequest, Target};
         pub use crate::apps::rules::recovery::preview::Preview;
+        pub use crate::apps::views::rewinds::Runs;
     }
 }
 

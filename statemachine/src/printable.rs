@@ -39,6 +39,14 @@ pub fn lines(text: &str, longest: usize) -> String {
     }
 }
 
+/// Quotes a text for a shell, unless it needs no quotes.
+pub fn shell_word(text: &str) -> String {
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+=@%,:".contains(&byte)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// Includes bidirectional overrides, which can make one name look like another.
 fn is_control(char: char) -> bool {
     let turns = matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

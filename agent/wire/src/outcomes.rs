@@ -12,6 +12,9 @@ pub struct Miss {
     /// The step's policy allows another attempt.
     #[serde(default)]
     pub retry: bool,
+    /// That attempt has to wait until an operator resumes the session.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pause: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

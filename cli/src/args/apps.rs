@@ -166,6 +166,9 @@ pub(crate) struct SessionFilter {
     /// Only app sessions that are retrying a step
     #[arg(long)]
     pub(crate) retrying: bool,
+    /// Only app sessions with orphaned steps that are not resolved
+    #[arg(long)]
+    pub(crate) orphaned: bool,
     /// Only app sessions with this label; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) label: Vec<(String, String)>,
@@ -274,6 +277,23 @@ pub(crate) enum AppSession {
         /// The directory, which gets one file for each session
         #[arg(long, value_name = "DIRECTORY")]
         to: PathBuf,
+    },
+    /// Correct a step of an app session, and redo only the calls that change because of it
+    ///
+    /// The step gets --result, or runs again. A later call keeps its outcome if it is equal and follows the same effects. The other
+    /// effects are compensated, and the session first pauses if one cannot be. With --app, --since and --until instead of an id, the
+    /// step runs again in every unfinished session in which it ran in that time, and the finished ones are listed.
+    Repair(Box<super::repair::RepairArgs>),
+    /// Mark the orphaned steps of an app session as handled, also if it has finished
+    Resolve {
+        /// Id of the session
+        session: String,
+        /// The key or the name of a step, with an optional ROLE: in front. Default: all orphaned steps
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        step: Option<String>,
+        /// What you have done about them
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
     },
     /// Take a role of an app session back to before a step, with the roles that depend on it
     ///

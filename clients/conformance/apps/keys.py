@@ -1,7 +1,7 @@
 """UUIDs and idempotency keys through rollbacks. ../README.md describes the workflows."""
 
 from job import Job
-from ledger import STEPS, undo
+from ledger import STEPS, perform, undo
 
 import rekindle
 
@@ -23,6 +23,8 @@ async def draw(ctx: rekindle.Context, job: Job) -> None:
             await ctx.checkpoint((script[at:], reference))
         elif word == "wait":
             await ctx.signal("go")
+        elif word == "insist":
+            await ctx.step(word, perform, job, f"{word}:!", idempotent=True, retry=rekindle.Retry(attempts=1, then="pause"))
         elif word == "rent":
             await rent(job, f"rent:{reference}")
         else:

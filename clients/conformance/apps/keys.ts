@@ -16,6 +16,16 @@ const rent = step(
   { idempotent: true, compensate: undo },
 );
 
+const insist = step(
+  "insist",
+  (input: unknown): void => {
+    const job = Job.parse(input);
+    job.record("insist:!");
+    job.crashPoint("step");
+  },
+  { idempotent: true, retry: { attempts: 1, then: "pause" } },
+);
+
 async function draw(ctx: Context, input: unknown): Promise<void> {
   const job = Job.parse(input);
   const [script, saved] = (ctx.restored ?? [job.value, ""]) as [string[], string];
@@ -25,6 +35,8 @@ async function draw(ctx: Context, input: unknown): Promise<void> {
     else if (word === "crash") job.crashPoint("role");
     else if (word === "save") await ctx.checkpoint([script.slice(at), reference]);
     else if (word === "wait") await ctx.signal("go");
+    else if (word === "insist") await insist(input);
+    else if (word === "closure") await ctx.step(word, () => job.record(`closure:${reference}`), { idempotent: true });
     else if (word === "rent") await rent(input, `rent:${reference}`);
     else await STEPS[word as keyof typeof STEPS](input, `${word}:${reference}`);
   }

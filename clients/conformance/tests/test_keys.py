@@ -1,7 +1,7 @@
 """Which UUIDs and idempotency keys a rollback renews. ../README.md describes the workflows."""
 
 import pytest
-from suites import LANGUAGES, Scripts, completes, orphans
+from suites import LANGUAGES, Scripts, completes, orphans, reaches
 
 from tools.cluster import until
 
@@ -96,6 +96,47 @@ def test_a_supplied_result_replaces_the_run_of_a_step(draws):
     handle.send("go", True)
     completes(handle)
     assert draws.story() == "charge:a reserve:b undo-reserve:b reserve:c"
+
+
+def repair(draws, script, supplies):
+    """Repairs the step `read` once the script waits."""
+    handle = draws.run("replaying", f"{script} wait")
+    first = question(handle)
+    job = {"scenario": "keys", "directory": str(draws.directory), "crash": "none", "value": None}
+    handle.repair("read", **({"result": [job, "by hand"]} if supplies else {}))
+    return handle, first
+
+
+@pytest.mark.parametrize(
+    ("script", "supplies", "story"),
+    [
+        ("draw read draw charge draw reserve", True, "read:a charge:b reserve:c"),
+        ("draw charge read draw reserve", False, "charge:a read:a reserve:b undo-reserve:b read:a reserve:c"),
+    ],
+)
+def test_a_repair_renews_only_the_uuids_of_what_it_compensates(draws, script, supplies, story):
+    handle, first = repair(draws, script, supplies)
+    question(handle, first)
+    handle.send("go", True)
+    completes(handle)
+    assert draws.story() == story
+
+
+def test_a_repair_keeps_no_step_whose_values_it_cannot_see(draws, language):
+    if language == "python":
+        pytest.skip("Python describes what a closure captures")
+    handle, _ = repair(draws, "draw read closure", True)
+    assert "its arguments cannot be compared" in reaches(handle, "paused").reason
+    handle.terminate()
+
+
+def test_a_step_that_pauses_its_session_continues_after_a_resume(draws):
+    handle = draws.run("replaying", "insist charge")
+    assert "step `insist` " in reaches(handle, "paused").reason
+    assert draws.names() == ["insist:!"]
+    handle.resume()
+    completes(handle)
+    assert draws.names() == ["insist:!", "insist:!", "charge:"]
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import Literal
 
 from .durations import Duration, seconds
 from .errors import terminal_error
@@ -19,9 +20,11 @@ class Retry:
         factor: Multiplies the wait after each attempt.
         jitter: Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry
             together. Near `max`, a wait is between two thirds of that and all of it. The test kit waits without jitter.
+        then: What follows the last attempt. "raise" gives the error to the caller. "pause" pauses the session inside the
+            step, so no `finally` block has run. A resume makes as many attempts again, and a repair can supply the result.
     """
 
-    __slots__ = ("attempts", "factor", "initial", "jitter", "max", "on")
+    __slots__ = ("attempts", "factor", "initial", "jitter", "max", "on", "then")
 
     def __init__(
         self,
@@ -32,6 +35,7 @@ class Retry:
         factor: float = 2.0,
         *,
         jitter: bool = True,
+        then: Literal["raise", "pause"] = "raise",
     ) -> None:
         self.on: tuple[type[BaseException], ...] | Callable[[Exception], bool]
         if isinstance(on, type):
@@ -47,6 +51,9 @@ class Retry:
         self.max = seconds(max)
         self.factor = factor
         self.jitter = jitter
+        self.then = then
+        if then not in ("raise", "pause") or (then == "pause" and attempts is None):
+            raise ValueError(f'Retry: `then` must be "raise", or "pause" with a number of `attempts`, but is {then!r}')
         if (attempts is not None and attempts < 1) or factor < 1 or self.initial < 0 or self.max < 0:
             raise ValueError(
                 "Retry: `attempts` and `factor` must be at least 1, and `initial` and `max` must not be negative"
@@ -56,12 +63,18 @@ class Retry:
         """Whether another attempt follows after number `attempt`, counted from 1, raised `error`."""
         if not isinstance(error, Exception) or terminal_error(error) is not None:
             return False
-        if self.attempts is not None and attempt >= self.attempts:
+        if self.attempts is not None and attempt >= self.attempts and self.then == "raise":
             return False
         return isinstance(error, self.on) if isinstance(self.on, tuple) else bool(self.on(error))
 
+    def pauses_after(self, attempt: int) -> bool:
+        """Whether the attempt after this one waits for a resume."""
+        return self.then == "pause" and attempt % (self.attempts or 1) == 0
+
     def delay(self, attempt: int) -> float:
         """The seconds to wait after attempt number `attempt`."""
+        if self.then == "pause":
+            attempt = attempt % (self.attempts or 1) or 1
         try:
             return min(self.initial * self.factor ** (attempt - 1), self.max)
         except OverflowError:
@@ -82,4 +95,5 @@ class Retry:
         return longest - draw * (longest / 3 if is_own else longest - delay)
 
     def __repr__(self) -> str:
-        return f"Retry({', '.join(f'{name}={getattr(self, name)!r}' for name in self.__slots__)})"
+        names = [name for name in self.__slots__ if name != "then" or self.then != "raise"]
+        return f"Retry({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"

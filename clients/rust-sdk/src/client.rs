@@ -23,7 +23,7 @@ use serde_json::Value;
 pub use self::feeds::Items;
 pub use self::handle::Handle;
 pub use self::models::{LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent};
-pub use self::rollback::{AffectedStep, Cut, Rewind, Rollback};
+pub use self::rollback::{AffectedStep, Cut, Repair, Rewind, Rollback};
 use self::routing::{Attempts, Router};
 pub use self::settings::ClientBuilder;
 use crate::error::Error;
@@ -128,6 +128,12 @@ impl Filter {
     /// Only sessions of this app.
     pub fn app(mut self, app: &str) -> Self {
         app.clone_into(&mut self.0.app);
+        self
+    }
+
+    /// Only sessions with orphaned steps that are not resolved.
+    pub fn orphaned(mut self) -> Self {
+        self.0.orphaned = true;
         self
     }
 

@@ -22,6 +22,7 @@ pub struct Retry {
     max: Duration,
     factor: f64,
     jitter: bool,
+    pauses: bool,
 }
 
 impl Default for Retry {
@@ -33,6 +34,7 @@ impl Default for Retry {
             max: Duration::from_secs(60),
             factor: 2.0,
             jitter: true,
+            pauses: false,
         }
     }
 }
@@ -72,6 +74,12 @@ impl Retry {
         Retry { jitter, ..self }
     }
 
+    /// Pauses the session inside the step when its attempts are used up, instead of returning the error. No cleanup has run by then.
+    /// A resume makes as many attempts again, and a repair can supply the result.
+    pub fn then_pause(self) -> Self {
+        Retry { pauses: true, ..self }
+    }
+
     /// Makes the predicate judge all causes of an error. Its answer for an unrelated error holds, unless a cause gets the other one.
     pub(crate) fn through_causes(self) -> Self {
         let Some(on) = self.on.clone() else { return self };
@@ -83,11 +91,17 @@ impl Retry {
 
     /// Whether another attempt follows after number `attempt`, counted from 1, has failed with `error`.
     pub(crate) fn allows(&self, error: &(dyn StdError + 'static), attempt: u32) -> bool {
-        attempt < self.attempts && !is_terminal(error) && self.on.as_ref().is_none_or(|on| on(error))
+        (self.pauses || attempt < self.attempts) && !is_terminal(error) && self.on.as_ref().is_none_or(|on| on(error))
+    }
+
+    /// Whether the attempt after this one waits for a resume.
+    pub(crate) fn pauses_after(&self, attempt: u32) -> bool {
+        self.pauses && attempt.is_multiple_of(self.attempts.max(1))
     }
 
     /// The wait after attempt number `attempt`.
     pub(crate) fn delay(&self, attempt: u32) -> Duration {
+        let attempt = if self.pauses { (attempt % self.attempts.max(1)).max(1) } else { attempt };
         let growth = self.factor.powf(f64::from(attempt - 1)).min(f64::MAX);
         Duration::try_from_secs_f64(self.initial.as_secs_f64() * growth).map_or(self.max, |delay| delay.min(self.max))
     }

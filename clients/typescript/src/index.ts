@@ -26,4 +26,4 @@ export { current, idempotencyKey, remainingTime, step, stepCancelled } from "./s
 export type { Current, Hook } from "./hooks.js";
 export * as testing from "./testing/index.js";
 export * as typed from "./typed.js";
-export type { RepairOptions, RewindOptions, Rollback } from "./client/rollbacks.js";
+export type { AnswerOptions, RepairOptions, RewindOptions, Rollback } from "./client/rollbacks.js";

@@ -21,6 +21,11 @@ export interface Retry {
    * `max`, a wait is between two thirds of that and all of it. The test kit waits without jitter. Default: true.
    */
   jitter?: boolean;
+  /**
+   * What follows the last attempt. "throw", the default, gives the error to the caller. "pause" pauses the session inside the step, so
+   * no `finally` block has run. A resume makes as many attempts again, and a repair can supply the result.
+   */
+  then?: "throw" | "pause";
 }
 
 /** @internal A validated `Retry`. */
@@ -31,6 +36,7 @@ export class RetryPolicy {
   readonly #maxMs: number;
   readonly #factor: number;
   readonly #jitter: boolean;
+  readonly #pauses: boolean;
 
   constructor(retry: Retry | number) {
     const settings: Retry = typeof retry === "number" ? { attempts: retry } : retry;
@@ -40,6 +46,10 @@ export class RetryPolicy {
     this.#maxMs = milliseconds(settings.max ?? 60_000);
     this.#factor = settings.factor ?? 2;
     this.#jitter = settings.jitter ?? true;
+    this.#pauses = settings.then === "pause";
+    if (this.#pauses ? !Number.isInteger(this.#attempts) : (settings.then ?? "throw") !== "throw") {
+      throw new UsageError('`retry`: `then` must be "throw", or "pause" with a whole number of `attempts`');
+    }
     if (!(this.#attempts >= 1 && this.#factor >= 1)) {
       throw new UsageError("`retry`: `attempts` and `factor` must be at least 1");
     }
@@ -48,7 +58,7 @@ export class RetryPolicy {
   /** Whether another attempt follows after number `attempt`, counted from 1, threw `error`. */
   allows(error: unknown, attempt: number): boolean {
     const on = this.#on;
-    if (error instanceof TerminalError || attempt >= this.#attempts) return false;
+    if (error instanceof TerminalError || (attempt >= this.#attempts && !this.#pauses)) return false;
     if (on === undefined) return true;
     if (typeof on !== "function") return on.some((type) => error instanceof type);
     return isErrorClass(on) ? error instanceof on : Boolean(on(error));
@@ -56,8 +66,14 @@ export class RetryPolicy {
 
   /** The wait after attempt number `attempt`. `draw`, from 0 to 1, chooses the jitter. */
   delayMs(attempt: number, draw?: number): number {
-    const ms = this.#initialMs && Math.min(this.#initialMs * this.#factor ** (attempt - 1), this.#maxMs);
+    const number = this.#pauses ? attempt % this.#attempts || 1 : attempt;
+    const ms = this.#initialMs && Math.min(this.#initialMs * this.#factor ** (number - 1), this.#maxMs);
     return Math.round(this.#jitter && draw !== undefined ? Math.min(1.5 * ms, this.#maxMs) * (1 - draw / 3) : ms);
+  }
+
+  /** Whether the attempt after this one waits for a resume. */
+  pausesAfter(attempt: number): boolean {
+    return this.#pauses && attempt % this.#attempts === 0;
   }
 }
 

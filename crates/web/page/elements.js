@@ -20,8 +20,11 @@ function build(node, properties, children) {
 /** Lists become their elements, texts become text nodes, and what is not there is left out. */
 function nodes(children) {
   const there = children.flat(Infinity).filter((child) => child !== undefined && child !== null && child !== false);
-  return there.map((child) => (child instanceof Node ? child : document.createTextNode(String(child))));
+  return there.map((child) => (child instanceof Node ? child : document.createTextNode(escapeReordering(String(child)))));
 }
+
+/** Shows the controls of bidirectional text as escapes, as the CLI does. They would also reorder the page's own words. */
+export const escapeReordering = (text) => text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (it) => `\\u{${it.codePointAt(0).toString(16)}}`);
 
 export const html = (name, properties, ...children) => build(document.createElement(name), properties, children);
 

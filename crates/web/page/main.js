@@ -7,7 +7,7 @@ import { AppSession } from "./apps/session.js";
 import { Start } from "./apps/start.js";
 import { Problem, allow, ask, hasToken, setToken } from "./calls.js";
 import { Cluster } from "./cluster.js";
-import { html, show } from "./elements.js";
+import { escapeReordering, html, show } from "./elements.js";
 import { Session } from "./session.js";
 import { count } from "./words.js";
 
@@ -147,7 +147,7 @@ function begin() {
     history.replaceState(null, "", location.pathname);
   }
   view = chosen();
-  document.title = `${view.title} – Rekindle`;
+  document.title = `${escapeReordering(view.title)} – Rekindle`;
   for (const link of document.querySelectorAll("nav a")) {
     const current = location.hash.startsWith(link.getAttribute("href"));
     if (current) link.setAttribute("aria-current", "page");

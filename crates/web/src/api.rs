@@ -41,6 +41,8 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/sessions/{id}/timeline", get(sessions::timeline))
         .route("/sessions/{id}/signal", post(sessions::signal))
         .route("/sessions/{id}/rewind", post(rewinds::rewind))
+        .route("/sessions/{id}/repair", post(rewinds::repair))
+        .route("/sessions/{id}/resolve", post(rewinds::resolve))
         .route("/sessions/{id}/fork", post(rewinds::fork))
         .route("/sessions/{id}/send", post(signals::send))
         .route("/sessions/{id}/request", post(signals::request))

@@ -92,6 +92,7 @@ files! {
     "/apps/forms.js" SCRIPT "apps/forms.js";
     "/apps/models.js" SCRIPT "apps/models.js";
     "/apps/notice.js" SCRIPT "apps/notice.js";
+    "/apps/orphans.js" SCRIPT "apps/orphans.js";
     "/apps/start.js" SCRIPT "apps/start.js";
     "/apps/status.js" SCRIPT "apps/status.js";
     "/apps/style.css" CSS "apps/style.css";

@@ -57,6 +57,7 @@ long_calls! {
     check_deploy(v1::DeployCheckRequest) -> v1::DeployCheckReply;
     control(v1::AppControlRequest) -> v1::AppControlReply;
     rewind(v1::AppRewindRequest) -> v1::AppRewindReply;
+    repair(v1::AppRepairRequest) -> v1::AppRewindReply;
     control_schedule(v1::AppScheduleRequest) -> v1::AppScheduleReply;
     wait(v1::AppWaitRequest) -> v1::AppSession;
     ask(v1::AppSendRequest) -> v1::Payload;
@@ -236,6 +237,24 @@ impl Client {
         }
         // The leader also waits for the session's agent.
         self.call_apps_within(2 * ATTEMPT_TIMEOUT, id, request, rpc!(rewind)).await
+    }
+
+    /// Repairs a session. Retries are deduplicated.
+    pub async fn repair_app_session(
+        &self,
+        mut request: v1::AppRepairRequest,
+    ) -> Result<v1::AppRewindReply, ClientError> {
+        fill(&mut request.options.get_or_insert_default().request_id);
+        Ok(self.persist(request).await?.1)
+    }
+
+    /// Marks orphaned steps as handled. Retries are deduplicated.
+    pub async fn resolve_app_steps(
+        &self,
+        mut request: v1::AppResolveRequest,
+    ) -> Result<v1::AppResolveReply, ClientError> {
+        let id = Some(fill(&mut request.request_id));
+        self.call_apps(id, request, rpc!(resolve)).await
     }
 
     /// Returns the session when it has finished.

@@ -6,7 +6,7 @@
 //! * the disk may be ahead of the state, after a restart or a catch-up. Applying the log then leads to the same records.
 //!
 //! Keys that begin with 255 are derived by each node, and are never sent or saved: `255, 0` has the [`Marks`], `255, 1` the list of
-//! [`changes`], and `255, 2` the [`search_index`].
+//! [`changes`], and `255, 2` the [`search_index`]. `255, 3` exists once that has the term for orphaned steps, which earlier releases lack.
 
 pub(crate) mod catch_up;
 mod changes;
@@ -38,6 +38,7 @@ use crate::storage::{Disk, Durability, Op, Visit};
 
 const MARKS: Format = Format::disk("history's marks", 1);
 const MARKS_KEY: &[u8] = &[u8::MAX, 0];
+const ORPHANS_INDEXED_KEY: &[u8] = &[u8::MAX, 3];
 /// Buffered changes are written once they have this size, and a page ends at about this size.
 const BATCH_BYTES: usize = 1 << 20;
 /// Sorts after every replicated key.
@@ -83,7 +84,12 @@ impl Marks {
 impl HistoryStore {
     pub(super) fn open(disk: Arc<dyn Disk>, writer: Writer, replica: Arc<Replica>) -> io::Result<Self> {
         let stored = disk.get(TABLE, &on_disk(MARKS_KEY))?;
-        let marks: Option<Marks> = stored.map(|bytes| MARKS.decode(&bytes).map_err(corrupt)).transpose()?;
+        let mut marks: Option<Marks> = stored.map(|bytes| MARKS.decode(&bytes).map_err(corrupt)).transpose()?;
+        if let Some(marks) = &mut marks
+            && disk.get(TABLE, &on_disk(ORPHANS_INDEXED_KEY))?.is_none()
+        {
+            marks.unindexed_from = Some(Vec::new());
+        }
         let is_indexed = Arc::new(AtomicBool::new(marks.as_ref().is_some_and(|it| it.unindexed_from.is_none())));
         let progress = Arc::new(Mutex::new(Progress { marks, ..Progress::default() }));
         Ok(HistoryStore { disk, writer, replica, progress, is_indexed })
@@ -183,7 +189,7 @@ impl HistoryStore {
             let Some(marks) = &mut progress.marks else { break };
             let (mut ops, next) = run_blocking(|| self.index_batch(marks.unindexed_from.as_deref()))?;
             marks.unindexed_from = next;
-            ops.push(marks.put());
+            ops.extend([marks.put(), op(ORPHANS_INDEXED_KEY, Some(Bytes::new()))]);
             self.writer.write(ops, Durability::Buffered).await?;
             self.is_indexed.store(marks.unindexed_from.is_none(), Ordering::Release);
         }

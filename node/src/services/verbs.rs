@@ -62,6 +62,42 @@ impl ClientRequest for v1::AppRewindRequest {
     }
 }
 
+impl ClientRequest for v1::AppRepairRequest {
+    fn permission(&self) -> Permission {
+        Permission::Operate
+    }
+
+    fn change(&self) -> Option<&'static str> {
+        Some(if self.options.as_ref().is_some_and(|it| it.dry_run) { "plan a repair" } else { "repair a session" })
+    }
+
+    fn resource(&self) -> Resource<'_> {
+        Resource::Session(self.options.as_ref().map_or("", |it| &it.id))
+    }
+
+    fn operation(&self) -> Option<(&'static str, &str)> {
+        Some(("repair", self.options.as_ref().map_or("", |it| &it.reason)))
+    }
+}
+
+impl ClientRequest for v1::AppResolveRequest {
+    fn permission(&self) -> Permission {
+        Permission::Operate
+    }
+
+    fn change(&self) -> Option<&'static str> {
+        Some("resolve orphaned steps")
+    }
+
+    fn resource(&self) -> Resource<'_> {
+        Resource::Session(&self.id)
+    }
+
+    fn operation(&self) -> Option<(&'static str, &str)> {
+        Some(("resolve", &self.reason))
+    }
+}
+
 impl ClientRequest for v1::AppScheduleRequest {
     fn permission(&self) -> Permission {
         Permission::Operate

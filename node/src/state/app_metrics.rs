@@ -46,6 +46,7 @@ pub(crate) struct AppMetrics {
     recoveries: Family<Labels<1>, Counter>,
     dead_letters: Family<Labels<1>, Counter>,
     orphans: Family<Labels<1>, Counter>,
+    open_orphans: Family<Labels<1>, Gauge>,
     workflow_unfinished: Family<Labels<3>, Gauge>,
     workflow_finished: Family<Labels<3>, Counter>,
     workflow_durations: Histograms<2>,
@@ -66,6 +67,7 @@ impl AppMetrics {
             recoveries: Family::default(),
             dead_letters: Family::default(),
             orphans: Family::default(),
+            open_orphans: Family::default(),
             workflow_unfinished: Family::default(),
             workflow_finished: Family::default(),
             workflow_durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.01, 4.0, 15))),
@@ -95,6 +97,8 @@ impl AppMetrics {
         registry.register("app_dead_letters", help, metrics.dead_letters.clone());
         let help = "Effects that sessions reported as orphaned after a rollback or a stop; counted by the leader";
         registry.register("app_orphaned_steps", help, metrics.orphans.clone());
+        let help = "Orphaned steps that no operator has resolved; reported by the leader";
+        registry.register("app_unresolved_steps", help, metrics.open_orphans.clone());
         let help = "Unfinished sessions, by workflow and status";
         registry.register("workflow_sessions_unfinished", help, metrics.workflow_unfinished.clone());
         let help = "Finished sessions, by workflow and status; counted by the leader";
@@ -177,6 +181,15 @@ impl AppMetrics {
             drop(self.recoveries.get_or_create(&labels));
             drop(self.dead_letters.get_or_create(&labels));
             drop(self.orphans.get_or_create(&labels));
+        }
+    }
+
+    /// Updates the numbers of unresolved steps before a scrape. A deleted app may still have some in the history.
+    pub(crate) fn observe_open_steps(&self, apps: &Apps, counts: &BTreeMap<String, u64>) {
+        self.open_orphans.clear();
+        for app in apps.apps().map(|(name, _)| name).chain(counts.keys()) {
+            let count = counts.get(app).map_or(0, |count| i64::try_from(*count).unwrap_or(i64::MAX));
+            self.open_orphans.get_or_create(&[("app", app.clone())]).set(count);
         }
     }
 

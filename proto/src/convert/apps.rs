@@ -6,6 +6,8 @@ use rekindle_statemachine::apps::events::{AppEvent, Kind};
 use rekindle_statemachine::apps::inbox::Wait;
 use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::resolutions::open_steps;
+use rekindle_statemachine::apps::rollback::AffectedStep;
 use rekindle_statemachine::apps::summary::{BranchSummary, Details, RoleDetails, Status, StepSummary, Summary};
 use rekindle_statemachine::apps::workflows::qualified;
 
@@ -34,7 +36,12 @@ impl v1::AppSession {
 impl v1::AppListRequest {
     /// Whether this request excludes sessions of deployment files. Those are all listed on the first page.
     pub fn is_only_for_apps(&self) -> bool {
-        !self.app.is_empty() || !self.labels.is_empty() || !self.page_token.is_empty() || self.stranded || self.retrying
+        !self.app.is_empty()
+            || !self.labels.is_empty()
+            || !self.page_token.is_empty()
+            || self.stranded
+            || self.retrying
+            || self.orphaned
     }
 
     /// Whether a session that started at this time precedes `until_ms`.
@@ -115,10 +122,23 @@ pub fn summary(summary: Summary) -> v1::AppSession {
 /// The summary with the result and the orphaned steps.
 pub fn outcome(brief: Summary, details: Details) -> v1::AppSession {
     let names: Vec<_> = details.roles.iter().map(|role| (role.name.as_str(), role.external)).collect();
+    let listed = with_listed_steps(brief, details.orphaned, &names);
+    v1::AppSession { result: details.result.map(Into::into), ..listed }
+}
+
+fn with_listed_steps(brief: Summary, listed: Vec<AffectedStep>, names: &rollbacks::Roles<'_>) -> v1::AppSession {
+    let open = open_steps(listed, &brief.resolutions);
+    let resolved = brief.resolutions.iter().map(|it| v1::AppResolution {
+        step: Some(rollbacks::step(&it.step, names)),
+        time_ms: it.time.0,
+        who: it.who.clone(),
+        reason: it.reason.clone(),
+    });
+    let resolved_steps = resolved.collect();
     v1::AppSession {
-        orphaned_steps: details.orphaned.iter().map(|step| rollbacks::step(step, &names)).collect(),
-        orphaned_step_count: details.orphaned.len() as u64,
-        result: details.result.map(Into::into),
+        orphaned_steps: open.iter().map(|step| rollbacks::step(step, names)).collect(),
+        orphaned_step_count: open.len() as u64,
+        resolved_steps,
         ..summary(brief)
     }
 }
@@ -183,14 +203,12 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
     let names: Vec<_> = roles.iter().map(|role| (role.name.as_str(), role.external)).collect();
     v1::AppSession {
         rollbacks: details.rollbacks.iter().map(|it| rollbacks::rollback(it, &names)).collect(),
-        orphaned_steps: details.orphaned.iter().map(|it| rollbacks::step(it, &names)).collect(),
         result: details.result.map(Into::into),
-        orphaned_step_count: details.orphaned.len() as u64,
         input: Some(details.input.into()),
         roles: (0..).map(RoleId).zip(roles).map(role).collect(),
         steps: details.steps.into_iter().map(step).collect(),
         branches: details.branches.into_iter().map(branch).collect(),
         recoveries: details.recoveries.into_iter().map(recovery).collect(),
-        ..summary(brief)
+        ..with_listed_steps(brief, details.orphaned, &names)
     }
 }

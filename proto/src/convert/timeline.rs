@@ -33,7 +33,8 @@ pub fn timeline(recorded: &Timeline, borrowed: Vec<Entry>, session: &v1::AppSess
         settle(row, session);
     }
     let requested = |time_ms: u64| {
-        let mut rollbacks = session.rollbacks.iter().filter(|it| ["rewind", "fork"].contains(&it.origin.as_str()));
+        let mut rollbacks =
+            session.rollbacks.iter().filter(|it| ["rewind", "repair", "fork"].contains(&it.origin.as_str()));
         rollbacks.find(|it| it.time_ms == time_ms).map(|it| it.origin.clone()).unwrap_or_default()
     };
     let recoveries = session.recoveries.iter().map(|it| Row {

@@ -148,6 +148,21 @@ impl History {
         self.insert(Finished { hash, generation, expires_second, bytes, kind }, effects);
     }
 
+    /// Replaces the summary of a finished session, whose record had `old_bytes`.
+    pub(crate) fn replace_summary(
+        &mut self,
+        finished: Finished,
+        (summary, old_bytes): (&Summary, u64),
+        effects: &mut Vec<AppEffect>,
+    ) {
+        let value = encode(summary);
+        let bytes = finished.bytes.saturating_sub(old_bytes) + value.len() as u64;
+        self.bytes = self.bytes.saturating_sub(finished.bytes) + bytes;
+        effects.push(AppEffect::History(HistoryWrite::Put { key: summary_key(finished.generation), value }));
+        self.memory.remove(&finished.hash);
+        self.index(Finished { bytes, ..finished }, effects);
+    }
+
     /// Keeps the blobs of other sessions among these values for as long as the history has this session.
     pub(crate) fn borrow_blobs<'a>(
         &mut self,

@@ -20,8 +20,8 @@ pub use self::blobs::{ARCHIVE_PERIOD_SECONDS, Lifetime, Name, REFERENCE, Referen
 pub use self::clock::AppClock;
 pub(crate) use self::command::Moved;
 pub use self::command::{
-    Action, Adoption, AppCommand, Archive, Move, Place, Places, Rebind, RelocationRequest, Restore, RewindRequest,
-    ScheduleAction, ScheduleControl, SignalRequest, Start, StartChild, Tick,
+    Action, Adoption, AppCommand, Archive, Move, Place, Places, Rebind, RelocationRequest, Resolve, Restore,
+    RewindRequest, ScheduleAction, ScheduleControl, SignalRequest, Start, StartChild, Tick,
 };
 pub use self::effect::{AppEffect, AppEvent, HistoryWrite, Measurement};
 pub(crate) use self::interactions::children::{Child, Parent};
@@ -50,7 +50,8 @@ pub use self::revision::rollout::Rollout;
 pub use self::revision::{App, Code, LastTick, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
 pub(crate) use self::rollback::HeldReply;
 pub use self::rollback::{
-    AffectedStep, Arrow, Change, Cut, Origin, Reason, Repair, Rewind, Rollback, Rollbacks, Target,
+    AffectedStep, Arrow, Change, Corrections, Cut, Origin, Reason, Repair, Resolution, Rewind, Rollback, Rollbacks,
+    Target,
 };
 pub use self::saved::Saved;
 pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};

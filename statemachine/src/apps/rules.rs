@@ -18,7 +18,7 @@ mod timeline;
 use self::context::{ApplyContext, unfinished};
 use self::lifecycle::{control, moves, reshaping, revisions, schedules, scheduling, starting, undone};
 use self::placement::{bindings, relocation};
-use self::recovery::rewind;
+use self::recovery::{resolutions, rewind};
 pub(crate) use self::signals::awaits_answer;
 use crate::apps::model::{AppCommand, AppEffect};
 use crate::reply::{AppReply, Refusal};
@@ -60,6 +60,7 @@ impl ApplyContext<'_> {
                 bindings::release_versions(self, generation)
             }
             AppCommand::Rewind(request) => rewind::request(self, request),
+            AppCommand::Resolve(request) => resolutions::resolve(self, request),
             AppCommand::Relocate(request) => relocation::request(self, request),
             AppCommand::Report(report) => reports::apply(self, report),
             AppCommand::Place(place) => placement::place(self, place),

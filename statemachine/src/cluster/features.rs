@@ -107,6 +107,8 @@ pub enum Feature {
     ExactReplay,
     /// Protocols have patches, a session that fits another protocol moves at once, and an upgrade ends once its loop is out of reach.
     Moves,
+    /// A repair keeps the calls past its line, and an operator can mark listed steps as resolved.
+    Corrections,
 }
 
 impl Feature {
@@ -139,11 +141,13 @@ impl Feature {
             | Feature::AttachedWorkers => Level(7),
             Feature::Grants | Feature::Bindings | Feature::Matching | Feature::ServingTokens => Level(8),
             Feature::Stops | Feature::Operations | Feature::Repairs => Level(9),
-            Feature::UnnamedSchedules => Level(10),
-            Feature::Deadlines => Level(10),
-            Feature::Links | Feature::SharedRecoveries => Level(10),
-            Feature::ExactReplay => Level(10),
-            Feature::Moves => Level(10),
+            Feature::UnnamedSchedules
+            | Feature::Deadlines
+            | Feature::Links
+            | Feature::SharedRecoveries
+            | Feature::ExactReplay
+            | Feature::Moves
+            | Feature::Corrections => Level(10),
         }
     }
 }

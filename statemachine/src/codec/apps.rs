@@ -66,7 +66,7 @@ layout! {
 
 layout! {
     Summary: id, generation, app, revision, status, reason, started, finished, labels, agent;
-    extension: workflow, flow if is_set, orphans if is_set;
+    extension: workflow, flow if is_set, orphans if is_set, resolutions if is_set;
 }
 
 layout! {
@@ -134,13 +134,19 @@ impl AppCommand {
         }
     }
 
-    /// Whether it needs [`Feature::ExactReplay`].
-    fn uses_exact_replay(&self) -> bool {
-        let is_new = |record: &Record| matches!(record, Record::Event { event, .. } if event.uses_exact_replay());
+    /// A feature of level 10 that it needs.
+    fn newest_feature(&self) -> Option<Feature> {
         match self {
-            AppCommand::Restore(restore) => restore.saved.uses_exact_replay(),
-            AppCommand::Report(report) => report.records.iter().any(is_new),
-            _ => false,
+            AppCommand::Deploy(spec) if spec.has_patches() => Some(Feature::Moves),
+            AppCommand::Move(_) => Some(Feature::Moves),
+            AppCommand::Resolve(_) => Some(Feature::Corrections),
+            AppCommand::Rewind(request) if request.rewind.uses_corrections() => Some(Feature::Corrections),
+            AppCommand::Report(report) => report.records.iter().find_map(|record| match record {
+                Record::Event { event, .. } if event.uses_exact_replay() => Some(Feature::ExactReplay),
+                record => record.role_feature(),
+            }),
+            AppCommand::Restore(restore) => restore.saved.newest_feature(),
+            _ => None,
         }
     }
 
@@ -149,23 +155,8 @@ impl AppCommand {
         if let AppCommand::Operate(_, command) = self {
             return std::cmp::max_by_key(command.needs(), Feature::Operations, |feature| feature.since());
         }
-        let role_feature = match self {
-            AppCommand::Report(report) => report.records.iter().find_map(Record::role_feature),
-            AppCommand::Restore(restore) => restore.saved.uses_links().then_some(Feature::Links),
-            _ => None,
-        };
-        if let Some(feature) = role_feature {
+        if let Some(feature) = self.newest_feature() {
             return feature;
-        }
-        if self.uses_exact_replay() {
-            return Feature::ExactReplay;
-        }
-        let needs_moves = match self {
-            AppCommand::Deploy(spec) => spec.has_patches(),
-            command => matches!(command, AppCommand::Move(_)),
-        };
-        if needs_moves {
-            return Feature::Moves;
         }
         let needs_repairs = match self {
             AppCommand::Rewind(request) => request.rewind.repair.is_some(),
@@ -267,14 +258,17 @@ impl RevisionSpec {
 }
 
 impl Saved {
-    /// Whether it needs [`Feature::Links`].
-    fn uses_links(&self) -> bool {
-        self.inbox.as_ref().is_some_and(|inbox| !inbox.links.is_empty())
-    }
-
-    /// Whether it needs [`Feature::ExactReplay`].
-    fn uses_exact_replay(&self) -> bool {
-        self.journals().any(|journal| journal.events.iter().any(Event::uses_exact_replay))
+    /// A feature of level 10 that it needs.
+    fn newest_feature(&self) -> Option<Feature> {
+        if self.inbox.as_ref().is_some_and(|inbox| !inbox.links.is_empty()) {
+            return Some(Feature::Links);
+        }
+        if self.rollbacks.as_ref().is_some_and(|it| it.uses_corrections()) {
+            return Some(Feature::Corrections);
+        }
+        self.journals()
+            .any(|journal| journal.events.iter().any(Event::uses_exact_replay))
+            .then_some(Feature::ExactReplay)
     }
 
     /// Whether it needs [`Feature::Stops`].

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::apps::model::interactions::effects::{Displaced, Moment, Settlement};
 use crate::apps::model::interactions::ledger::{
-    Booking, Deadline, Doubt, Draws, Holdings, Kind, Precedence, Predecessors, Replays, Standing, Supplied,
+    Booking, Correction, Deadline, Doubt, Draws, Holdings, Kind, Precedence, Predecessors, Replays, Standing, Supplied,
 };
 use crate::apps::model::interactions::signature::Signature;
 use crate::apps::model::{Call, Checkpoint, Consent, Detail, Effects, Form, Status, StepDetail, StepOutcome};
@@ -88,6 +88,8 @@ struct StoredDisplaced {
     is_loose: bool,
     #[serde(skip_serializing_if = "is_default")]
     booking: Option<Booking>,
+    #[serde(skip_serializing_if = "is_default")]
+    correction: Option<Correction>,
 }
 
 impl Serialize for Displaced {

@@ -13,6 +13,7 @@ use rekindle_statemachine::ids::SessionId;
 
 use super::calls::{Admission, Choices};
 use super::claims::{Contest, Contests, Item, Likeness, Request, Ruling, Turn, pool_of};
+use super::index::rank;
 use super::instance::Step;
 use super::requests::shortened;
 use super::{CallLog, describe};
@@ -54,6 +55,8 @@ impl CallLog {
         let is_recorded = step.begin
             || track.is_exposed
             || step.signature().is_some()
+            || self.is_correcting()
+            || self.is_concluding
             || step.call.as_ref().is_some_and(|it| it.readonly || it.unordered || !it.tokens.is_empty())
             || self.state.effects_of(role).is_some_and(|it| !it.displaced.is_empty() || !it.retries.is_empty());
         if known.is_some() || !is_recorded {
@@ -67,8 +70,8 @@ impl CallLog {
         }
         let call = describe::step(track, step, self.execution(role));
         let Some((request, ruling)) = self.hear((track, contests), key, (call, step.has_waited), env) else {
-            if let Some(Turn::Rank(rank)) = contests.get(key).and_then(|it| it.turn) {
-                step.queued_at = Some(rank);
+            if let Some(Turn::Rank(turn)) = contests.get(key).and_then(|it| it.turn) {
+                step.queued_at = Some(turn);
             }
             return Admission::Later;
         };
@@ -149,6 +152,7 @@ impl CallLog {
             || turn.is_some()
             || matches!(ruling, Ruling::Contested(_))
             || (is_effect && (self.is_accepting || self.pause.is_some()))
+            || (self.is_concluding && request.call.kind() == Kind::Step)
         {
             contests.insert(key.to_owned(), Contest { request, turn, since: earlier.map_or(env.now, |it| it.since) });
             return None;
@@ -259,6 +263,7 @@ impl CallLog {
             || hides_difference
             || leftover.is_disturbed
             || self.is_overtaken(&request, leftover);
+        self.due_turns.remove(&(request.role, rank(leftover)));
         let Request { role, key, call, .. } = request;
         let mut call = if role == id.0 {
             continuation(call, &key, leftover)

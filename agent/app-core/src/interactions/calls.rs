@@ -66,6 +66,8 @@ pub(crate) struct CallLog {
     pub(super) has_callbacks: bool,
     /// New effects wait for the compensations of an accepted discrepancy.
     pub(crate) is_accepting: bool,
+    /// Those of a repair hold back reads too.
+    pub(crate) is_concluding: bool,
     /// The roles whose instances may make the token of a withdrawn callback.
     pub(crate) stale_tokens: BTreeSet<RoleId>,
     /// The members of pools that were rolled back, and whose steps are still running.
@@ -84,6 +86,8 @@ pub(crate) struct CallLog {
     pub(crate) claimed_at: EntryTime,
     /// The cut after which claims no longer wait for their turns.
     pub(super) disordered_cut: Option<u64>,
+    /// In a repair, the roles and ranks of the claims whose turns have come.
+    pub(crate) due_turns: BTreeSet<(RoleId, u64)>,
     /// The number of step outcomes so far.
     outcomes: u64,
     /// The number of the last rewind that was requested.

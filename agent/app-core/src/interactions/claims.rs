@@ -49,6 +49,12 @@ pub(crate) enum Turn {
     Rank(u64),
 }
 
+impl Turn {
+    pub(crate) fn rank(self) -> Option<u64> {
+        if let Turn::Rank(rank) = self { Some(rank) } else { None }
+    }
+}
+
 /// The work of which a member of a pool has claimed a part from another. It owes the rest too, until its next send or cut.
 #[derive(Debug)]
 pub(super) struct Item {
@@ -173,6 +179,9 @@ pub(super) fn is_ordered(role: RoleId, env: &Env) -> bool {
 
 impl CallLog {
     pub(crate) fn rule(&self, request: &Request, env: &Env) -> Ruling {
+        if self.is_correcting() && env.stop.is_none() {
+            return self.rule_in_repair(request);
+        }
         if !self.index().has_offers() {
             return Ruling::New;
         }
@@ -299,7 +308,7 @@ impl CallLog {
         now.sent > then.sent && now.received > then.received && effects.any(|it| it.cuts > then.cuts)
     }
 
-    fn is_early(&self, leftover: &Displaced) -> bool {
+    pub(super) fn is_early(&self, leftover: &Displaced) -> bool {
         self.before(&self.index().owed_in_order, leftover).next().is_some() && !Mutant::ClaimsInAnyOrder.is_injected()
     }
 
@@ -319,7 +328,7 @@ impl CallLog {
         })
     }
 
-    fn has_answer(&self, request: &Request, role: RoleId, leftover: &Displaced) -> bool {
+    pub(super) fn has_answer(&self, request: &Request, role: RoleId, leftover: &Displaced) -> bool {
         if leftover.call.kind() != Kind::Step {
             return true;
         }

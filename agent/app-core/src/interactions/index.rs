@@ -6,7 +6,9 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::rollback::Rollbacks;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
-use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Predecessors, Standing};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Predecessors, Standing, Validity};
+
+use super::corrections::Claimable;
 
 /// Leftovers in causal order.
 pub(super) type Ranked = BTreeSet<(u64, LeftoverId)>;
@@ -44,6 +46,9 @@ pub(crate) struct Index {
     pub(super) has_loose_reads: bool,
     /// The predecessors of the effects that are claimed.
     pub(super) claimed: Predecessors,
+    /// The number of leftovers that a repair has yet to decide about.
+    pub(super) corrections: usize,
+    pub(super) claimable: Claimable,
     by_request: BTreeMap<(Kind, String, Option<u64>), ByRole>,
     by_key: BTreeMap<(RoleId, String), Vec<LeftoverId>>,
     /// The leftovers that are compared by their signatures, by role and name.
@@ -62,6 +67,12 @@ impl Index {
             if let Some(outcome) = it.to_compensate() {
                 let order = it.call.place.first_order.unwrap_or(outcome.order);
                 undoing.insert((if Mutant::OldestUndoneFirst.is_injected() { !order } else { order }, id.clone()));
+            }
+            if let Some(correction) = it.open_correction() {
+                index.corrections += 1;
+                if correction.validity == Validity::Valid {
+                    index.claimable.insert(&id, it);
+                }
             }
             match it.standing {
                 Standing::Unsorted | Standing::Pending => {
@@ -105,7 +116,7 @@ impl Index {
         if it.is_owed() {
             self.owed_in_order.entry(ranked_as).or_default().insert(entry.clone());
             self.owed.entry(role).or_default().insert(entry.clone());
-            self.consented.extend((it.consent == Consent::Given).then(|| id.clone()));
+            self.consented.extend((it.consent == Consent::Given && it.correction.is_none()).then(|| id.clone()));
         } else if it.standing == Standing::Orphaned {
             self.orphans.entry(ranked_as).or_default().insert(entry.clone());
             self.undisturbed.extend((!it.is_disturbed && !it.is_loose).then_some(role));
@@ -127,6 +138,10 @@ impl Index {
     }
 
     pub(super) fn note_claim(&mut self, id: &LeftoverId, leftover: &Displaced) {
+        if leftover.open_correction().is_some() {
+            self.corrections -= 1;
+            self.claimable.remove(id, leftover);
+        }
         let entry = (rank(leftover), id.clone());
         if let Some(loose) = self.loose.get_mut(&(id.0, request_of(&leftover.call).1)) {
             loose.remove(&entry);

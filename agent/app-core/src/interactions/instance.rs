@@ -423,6 +423,12 @@ impl Instance {
             && self.steps.iter().all(|step| self.contests.contains_key(step.attempt.step()))
     }
 
+    /// Whether it waits for a timer, a child or a timeout that had ended before a rollback, and that the cluster is about to repeat.
+    pub(crate) fn awaits_repeated_end(&self, had_ended: impl Fn(&str) -> bool) -> bool {
+        let has_expired = |sleep: &Sleep| sleep.listen.as_ref().is_some_and(|it| it.expired.is_some());
+        self.sleeps.iter().any(|sleep| sleep.is_admitted && (has_expired(sleep) || had_ended(&sleep.call)))
+    }
+
     pub(crate) fn runs_a_step(&self) -> bool {
         self.steps.find(StepTag::Granted).is_some()
     }

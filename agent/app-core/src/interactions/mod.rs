@@ -6,6 +6,7 @@ mod admission;
 mod arrival;
 mod calls;
 pub(crate) mod claims;
+pub(crate) mod corrections;
 mod describe;
 mod draws;
 pub(crate) mod firings;

@@ -3,11 +3,13 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record, Reruns, StepOutcome, Verdict};
+use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
 use rekindle_statemachine::apps::rollback::ledger::Supplied;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::printable::{excerpt, shell_word};
 use rekindle_statemachine::shared::{Listed, Listing, Place};
 use rekindle_wire::frames::ToWorker;
 
@@ -497,6 +499,10 @@ impl StepLog {
             calls.list_if_surplus(track.role, step.attempt.step(), env, reporter);
             abandonment::note_success((track, instance), step.attempt.step(), env, reporter, calls);
         }
+        let is_awaited = step.interest == Interest::Awaited && (env.stop.is_none() || instance.knows_stop());
+        if verdict != Verdict::Ok && is_awaited && facts.1.is_some_and(|miss| miss.pause) {
+            calls.pause.get_or_insert_with(|| exhausted(track.role, shown.as_ref().unwrap_or(&outcome), env));
+        }
         if !(pipelining::is_seen_early(track, &step, &outcome, env) && reporter.mark_early(env.now)) {
             self.recorded = reporter.flush();
         }
@@ -603,6 +609,19 @@ impl StepLog {
             }
         }
     }
+}
+
+/// Why a session pauses inside a step that has used up its attempts.
+fn exhausted(role: RoleId, StepOutcome { attempt, error, .. }: &StepOutcome, env: &Env) -> String {
+    let (id, role, key) = (env.id_for_shell(), env.network.role_name(role), shell_word(attempt.step()));
+    format!(
+        "step `{}` of role `{role}` has used up its attempts, and its caller is still waiting: {}\n\
+         hint: `rekindle session resume {id}` tries again, and `rekindle session repair {id} --role {} --step {key} --result JSON` \
+         supplies its result",
+        attempt.name,
+        excerpt(error, limits::PREVIEW_BYTES),
+        shell_word(role)
+    )
 }
 
 /// Reports the request of a step that records no start. Returns the ticket for which the step waits.

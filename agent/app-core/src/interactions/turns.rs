@@ -15,6 +15,9 @@ use crate::journal::Env;
 
 impl CallLog {
     pub(super) fn turn(&self, request: &Request, leftover: &Displaced, env: &Env) -> Option<Turn> {
+        if leftover.open_correction().is_some() && env.stop.is_none() {
+            return self.turn_in_repair(request.role, leftover);
+        }
         if self.disordered_cut == Some(self.state.count) || leftover.is_loose {
             return None;
         }
@@ -32,7 +35,13 @@ impl CallLog {
     /// Takes the role's first step out of the queue, if its turn has come.
     pub(super) fn dequeue(&self, role: RoleId, steps: &mut Listing<Step>) -> Option<Place> {
         let at = steps.lowest(StepTag::Queued(0)..=StepTag::Queued(u64::MAX))?;
-        if self.disordered_cut != Some(self.state.count) && self.has_step_below(role, steps[at].queued_at?) {
+        let rank = steps[at].queued_at?;
+        let has_to_wait = if self.is_correcting() {
+            !self.due_turns.contains(&(role, rank))
+        } else {
+            self.disordered_cut != Some(self.state.count) && self.has_step_below(role, rank)
+        };
+        if has_to_wait {
             return None;
         }
         steps.get_mut(at).queued_at = None;

@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{Reshape, Rules};
 use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
+use rekindle_statemachine::printable::shell_word;
 use rekindle_statemachine::shared::Shared;
 
 use super::Reporter;
@@ -49,6 +50,11 @@ impl Env {
     /// The time until a timeout stops the session. None limits a cleanup.
     pub(crate) fn remaining_ms(&self) -> Option<u64> {
         self.deadline.filter(|_| self.stop.is_none()).map(|deadline| deadline.0.saturating_sub(self.real_time().0))
+    }
+
+    /// The session's id, for a command in a hint.
+    pub(crate) fn id_for_shell(&self) -> String {
+        shell_word(&self.id.0)
     }
 
     /// How long a request waits for the requests of other tasks and roles.

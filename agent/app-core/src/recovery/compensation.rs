@@ -139,7 +139,7 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         return;
     }
     let Some((id, step, outcome)) = next_to_undo(&stores.calls) else {
-        stores.calls.is_accepting = false;
+        (stores.calls.is_accepting, stores.calls.is_concluding) = (false, false);
         return;
     };
     let (name, call) = (env.network.role_name(id.0), step.call.describe());

@@ -10,12 +10,12 @@ use rekindle_statemachine::apps::rollback::effects::{Consent, Displaced};
 use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId, Standing};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
-use super::{Lifecycle, Role, Slot, Stores, coded_roles, losses, stability};
+use super::{Lifecycle, Role, Slot, Stores, coded_roles, corrections, losses, stability};
 use crate::interactions::CallLog;
 use crate::interactions::claims::{Request, Ruling, Turn, pool_of};
 use crate::journal::Env;
 
-fn timeout_of(role: &Role, env: &Env, calls: &CallLog) -> Option<EntryTime> {
+pub(super) fn timeout_of(role: &Role, env: &Env, calls: &CallLog) -> Option<EntryTime> {
     let since =
         role.instance.contests.values().map(|it| it.since).min().filter(|_| role.lifecycle == Lifecycle::Running)?;
     Some(EntryTime(since.max(calls.claimed_at).0.saturating_add(env.claim_timeout_ms())))
@@ -39,6 +39,9 @@ pub(crate) fn await_members(slots: &mut [Slot], env: &Env, calls: &mut CallLog) 
 
 /// Accepts the discrepancies that need no decision: those to which an operator has consented, and those of a stopping session.
 pub(super) fn accept_decided(env: &Env, stores: &mut Stores) {
+    if env.stop.is_some() && stores.calls.is_correcting() {
+        corrections::conclude("the session is stopping", env, stores);
+    }
     let index = stores.calls.index();
     let (leftovers, cause) = match env.stop {
         Some(_) => {
@@ -66,6 +69,10 @@ pub(crate) fn resolve(
         || !index.unsettled.is_empty()
     {
         return false;
+    }
+    if stores.calls.is_correcting() {
+        let is_finished = is_finished(slots, stores);
+        return corrections::advance(slots, env, stores, is_finished);
     }
     if index.owed().next().is_some() && is_finished(slots, stores) && !Mutant::EndsWithLeftovers.is_injected() {
         let leftovers = index.owed().cloned().collect();
@@ -178,7 +185,7 @@ fn has_used_token(leftover: &Displaced, calls: &CallLog) -> bool {
 }
 
 /// Lists the calls that no compensation undoes, as `resume` takes them.
-fn undone_hint(affected: &[LeftoverId], env: &Env, calls: &CallLog) -> String {
+pub(super) fn undone_hint(affected: &[LeftoverId], env: &Env, calls: &CallLog) -> String {
     let describe = |id: &LeftoverId| {
         let leftover = calls.state.leftover(id).filter(|it| it.class() == Class::Irreversible)?;
         Some(format!("{} [{}:{}]", leftover.call.describe(), env.network.role_name(id.0), id.1))
@@ -239,7 +246,12 @@ pub(super) fn pause(reason: String, leftovers: Vec<LeftoverId>, stores: &mut Sto
 
 fn accept(leftovers: Vec<LeftoverId>, cause: &str, env: &Env, stores: &mut Stores) {
     let affected = stores.calls.state.with_dependents(&leftovers);
-    let withdrawn = stores.calls.withdraw_by(Decision::Accept(leftovers), env, &mut stores.reporter);
+    give_up(Decision::Accept(leftovers), affected, cause, env, stores);
+}
+
+/// Applies a decision that compensates or orphans these leftovers, and cancels the children among them.
+pub(super) fn give_up(decision: Decision, affected: Vec<LeftoverId>, cause: &str, env: &Env, stores: &mut Stores) {
+    let withdrawn = stores.calls.withdraw_by(decision, env, &mut stores.reporter);
     losses::note_callbacks(&withdrawn, false, env, stores);
     let Stores { calls, reporter, inbox, .. } = stores;
     for id in affected {

@@ -4,12 +4,13 @@ use rekindle_statemachine::apps::journal::{Death, Event, Record, Release, Retry}
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, ReplayNote};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote};
 use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::role::Setback;
 use super::{Lifecycle, NEVER, Slot, Stores, branches, compensation, dependencies, losses};
 use crate::interactions::Cancel;
+use crate::interactions::matching::RAISED_MEMO;
 use crate::journal::{Env, Reporter, Violation};
 
 /// The death of an attached worker counts as this many of `max_restarts`, because its process also has other duties.
@@ -147,6 +148,9 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         if let Some(note) = dispute.filter(|_| env.rules.matching).map(ReplayNote::Dispute) {
             stores.calls.decide(Decision::Replay { role: id, note }, env, &mut stores.reporter);
         }
+        if kind == RestartKind::Exception && retry.steps.is_empty() {
+            note_exception(slot, env, stores);
+        }
         return Some(Release::Paused { reason: truncated(reason), retry: Some(retry) });
     } else {
         let repeatable = failed_steps.iter().filter(|step| step.is_repeatable && is_running);
@@ -168,6 +172,16 @@ fn note_branch(cause: &mut String, death: &mut Option<Death>, branch: &str) {
     *cause = format!("{cause}; {branch}");
     if let Some(death) = death {
         death.takes_branch = true;
+    }
+}
+
+/// Remembers that the role's last effects may be the cleanup of an exception, for the hint of a replay that differs.
+fn note_exception(Slot { track, .. }: &Slot, env: &Env, stores: &mut Stores) {
+    let has_effects = stores.calls.state.calls_of(track.role).any(|(_, call)| call.is_effect());
+    if env.rules.corrections && has_effects && track.recorded().is_none() {
+        let memo = Memo { value: String::new(), position: Some(track.end()) };
+        let note = ReplayNote::Memo { key: format!("{RAISED_MEMO}{}", track.end()), memo };
+        stores.calls.decide(Decision::Replay { role: track.role, note }, env, &mut stores.reporter);
     }
 }
 

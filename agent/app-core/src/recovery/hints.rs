@@ -10,6 +10,7 @@ use rekindle_statemachine::apps::rollback::effects::Fate;
 use rekindle_statemachine::apps::rollback::rewind::{Rewind, Target};
 
 use super::{Slot, Stores, rollback};
+use crate::interactions::matching::remedies;
 use crate::journal::Env;
 
 /// The number of effects that a hint names.
@@ -49,14 +50,15 @@ fn rewind_hint((role, failed): (RoleId, &Attempt), slots: &[Slot], env: &Env, st
     let (key, name) = (failed.step(), &failed.name);
     let effects = later_effects((role, key), slots, env, stores)?;
     if !effects.is_empty() {
+        let position = stores.calls.call(role, key).map_or(0, |call| call.position);
         let more =
             effects.len().checked_sub(LISTED_EFFECTS).filter(|more| *more > 0).map(|more| format!("{more} more"));
         let listed: Vec<String> = effects.into_iter().take(LISTED_EFFECTS).chain(more).collect();
         return Some(format!(
             "these effects have followed the error of step `{name}`: {}. A resume only replays the error, and retrying that step \
-             alone would run it after them, as without a lock, and then repeat them. Cancel the session, or go back to the step \
-             that began what they have ended; `--dry-run` shows what would happen twice",
-            listed.join(", ")
+             alone would run it after them, as without a lock, and then repeat them. {}",
+            listed.join(", "),
+            remedies::after_cleanup(role, position, env, &stores.calls)
         ));
     }
     // A name stands for its last call, and only if one role has it.

@@ -4,6 +4,7 @@ pub(crate) mod branches;
 mod checkpointer;
 pub(crate) mod checkpoints;
 pub(crate) mod compensation;
+mod corrections;
 pub(crate) mod dependencies;
 pub(crate) mod discrepancies;
 pub(crate) mod doubts;

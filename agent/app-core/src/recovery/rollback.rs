@@ -88,8 +88,9 @@ fn rewind(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         let roles = slots.iter_mut().filter_map(|slot| slot.role.as_mut());
         roles.filter(|role| role.start_time().is_some()).for_each(|role| role.has_run = true);
         // The leader answers the operator with this line, as soon as the refusal is stored.
+        let kind = if request.corrections().is_some() { "repair" } else { "rewind" };
         let role = request.target.map_or(RoleId(0), |it| it.role);
-        stores.reporter.log(role, "error", format!("the rewind was dropped: {why}"), env);
+        stores.reporter.log(role, "error", format!("the {kind} was dropped: {why}"), env);
         stores.calls.change(Change::Refused, &mut stores.reporter);
         stores.reporter.flush();
         stores.calls.pause = request.is_fork.then(|| format!("the fork could not go back: {why}"));
@@ -185,6 +186,9 @@ fn roll_back(
     let links = trace.links(&rollback.cuts, env.rules.ordered_claims);
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
     let ended = losses::ended_roles(slots, &rollback.cuts, &stores.calls);
+    let terms = rollback.terms.clone().unwrap_or_default();
+    terms.filter_signals(&mut stores.inbox.signals);
+    stores.calls.due_turns.clear();
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
         let journal = &slots[cut.role.index()].track;
@@ -208,6 +212,7 @@ fn roll_back(
         unstarted.extend(never_ran.map(|(attempt, _)| Change::Forget { role: cut.role, key: id(attempt.step()) }));
         removed.insert(cut.role, (events, open.into_iter().map(|(attempt, _)| attempt).collect()));
     }
+    terms.filter_signals(&mut stores.inbox.signals);
     let mut applied = rollback.clone();
     let cut_journal = |cut: &Cut| removed.remove(&cut.role).unwrap_or_default();
     let mut withdrawn = Vec::new();

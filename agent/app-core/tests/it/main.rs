@@ -4,6 +4,7 @@ mod agent;
 mod attached;
 mod audit;
 mod capacity;
+mod corrections;
 mod delegates;
 mod edits;
 mod jobs;

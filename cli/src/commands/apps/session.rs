@@ -6,6 +6,7 @@ mod export;
 mod feeds;
 pub(crate) mod list;
 pub(crate) mod recoveries;
+mod repair;
 mod rewind;
 pub(super) mod signals;
 pub(crate) mod start;
@@ -156,6 +157,10 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
             AppSession::Rewind { session, point, bulk, repair } => {
                 let request = rewind::request(session.as_deref().unwrap_or_default(), point, bulk.dry_run);
                 rewind::run(&client, rewind::with_repair(request, repair)?, output).await?;
+            }
+            AppSession::Repair(args) => return repair::run(&client, args, output).await,
+            AppSession::Resolve { session, step, reason } => {
+                repair::resolve(&client, session, step.as_deref(), reason, output).await?;
             }
             AppSession::Fork { session, fork_as, point, dry_run } => {
                 let request = rewind::request(session, point, *dry_run);

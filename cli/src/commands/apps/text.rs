@@ -38,6 +38,11 @@ fn indented(text: &str) -> String {
     text.trim_end().split('\n').map(printable).collect::<Vec<_>>().join("\n    ")
 }
 
+/// A message of the cluster, with each of its hints on an indented line.
+pub(super) fn with_hints(message: &str) -> String {
+    message.split("\nhint: ").map(shown).collect::<Vec<_>>().join("\n    hint: ")
+}
+
 pub(super) fn status(session: &v1::AppSession) -> String {
     let status = status_name(session.status());
     if session.reason.is_empty() { status.to_owned() } else { format!("{status}: {}", indented(&session.reason)) }
@@ -138,12 +143,23 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
     }
     if !session.orphaned_steps.is_empty() {
         lines.push(format!("\n{}", orphans(&session.orphaned_steps, usize::MAX)));
+        let id = shown(&shell_word(session.id.as_ref()));
+        lines.push(format!("hint: once you have handled them, run `rekindle session resolve {id} --reason TEXT`"));
+    }
+    if !session.resolved_steps.is_empty() {
+        lines.push("\nresolved steps".to_owned());
+        lines.extend(session.resolved_steps.iter().map(resolution));
     }
     if !session.recoveries.is_empty() {
         lines.push("\nrecoveries".to_owned());
         lines.extend(session.recoveries.iter().map(|it| format!("{}  {}", time(it.time_ms), recovery(it))));
     }
     lines.join("\n")
+}
+
+fn resolution(v1::AppResolution { step, time_ms, who, reason }: &v1::AppResolution) -> String {
+    let v1::AppAffectedStep { role, key, name, .. } = step.clone().unwrap_or_default();
+    format!("{}  {}: {}", time(*time_ms), shown(&format!("{role}  {name} ({key}), by {who}")), shown(reason))
 }
 
 /// A heading, and a line for each of the first `limit` steps.

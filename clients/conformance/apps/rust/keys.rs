@@ -1,6 +1,6 @@
 //! UUIDs and idempotency keys through rollbacks. ../../README.md describes the workflows.
 
-use rekindle_sdk::{App, Context, OnOrphan, Result, RoleSettings, idempotency_key};
+use rekindle_sdk::{App, Context, OnOrphan, Result, Retry, RoleSettings, idempotency_key};
 
 use crate::job::Job;
 use crate::ledger::step;
@@ -26,6 +26,7 @@ async fn draw(ctx: Context, job: Job) -> Result {
             "crash" => job.crash_point("role")?,
             "save" => ctx.checkpoint(&(&script[at..], &reference)).await?,
             "wait" => _ = ctx.signal("go").receive::<bool>().await?,
+            "insist" => _ = step(&ctx, &job, word, "insist:!").retry(Retry::default().attempts(1).then_pause()).await?,
             _ => _ = step(&ctx, &job, word, &format!("{word}:{reference}")).await?,
         }
     }

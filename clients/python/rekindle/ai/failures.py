@@ -104,7 +104,7 @@ class RecordedRetry(Retry):
     """Follows the decision in an `AttemptFailed`, and waits at least as long as the provider asked."""
 
     def __init__(self, policy: Retry) -> None:
-        super().__init__(policy.on, policy.attempts, policy.initial, policy.max, policy.factor, jitter=policy.jitter)
+        super().__init__(policy.on, policy.attempts, policy.initial, policy.max, policy.factor, jitter=policy.jitter, then=policy.then)
         self.retried: list[AttemptFailed] = []
         """The failures that the caller of the step does not get, also in a replay."""
 

@@ -707,7 +707,7 @@ class AppCallError(_message.Message):
     def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "retrying", "version", "outdated")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "resolved_steps", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "retrying", "version", "outdated")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -735,6 +735,7 @@ class AppSession(_message.Message):
     ROLLBACKS_FIELD_NUMBER: _ClassVar[int]
     ORPHANED_STEPS_FIELD_NUMBER: _ClassVar[int]
     ORPHANED_STEP_COUNT_FIELD_NUMBER: _ClassVar[int]
+    RESOLVED_STEPS_FIELD_NUMBER: _ClassVar[int]
     WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     WAKES_MS_FIELD_NUMBER: _ClassVar[int]
@@ -763,6 +764,7 @@ class AppSession(_message.Message):
     rollbacks: _containers.RepeatedCompositeFieldContainer[AppRollback]
     orphaned_steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
     orphaned_step_count: int
+    resolved_steps: _containers.RepeatedCompositeFieldContainer[AppResolution]
     workflow: str
     waiting_for: _containers.RepeatedScalarFieldContainer[str]
     wakes_ms: int
@@ -771,7 +773,7 @@ class AppSession(_message.Message):
     retrying: AppRetry
     version: str
     outdated: bool
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., resolved_steps: _Optional[_Iterable[_Union[AppResolution, _Mapping]]] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ...) -> None: ...
 
 class AppRetry(_message.Message):
     __slots__ = ("role", "step", "attempts", "error", "since_ms")
@@ -970,17 +972,63 @@ class AppRewindRequest(_message.Message):
     undone: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ..., force: _Optional[bool] = ..., reason: _Optional[str] = ..., result: _Optional[str] = ..., confirm: _Optional[_Iterable[str]] = ..., undone: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class AppRepairRequest(_message.Message):
+    __slots__ = ("options", "keep", "ask_again", "since_ms", "until_ms")
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FIELD_NUMBER: _ClassVar[int]
+    ASK_AGAIN_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    options: AppRewindRequest
+    keep: _containers.RepeatedScalarFieldContainer[str]
+    ask_again: _containers.RepeatedScalarFieldContainer[str]
+    since_ms: int
+    until_ms: int
+    def __init__(self, options: _Optional[_Union[AppRewindRequest, _Mapping]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ...) -> None: ...
+
+class AppResolveRequest(_message.Message):
+    __slots__ = ("request_id", "id", "step", "reason")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    id: str
+    step: str
+    reason: str
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., step: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class AppResolveReply(_message.Message):
+    __slots__ = ("steps",)
+    STEPS_FIELD_NUMBER: _ClassVar[int]
+    steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
+    def __init__(self, steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ...) -> None: ...
+
+class AppResolution(_message.Message):
+    __slots__ = ("step", "time_ms", "who", "reason")
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    WHO_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    step: AppAffectedStep
+    time_ms: int
+    who: str
+    reason: str
+    def __init__(self, step: _Optional[_Union[AppAffectedStep, _Mapping]] = ..., time_ms: _Optional[int] = ..., who: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+
 class AppRewindReply(_message.Message):
-    __slots__ = ("plan", "created", "unchecked", "warning")
+    __slots__ = ("plan", "created", "unchecked", "warning", "skipped")
     PLAN_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     UNCHECKED_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
     plan: AppRollback
     created: bool
     unchecked: str
     warning: str
-    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ..., warning: _Optional[str] = ...) -> None: ...
+    skipped: str
+    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ..., warning: _Optional[str] = ..., skipped: _Optional[str] = ...) -> None: ...
 
 class AppTimeline(_message.Message):
     __slots__ = ("entries", "omitted", "graphs", "model_usage", "operations")
@@ -1122,7 +1170,7 @@ class AppRolePlace(_message.Message):
     def __init__(self, state: _Optional[int] = ..., roles: _Optional[_Iterable[str]] = ..., next: _Optional[_Iterable[str]] = ..., sends: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
-    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms")
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1140,6 +1188,7 @@ class AppListRequest(_message.Message):
     STRANDED_FIELD_NUMBER: _ClassVar[int]
     RETRYING_FIELD_NUMBER: _ClassVar[int]
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    ORPHANED_FIELD_NUMBER: _ClassVar[int]
     app: str
     status: _containers.RepeatedScalarFieldContainer[AppStatus]
     labels: _containers.ScalarMap[str, str]
@@ -1150,7 +1199,8 @@ class AppListRequest(_message.Message):
     stranded: bool
     retrying: bool
     until_ms: int
-    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ...) -> None: ...
+    orphaned: bool
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ...) -> None: ...
 
 class AppListReply(_message.Message):
     __slots__ = ("sessions", "next_page_token")

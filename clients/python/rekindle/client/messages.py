@@ -109,6 +109,7 @@ def listing(
     since: datetime | Duration | None,
     until: datetime | Duration | None,
     page_size: int,
+    orphaned: bool = False,
 ) -> pb.AppListRequest:
     """Builds the request for the first page of `list`."""
     names = [status] if isinstance(status, str) else list(status or ())
@@ -123,6 +124,7 @@ def listing(
         since_ms=0 if since is None else max(0, _past_ms(since)),
         until_ms=0 if until is None else max(1, _past_ms(until)),
         limit=page_size,
+        orphaned=orphaned,
     )
 
 

@@ -13,7 +13,7 @@ from . import apps_pb2 as pb
 
 Fate = Literal[
     "compensated", "kept", "repeated", "uncompensated", "changed", "unsettled", "withdrawn", "unreceived", "refused", "failed",
-    "retried", "supplied", "undone", "emitted",
+    "retried", "supplied", "undone", "emitted", "reversible", "irreversible", "answered", "undecided",
 ]  # fmt: skip
 
 _WARNED_ORPHANS = 10
@@ -45,6 +45,8 @@ class AffectedStep:
     outside its cleanup, and a "failed" cleanup raised the error in `arguments`.
     A "retried" step may have taken effect, and an equal call keeps its idempotency key. "supplied" and "undone" follow
     from `result=` and `undone=`, and "emitted" stands for a role's outputs.
+    In a repair, an equal call keeps a "reversible" or "irreversible" effect; otherwise the first is compensated, and the
+    second pauses the session. An answer is "answered" with `keep=`, "withdrawn" with `ask_again=`, and else "undecided".
     """
     arguments: str = ""
     """A preview, for an orphaned step."""
@@ -55,7 +57,7 @@ class Rollback:
     """The roles that go back to a recovery line, and what becomes of their steps."""
 
     origin: str
-    """One of "failure", "divergence", "rewind" and "fork"."""
+    """One of "failure", "divergence", "rewind", "repair" and "fork"."""
     cause: str
     cuts: list[Cut]
     unaffected: list[str]

@@ -134,12 +134,14 @@ class Client:
         since: datetime | Duration | None = None,
         until: datetime | Duration | None = None,
         page_size: int = 200,
+        orphaned: bool = False,
     ) -> Iterator[SessionInfo]:
         """Yields the sessions that match all filters, newest first.
 
-        The sessions have started at or after `since`, and before `until`. Each is a time or an age. Pages are fetched on demand.
+        The sessions have started at or after `since`, and before `until`. Each is a time or an age. `orphaned` selects those
+        with unresolved orphaned steps. Pages are fetched on demand.
         """
-        return _pages(self._router, messages.listing(app, status, labels, since, until, page_size))
+        return _pages(self._router, messages.listing(app, status, labels, since, until, page_size, orphaned))
 
     def close(self) -> None:
         """Closes the connections. Sessions continue."""
@@ -337,6 +339,52 @@ class Handle(Generic[Result]):
         request.accept_changes = accept_changes
         request.undone.extend([undone] if isinstance(undone, str) else undone)
         _call(Attempts(self._router, waits=accept_changes), "Control", request)
+
+    def repair(
+        self,
+        step: str,
+        *,
+        role: str | None = None,
+        result: Any = ...,
+        upgrade: bool = False,
+        dry_run: bool = False,
+        force: bool = False,
+        confirm: Sequence[str] = (),
+        undone: Sequence[str] = (),
+        keep: Sequence[str] = (),
+        ask_again: Sequence[str] = (),
+        reason: str = "",
+    ) -> rollbacks.Rollback:
+        """Corrects a step, redoes only the calls that change because of it, and returns the plan.
+
+        A later call keeps its outcome if it is equal and follows the same effects. The other effects are compensated, and
+        the session first pauses if one cannot be. `role`, `upgrade`, `dry_run`, `force` and `undone` are as for `rewind`.
+
+        Args:
+            step: A step's key, or its name for its last call.
+            result: The value that `step` gets. Without it, the step runs again.
+            confirm: The effects that may stay without a pause, and "output" for outputs.
+            keep: The later signals and external roles' messages that still count, and "callback" for callbacks.
+            ask_again: Those that no longer count. A callback gets a new URL.
+            reason: For the timeline and the audit log.
+
+        Raises:
+            InvalidRequest: The step is out of reach, or an output or an answer needs a decision. Nothing has changed.
+        """
+        options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
+        options.force = force
+        repairs.add_repair(options, result, confirm, undone)
+        reply = _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
+        rollbacks.warn_of_trial(self.id, reply)
+        return rollbacks.rollback(reply.plan)
+
+    def resolve(self, step: str | None = None, *, reason: str) -> list[rollbacks.AffectedStep]:
+        """Marks the orphaned steps with this key or name as handled, or all of them, and returns them.
+
+        The session may have finished. `reason` says what you have done about them.
+        """
+        reply = _call(Attempts(self._router), "Resolve", repairs.resolution(self.id, step, reason))
+        return list(map(rollbacks.step, reply.steps))
 
     def rewind(
         self,

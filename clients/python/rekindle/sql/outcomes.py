@@ -27,7 +27,7 @@ class Policy(Retry):
     def __init__(self, own: Retry | int | None) -> None:
         if not isinstance(own, Retry):
             own = Retry() if own is True else Retry(attempts=own or 1)
-        super().__init__(own.on, own.attempts, own.initial, own.max, own.factor, jitter=own.jitter)
+        super().__init__(own.on, own.attempts, own.initial, own.max, own.factor, jitter=own.jitter, then=own.then)
 
     def allows(self, error: BaseException, attempt: int) -> bool:
         is_outage = isinstance(error, OutcomeUnknown) and error in _outages

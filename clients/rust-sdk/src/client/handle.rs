@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::feeds::{self, Items};
 use super::models::{LogLine, Question, SessionInfo, Status, StreamEvent};
-use super::rollback::{Rewind, Rollback};
+use super::rollback::{Repair, Rewind, Rollback};
 use super::routing::{Attempts, Router};
 use super::v1::{self, AppAction};
 use crate::error::{Error, ErrorKind};
@@ -147,6 +147,30 @@ impl Handle {
     /// compensated if they can be, and run again. A paused session is resumed.
     pub async fn rewind(&self, to: Rewind) -> Result<Rollback, Error> {
         self.go_back(String::new(), to).await
+    }
+
+    /// Corrects a step, and redoes only the calls that change because of it. Returns the plan.
+    ///
+    /// The step gets its [`result`](Rewind::result), or runs again. A later call keeps its outcome if it is equal and follows the same
+    /// effects. The other effects are compensated, and the session first pauses if one cannot be.
+    pub async fn repair(&self, repair: impl Into<Repair>) -> Result<Rollback, Error> {
+        let Repair(mut request) = repair.into();
+        let options = request.options.get_or_insert_default();
+        (options.request_id, options.id) = (request_id(), self.id.clone());
+        let reply =
+            Attempts::waiting(&self.router).call(&request, |mut api, it| async move { api.repair(it).await }).await?;
+        self.warn(&reply.warning);
+        Ok(Rollback::of(reply.plan.unwrap_or_default()))
+    }
+
+    /// Marks the orphaned steps with this key or name as handled, or all of them. The session may have finished.
+    pub async fn resolve(&self, step: Option<&str>, reason: &str) -> Result<(), Error> {
+        if step == Some("") {
+            return Err(Error::new(ErrorKind::Invalid, "the name of the step is empty"));
+        }
+        let (step, reason) = (step.unwrap_or_default().to_owned(), reason.to_owned());
+        let request = v1::AppResolveRequest { request_id: request_id(), id: self.id.clone(), step, reason };
+        Attempts::new(&self.router).call(&request, |mut api, it| async move { api.resolve(it).await }).await.map(drop)
     }
 
     /// Like [`rewind`](Self::rewind), in a new session with this id. This session is unchanged, and may have finished.

@@ -60,9 +60,40 @@ impl Rewind {
         self
     }
 
+    /// Why it is done, for the timeline and the audit log.
+    pub fn reason(mut self, reason: &str) -> Self {
+        reason.clone_into(&mut self.0.reason);
+        self
+    }
+
     /// Changes nothing, and only returns the plan.
     pub fn dry_run(mut self) -> Self {
         self.0.dry_run = true;
+        self
+    }
+}
+
+/// A [`Rewind`] for [`Handle::repair`](super::Handle::repair), with decisions about the answers that have followed the step.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Repair(pub(super) v1::AppRepairRequest);
+
+impl From<Rewind> for Repair {
+    fn from(Rewind(options): Rewind) -> Self {
+        Repair(v1::AppRepairRequest { options: Some(options), ..Default::default() })
+    }
+}
+
+impl Repair {
+    /// The signal or external role's message with this name still counts. `"callback"` stands for callbacks.
+    pub fn keep(mut self, name: &str) -> Self {
+        self.0.keep.push(name.to_owned());
+        self
+    }
+
+    /// Such an answer no longer counts. A callback gets a new URL.
+    pub fn ask_again(mut self, name: &str) -> Self {
+        self.0.ask_again.push(name.to_owned());
         self
     }
 }

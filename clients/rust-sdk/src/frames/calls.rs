@@ -96,6 +96,8 @@ pub(crate) struct Facts {
     pub(crate) cause: Cause,
     pub(crate) lookup: Option<Lookup>,
     pub(crate) retry: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) pause: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]

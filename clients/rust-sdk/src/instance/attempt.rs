@@ -119,7 +119,7 @@ impl Attempt {
         let this = Arc::new(self);
         let _gives_up = GivesUp(Arc::clone(&this.is_given_up));
         let mut success = None;
-        let interrupted = Some(Facts { cause: Cause::Interrupted, lookup: None, retry: false });
+        let interrupted = Some(Facts { cause: Cause::Interrupted, lookup: None, retry: false, pause: false });
         let (failure, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
             (interrupted, Some(this.plan.unknown_outcome().to_string()), Payload::default())
         } else {
@@ -266,7 +266,8 @@ impl Attempt {
             }
         }
         let failure = self.failure(miss, lookup == Some(Lookup::Failed)).await;
-        (Facts { cause, lookup, retry: failure.retry }, failure)
+        let pause = failure.retry && self.plan.options.retry.as_ref().is_some_and(|it| it.pauses_after(self.number));
+        (Facts { cause, lookup, retry: failure.retry, pause }, failure)
     }
 
     /// The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`.

@@ -34,6 +34,8 @@ export const METHODS = {
   Query: ["AppQueryRequest", "AppQueryReply"],
   Control: ["AppControlRequest", "AppControlReply"],
   Rewind: ["AppRewindRequest", "AppRewindReply"],
+  Repair: ["AppRepairRequest", "AppRewindReply"],
+  Resolve: ["AppResolveRequest", "AppResolveReply"],
   Outputs: ["AppOutputsRequest", "AppOutput"],
   Stream: ["AppStreamRequest", "AppStreamEvent"],
   Logs: ["AppLogsRequest", "AppLogLine"],
@@ -91,6 +93,7 @@ export const MESSAGES = {
     rollbacks: [100, "AppRollback", "repeated"],
     orphanedSteps: [101, "AppAffectedStep", "repeated"],
     orphanedStepCount: [102, "uint64"],
+    resolvedSteps: [103, "AppResolution", "repeated"],
     workflow: [120, "string"],
     waitingFor: [210, "string", "repeated"],
     wakesMs: [211, "uint64"],
@@ -116,6 +119,7 @@ export const MESSAGES = {
     stranded: [8, "bool"],
     retrying: [230, "bool"],
     untilMs: [240, "uint64"],
+    orphaned: [9, "bool"],
   },
   AppListReply: {
     sessions: [1, "AppSession", "repeated"],
@@ -191,6 +195,23 @@ export const MESSAGES = {
     created: [2, "bool"],
     unchecked: [3, "string"],
     warning: [4, "string"],
+    skipped: [5, "string"],
+  },
+  AppRepairRequest: {
+    options: [1, "AppRewindRequest", "optional"],
+    keep: [2, "string", "repeated"],
+    askAgain: [3, "string", "repeated"],
+    sinceMs: [4, "uint64"],
+    untilMs: [5, "uint64"],
+  },
+  AppResolveRequest: {
+    requestId: [1, "bytes"],
+    id: [2, "string"],
+    step: [3, "string"],
+    reason: [4, "string"],
+  },
+  AppResolveReply: {
+    steps: [1, "AppAffectedStep", "repeated"],
   },
   AppOutputsRequest: {
     id: [1, "string"],
@@ -304,6 +325,12 @@ export const MESSAGES = {
     name: [3, "string"],
     fate: [4, "string"],
     arguments: [5, "string"],
+  },
+  AppResolution: {
+    step: [1, "AppAffectedStep", "optional"],
+    timeMs: [2, "uint64"],
+    who: [3, "string"],
+    reason: [4, "string"],
   },
   AppRetry: {
     role: [1, "string"],

@@ -63,6 +63,8 @@ export interface ListOptions {
   since?: Date | Duration;
   /** Only sessions that started before this time, or longer ago than this. */
   until?: Date | Duration;
+  /** Only the sessions with orphaned steps that are not resolved. */
+  orphaned?: boolean;
 }
 
 /**
@@ -142,7 +144,7 @@ export class Client {
   }
 
   /** Yields the sessions that match all filters, newest first. Pages are fetched on demand. */
-  async *list({ app = "", status = [], labels, since, until }: ListOptions = {}): AsyncGenerator<
+  async *list({ app = "", status = [], labels, since, until, orphaned }: ListOptions = {}): AsyncGenerator<
     SessionInfo,
     void,
     undefined
@@ -154,6 +156,7 @@ export class Client {
       labels: labelTexts(labels),
       sinceMs: since === undefined ? 0 : pastMs(since),
       untilMs,
+      orphaned,
     };
     let pageToken = "";
     do {

@@ -7,7 +7,7 @@ import type { Parser } from "../parser.js";
 import { AppAction } from "./apps_pb.js";
 import { date, fromPayload, jsonText, rollback, sessionInfo, sessionResult, toPayload } from "./messages.js";
 import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";
-import type { RepairOptions, RewindOptions, Rollback } from "./rollbacks.js";
+import type { AnswerOptions, RepairOptions, RewindOptions, Rollback } from "./rollbacks.js";
 import type { Router } from "./router.js";
 import type { Method, ReplyOf, RequestOf } from "./schema.js";
 
@@ -260,6 +260,29 @@ export class Handle<Result = unknown> {
     const reply = await this.#router.unary("Rewind", request, { waits: upgrade === true || result !== undefined });
     this.#warnOfTrial(reply);
     return rollback(reply.plan);
+  }
+
+  /**
+   * Corrects a step, redoes only the calls that change because of it, and returns the plan. The step gets `result`, or runs again.
+   * A later call keeps its outcome if it is equal and follows the same effects. The other effects are compensated, and the session
+   * first pauses if one cannot be.
+   */
+  async repair(
+    step: string,
+    settings: Omit<RewindOptions, "step"> & RepairOptions & AnswerOptions & { dryRun?: boolean; force?: boolean; reason?: string } = {},
+  ): Promise<Rollback> {
+    const { role, upgrade, dryRun, force, confirm, undone, reason, keep, askAgain } = settings;
+    const result = settings.result === undefined ? undefined : jsonText(settings.result);
+    const options = { requestId: randomBytes(16), id: this.id, role, step, upgrade, dryRun, force, result, confirm, undone, reason };
+    const reply = await this.#router.unary("Repair", { options, keep, askAgain }, { waits: true });
+    this.#warnOfTrial(reply);
+    return rollback(reply.plan);
+  }
+
+  /** Marks the orphaned steps with this key or name as handled, or all of them. `reason` says what you have done about them. */
+  async resolve({ step, reason }: { step?: string; reason: string }): Promise<void> {
+    if (step === "") throw new InvalidRequest("the name of the step is empty");
+    await this.#router.unary("Resolve", { requestId: randomBytes(16), id: this.id, step, reason });
   }
 
   /** Like `rewind`, in a new session with this id. This session is unchanged, and may have finished. */

@@ -19,9 +19,17 @@ export interface RepairOptions {
   undone?: string[];
 }
 
+/** The options that only `repair` has. There, `confirm` needs no `result`, and lets an effect stay without a pause. */
+export interface AnswerOptions {
+  /** The later signals and external roles' messages that still count, and "callback" for callbacks. */
+  keep?: string[];
+  /** Those that no longer count. A callback gets a new URL. */
+  askAgain?: string[];
+}
+
 /** The roles that go back to a recovery line, and what becomes of their steps. */
 export interface Rollback {
-  /** "failure", "divergence", "rewind" or "fork". */
+  /** "failure", "divergence", "rewind", "repair" or "fork". */
   origin: string;
   cause: string;
   /** Positions are numbers of events since the role's start. */
@@ -33,6 +41,8 @@ export interface Rollback {
    * An "unreceived" call succeeded after its caller had stopped waiting, a "refused" step did not run after a stop, and a "failed" cleanup threw.
    * A "retried" step may have taken effect, and an equal call keeps its idempotency key. "supplied" and "undone" follow from
    * those options, and "emitted" stands for a role's outputs.
+   * In a repair, an equal call keeps a "reversible" or "irreversible" effect; otherwise the first is compensated, and the second
+   * pauses the session. An answer is "answered" with `keep`, "withdrawn" with `askAgain`, and else "undecided".
    */
   steps: { role: string; key: string; name: string; fate: string }[];
 }

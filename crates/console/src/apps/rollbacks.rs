@@ -25,6 +25,10 @@ pub fn step(it: &v1::AppAffectedStep) -> Json {
     json!({"role": it.role, "key": it.key, "name": it.name, "fate": it.fate, "arguments": it.arguments})
 }
 
+pub fn resolution(it: &v1::AppResolution) -> Json {
+    json!({"step": it.step.as_ref().map(step), "time_ms": it.time_ms, "who": it.who, "reason": it.reason})
+}
+
 /// Text lines that describe which roles roll back, how far and why, and what happens to their steps.
 pub fn lines(it: &v1::AppRollback) -> Vec<String> {
     let cuts = it.cuts.iter().map(|cut| {
@@ -33,15 +37,18 @@ pub fn lines(it: &v1::AppRollback) -> Vec<String> {
     });
     let mut steps: Vec<_> = it.steps.iter().chain(&it.borrowed).collect();
     let is_rewind = it.origin == "rewind";
-    let group = |step: &v1::AppAffectedStep| is_rewind.then(|| group_of(&step.fate));
+    let is_repair = it.origin == "repair";
+    let group = |step: &v1::AppAffectedStep| {
+        is_rewind.then(|| group_of(&step.fate)).or(is_repair.then(|| group_in_repair(&step.fate)))
+    };
     steps.sort_by_key(|step| group(step));
     let steps = steps.chunk_by(|one, other| group(one) == group(other)).flat_map(|steps| {
         let heading = group(steps[0]).map(|(_, heading)| heading.to_owned());
-        let indent = if is_rewind { "  " } else { "" };
-        heading.into_iter().chain(steps.iter().map(move |step| format!("{indent}{}", describe(step, is_rewind))))
+        let indent = if is_rewind || is_repair { "  " } else { "" };
+        heading.into_iter().chain(steps.iter().map(move |step| format!("{indent}{}", describe(step, &it.origin))))
     });
     let spared = (!it.unaffected.is_empty()).then(|| format!("not affected: {}", shown(&it.unaffected.join(", "))));
-    cuts.chain(steps).chain(spared).collect()
+    is_repair.then(|| shown(&it.cause)).into_iter().chain(cuts).chain(steps).chain(spared).collect()
 }
 
 /// The place and the heading of a fate in the plan of a rewind.
@@ -55,9 +62,27 @@ fn group_of(fate: &str) -> (u8, &'static str) {
     }
 }
 
-fn describe(step: &v1::AppAffectedStep, is_rewind: bool) -> String {
-    let role = shown(&step.role);
+/// The place and the heading of a fate in the plan of a repair.
+fn group_in_repair(fate: &str) -> (u8, &'static str) {
+    match fate {
+        "kept" | "reversible" | "irreversible" => (1, "kept, if the same call follows the same effects:"),
+        "answered" | "withdrawn" | "undecided" => (2, "answers:"),
+        "emitted" => (3, "outputs:"),
+        _ => (0, "redone:"),
+    }
+}
+
+fn describe(step: &v1::AppAffectedStep, origin: &str) -> String {
+    let (role, is_rewind, is_repair) = (shown(&step.role), origin == "rewind", origin == "repair");
+    let answer = |fate: &str| format!("the answer {} to {role} {fate}", shown(&step.name));
     let fate = match step.fate.as_str() {
+        "kept" if is_repair => "otherwise runs again",
+        "reversible" => "is otherwise compensated",
+        "irreversible" => "cannot be undone, so the session otherwise pauses",
+        "uncompensated" if is_repair => "cannot be undone, so the session first pauses",
+        "answered" => return answer("counts again"),
+        "undecided" => return answer("needs --keep or --ask-again"),
+        "withdrawn" if is_repair => return answer("no longer counts"),
         "compensated" => "is compensated",
         "kept" if is_rewind => "is a child: the same call reuses it, and otherwise its effects may stay",
         "kept" => "keeps its outcome for the same call",

@@ -148,6 +148,7 @@ pub struct Session<'a> {
     recoveries: Vec<Json>,
     rollbacks: Vec<Json>,
     orphaned_steps: Vec<Json>,
+    resolved_steps: Vec<Json>,
 }
 
 impl<'a> Session<'a> {
@@ -182,6 +183,7 @@ impl<'a> Session<'a> {
             recoveries: session.recoveries.iter().map(recovery).collect(),
             rollbacks: session.rollbacks.iter().map(rollbacks::json).collect(),
             orphaned_steps: session.orphaned_steps.iter().map(rollbacks::step).collect(),
+            resolved_steps: session.resolved_steps.iter().map(rollbacks::resolution).collect(),
         }
     }
 }

@@ -184,11 +184,7 @@ pub fn shown(text: &str) -> String {
 
 /// Quotes a path for a shell.
 pub fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+=@%,:".contains(&byte)) {
-        return text.into_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    printable::shell_word(&path.to_string_lossy())
 }
 
 /// Like [`columns`], with the headings given separately.

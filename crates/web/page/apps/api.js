@@ -32,7 +32,8 @@ import { Problem, call } from "../calls.js";
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
  *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[],
  *   published: {role: string, payload: unknown, payload_content_type?: string}[],
- *   orphaned_steps: {role: string, key: string, name: string, arguments: string, fate: string}[]}} Session
+ *   orphaned_steps: Orphan[], resolved_steps: {step: Orphan, time_ms: number, who: string, reason: string}[]}} Session
+ * @typedef {{role: string, key: string, name: string, arguments: string, fate: string}} Orphan
  * @typedef {{number: number, time_ms: number, duration_ms: number | null, outcome: string, error: string | null}} Attempt
  * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
  *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],

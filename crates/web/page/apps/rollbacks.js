@@ -1,8 +1,9 @@
-// Explains rollbacks, and starts those that an operator asks for: rewinds and forks.
+// Explains rollbacks, and starts those that an operator asks for: repairs, rewinds and forks.
 
 import { Problem, call, may } from "../calls.js";
 import { html, sure } from "../elements.js";
 import { count } from "../words.js";
+import { askForReason } from "./orphans.js";
 import { fold, foldNames } from "./families.js";
 import { appSessionUrl, button, withCode } from "./parts.js";
 
@@ -20,25 +21,21 @@ const STEP_FATES = {
   supplied: "gets the supplied result, and does not run",
   undone: "is declared undone",
   emitted: "stays with the clients that have read it",
+  reversible: "is kept for the same call, and otherwise compensated",
+  irreversible: "is kept for the same call; otherwise the session pauses",
 };
+/** @type {Record<string, string>} */
+const REPAIR_FATES = { ...STEP_FATES, kept: "keeps its outcome for the same call", uncompensated: "cannot be undone, so the session first pauses" };
 /** The fates of the effects that a rewind does not undo. */
 const LASTING = ["uncompensated", "retried", "kept", "emitted"];
-
-/** @type {Record<string, [heading: string, explanation: string]>} */
-const ORPHAN_GROUPS = {
-  uncompensated: ["Orphaned steps", "A rollback or a stop has left these steps behind. They may have taken effect, and were not undone."],
-  unreceived: ["Unreceived results", "These calls succeeded after their callers had stopped waiting, and were not undone."],
-  refused: ["Refused steps", "A stopped role asked for these steps outside ctx.cleanup, so they did not run."],
-  failed: ["Failed cleanups", "These roles raised an error while they cleaned up."],
-  changed: ["Changed requests", "A replay made these requests with other arguments. They got the recorded outcomes, and did not run again."],
-};
 
 /**
  * What becomes of the displaced steps, with equal ones counted.
  * @param {Rollback} rollback
  */
-function stepFates({ steps }) {
-  const lines = steps.map(({ role, name, fate }) => `${fate === "emitted" ? "An" : "Step"} ${name} of ${role} ${STEP_FATES[fate]}`);
+function stepFates({ steps, origin }) {
+  const texts = origin === "repair" ? REPAIR_FATES : STEP_FATES;
+  const lines = steps.map(({ role, name, fate }) => `${fate === "emitted" ? "An" : "Step"} ${name} of ${role} ${texts[fate]}`);
   return [...new Set(lines)].map((line) => {
     const times = lines.filter((other) => other === line).length;
     return times > 1 ? `${line} (×${times}).` : `${line}.`;
@@ -70,26 +67,6 @@ export function fates({ restarted, unaffected }, rollback) {
 }
 
 /**
- * The effects that the session's run does not account for.
- * @param {import("./api.js").Session} session
- */
-export function orphans({ orphaned_steps }) {
-  if (orphaned_steps.length === 0) return undefined;
-  /** @type {(step: {fate: string}) => string} */
-  const groupOf = ({ fate }) => (fate in ORPHAN_GROUPS ? fate : "uncompensated");
-  const groups = Object.entries(ORPHAN_GROUPS).flatMap(([fate, [heading, explanation]]) => {
-    const isExplained = fate === "changed" || fate === "failed";
-    const items = orphaned_steps.filter((step) => groupOf(step) === fate).map((step) => {
-      const call = html("code", {}, isExplained ? step.name : step.name + step.arguments);
-      const key = step.key !== "" && html("small", {}, `(${step.key})`);
-      return html("li", { class: "failure" }, call, ` of ${step.role} `, key, isExplained && `: ${step.arguments}`);
-    });
-    return items.length === 0 ? [] : [html("h2", {}, heading), html("p", {}, explanation), html("ul", {}, items)];
-  });
-  return html("section", { id: "orphans" }, groups);
-}
-
-/**
  * The lines of a rewind's plan, with the effects that stay at the end.
  * @param {Rollback} plan
  */
@@ -97,6 +74,16 @@ function rewindPlan(plan) {
   const fatesOf = (/** @type {boolean} */ stays) => stepFates({ ...plan, steps: plan.steps.filter(({ fate }) => LASTING.includes(fate) === stays) });
   const lasting = fatesOf(true);
   return [...fatesOf(false), ...(lasting.length > 0 ? ["", "These effects stay, and may happen twice:", ...lasting] : [])];
+}
+
+/**
+ * @param {string} question
+ * @param {Rollback} plan
+ * @param {string[]} fates
+ */
+function describePlan(question, { cuts, unaffected }, fates) {
+  const spared = unaffected.length > 0 ? [`Not affected: ${foldNames(unaffected).join(", ")}.`] : [];
+  return [question, ...cuts.map((cut) => `${cut.role} ${distance(cut)}.`), ...spared, ...fates].join("\n");
 }
 
 /**
@@ -143,26 +130,31 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     return (await call(["v1", "sessions", id, verb], { method: "POST", body })).json();
   };
   /** @type {(question: string, plan: Rollback, fates: string[], act: string) => Promise<boolean>} */
-  const confirm = (question, { cuts, unaffected }, fates, act) => {
-    const spared = unaffected.length > 0 ? [`Not affected: ${foldNames(unaffected).join(", ")}.`] : [];
-    return sure([question, ...cuts.map((cut) => `${cut.role} ${distance(cut)}.`), ...spared, ...fates].join("\n"), act);
-  };
+  const confirm = (question, plan, fates, act) => sure(describePlan(question, plan, fates), act);
   const rewind = async () => {
     const { plan } = await post("rewind", { dry_run: true });
     if (!(await confirm(`Rewind ${id} to before step ${name}?`, plan, rewindPlan(plan), "Rewind the session"))) return "";
     await post("rewind", {});
     return "Rewind requested.";
   };
-  const repair = async () => {
-    const result = await askForResult(entry);
-    if (result === undefined) return "";
-    const { plan } = await post("rewind", { dry_run: true }, result);
-    const lasting = plan.steps.filter(({ fate }) => LASTING.includes(fate)).map((step) => `${step.role}:${step.key || step.name}`);
-    const act = lasting.length > 0 ? "Accept these effects and set the result" : "Set the result";
-    if (!(await confirm(`Give step ${name} of ${id} this result?\n${result}\n`, plan, rewindPlan(plan), act))) return "";
-    await post("rewind", { confirm: lasting }, result);
-    return "Result supplied.";
+  /** @type {(question: string, act: string, result?: string) => Promise<string>} */
+  const repair = async (question, act, result) => {
+    const { plan } = await post("repair", { dry_run: true }, result);
+    const answers = [...new Set(plan.steps.filter(({ fate }) => fate === "undecided").map((it) => `${it.role}:${it.name}`))];
+    const fates = stepFates({ ...plan, steps: plan.steps.filter(({ fate }) => fate !== "undecided") });
+    const choices = answers.map((answer, at) => html("label", {}, html("input", { type: "checkbox", id: `keep-${at}` }), ` The answer ${answer} still counts. Otherwise it is asked for again.`));
+    const reason = await askForReason([describePlan(question, plan, fates), choices], act);
+    if (reason === undefined) return "";
+    const keep = answers.filter((_, at) => /** @type {HTMLInputElement} */ (document.getElementById(`keep-${at}`)).checked);
+    const outputs = plan.steps.some(({ fate }) => fate === "emitted") ? ["output"] : [];
+    await post("repair", { reason, keep, ask_again: answers.filter((it) => !keep.includes(it)), confirm: outputs }, result);
+    return "Repair requested.";
   };
+  const setResult = async () => {
+    const result = await askForResult(entry);
+    return result === undefined ? "" : repair(`Give step ${name} of ${id} this result?\n${result}\n`, "Set the result", result);
+  };
+  const runAgain = () => repair(`Run step ${name} of ${id} again?`, "Run it again");
   const fork = async () => {
     const { id: target, plan } = await post("fork", { dry_run: true });
     if (!(await confirm(`Fork ${id} as ${target}, from before step ${name}?`, plan, stepFates(plan), "Fork the session"))) return "";
@@ -171,6 +163,10 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     return "Fork requested.";
   };
   const mayRewind = finished_ms === null && !refuses_rewind;
-  const actions = { ...(mayRewind && { Rewind: rewind }), ...(mayRewind && !refuses_result && { "Set result": repair }), ...(!refuses_fork && { Fork: fork }) };
+  const actions = {
+    ...(mayRewind && !refuses_result && { "Set result": setResult }),
+    ...(mayRewind && { "Run again": runAgain, Rewind: rewind }),
+    ...(!refuses_fork && { Fork: fork }),
+  };
   return Object.entries(actions).map(([label, action]) => button(label, () => perform(action)));
 }

@@ -28,7 +28,8 @@ const NEEDS_ATTENTION = "paused,failed,timed_out";
 /** The filter offers these like statuses, although such a session keeps its own. */
 const STRANDED = "stranded";
 const RETRYING = "retrying";
-const CONDITIONS = [STRANDED, RETRYING];
+const ORPHANED = "orphaned";
+const CONDITIONS = [STRANDED, RETRYING, ORPHANED];
 /** A single failed attempt needs no attention yet. */
 const WORRYING_ATTEMPTS = 2;
 const PERIODS = [["", "any time"], ["900", "last 15 minutes"], ["3600", "last hour"], ["86400", "last day"], ["604800", "last week"]];
@@ -90,6 +91,7 @@ export class Search {
           { class: "facts" },
           html("a", { href: searchUrl({ status: NEEDS_ATTENTION }) }, "All paused and failed sessions"),
           html("a", { href: searchUrl({ status: RETRYING }) }, "All that retry a step"),
+          html("a", { href: searchUrl({ status: ORPHANED }) }, "All with orphaned steps"),
         )),
       hasApps &&
         section("of-apps", "App sessions, newest first", page.sessions.map((it) => appRow(it, this.#selection.checkbox(it, act))), pager(
@@ -117,7 +119,7 @@ export class Search {
   async #unfinished(limit) {
     const statuses = UNFINISHED.filter((status) => !this.#filter.status || this.#filter.status.split(",").includes(status));
     if (CONDITIONS.includes(this.#filter.status)) statuses.push(this.#filter.status);
-    return statuses.length === 0 ? [] : (await listSessions(this.#filter, statuses.join(","), limit)).sessions.map(({ id }) => id);
+    return statuses.length === 0 ? [] : (await listSessions(this.#filter, statuses.join(","), limit)).sessions.filter((it) => it.finished_ms === null).map(({ id }) => id);
   }
 
   /**
@@ -203,19 +205,24 @@ async function load(filter, token, offset) {
   };
   const attention = async () => {
     if (filter.status || search || token || offset > 0) return [];
-    const [paused, stranded, retrying, failed, files] = await Promise.all([
+    const [paused, stranded, retrying, failed, orphaned, files] = await Promise.all([
       ofApps("paused", ATTENTION),
       ofApps(STRANDED, ATTENTION),
       ofApps(RETRYING, PAGE),
       ofApps("failed,timed_out", ATTENTION),
+      ofApps(ORPHANED, ATTENTION),
       ofFiles("paused,failed", ATTENTION),
     ]);
     // A failure cannot be resolved, so it leaves this section after a day.
     const recent = Date.now() - DAY_MS;
+    const sessions = [
+      ...[...paused.sessions, ...failed.sessions].filter((it) => (it.finished_ms ?? Infinity) > recent),
+      ...stranded.sessions,
+      ...retrying.sessions.filter((it) => !it.stranded && (it.retrying?.attempts ?? 0) >= WORRYING_ATTEMPTS).slice(0, ATTENTION),
+      ...orphaned.sessions,
+    ];
     const rows = [
-      ...[...paused.sessions, ...failed.sessions].filter((it) => (it.finished_ms ?? Infinity) > recent).map((it) => appRow(it)),
-      ...stranded.sessions.filter((it) => paused.sessions.every(({ id }) => id !== it.id)).map((it) => appRow(it)),
-      ...retrying.sessions.filter((it) => !it.stranded && (it.retrying?.attempts ?? 0) >= WORRYING_ATTEMPTS).slice(0, ATTENTION).map((it) => appRow(it)),
+      ...[...new Map(sessions.map((it) => [it.id, it])).values()].map((it) => appRow(it)),
       ...files.sessions.filter((it) => it.phase === "paused" || it.started_at_ms > recent).map(deploymentRow),
     ];
     return rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);

@@ -9,8 +9,9 @@ import { Log, Outputs } from "./feeds.js";
 import { protocolGraphs } from "./graph.js";
 import { modelCalls } from "./models.js";
 import { Notice } from "./notice.js";
+import { orphans } from "./orphans.js";
 import { DAY_MS, age, button, clock, date, labelLinks, note, payload, searchUrl, versionName, workflowName } from "./parts.js";
-import { fates, orphans } from "./rollbacks.js";
+import { fates } from "./rollbacks.js";
 import { signals } from "./signal.js";
 import { diagnosis, explanation, retryDiagnosis, statusBadge } from "./status.js";
 import { TimelineTable } from "./timeline.js";
@@ -103,7 +104,7 @@ export class AppSession {
       html("div", { class: "title" }, html("h1", {}, session.id), statusBadge(session), about(session), actions(session, perform)),
       this.#notice.draw(),
       html("div", {}, why, labelLinks(session.labels)),
-      html("div", {}, orphans(session)),
+      html("div", {}, orphans(session, perform)),
       html("div", {}, signals(session, perform, this.#schemas?.types ?? {}, this.#log.last()?.text ?? "")),
       html("div", {}, history),
       html("div", { class: "halves" }, section("Input", input), section("Published", published.length > 0 && published), section("Result", result)),
@@ -149,7 +150,7 @@ function about(session) {
  * @param {Session} session
  * @param {Perform} perform
  */
-function actions({ id, status, finished_ms, outdated }, perform) {
+function actions({ id, status, finished_ms, outdated, orphaned_step_count }, perform) {
   if (!may("operate")) return undefined;
   const action = (/** @type {string} */ name, /** @type {string} */ question = "") =>
     button(name, async () => {
@@ -164,8 +165,9 @@ function actions({ id, status, finished_ms, outdated }, perform) {
         return `${name} requested.`;
       });
     });
+  const warning = orphaned_step_count > 0 ? " Its orphaned steps are not resolved, and their record is deleted too." : "";
   const buttons = finished_ms !== null
-    ? [action("Delete", `Delete ${id} with its result and outputs? Its id can then run again. Its child sessions and forks are not deleted.`)]
+    ? [action("Delete", `Delete ${id} with its result and outputs? Its id can then run again. Its child sessions and forks are not deleted.${warning}`)]
     : [
         status === "paused" ? [action("Resume"), outdated && action("Upgrade", `Move ${id} to the latest revision of its app?`)] : action("Pause"),
         action("Cancel", `Cancel ${id}? Its roles clean up, and compensations run.`),

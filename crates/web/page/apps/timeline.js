@@ -205,6 +205,6 @@ function details(entry, earlier) {
     pair("result", entry.result),
     entry.model_call && [pair("reply", entry.model_call.text), pair("usage", tokens(entry.model_call))],
     // A recovery with a name is one that a client has asked for.
-    entry.kind === "recovery" ? !entry.name && failure("cause", entry.error) : failure("error", entry.error),
+    entry.kind === "recovery" ? (entry.name ? entry.name === "repair" && pair("cause", entry.error?.replaceAll("`", "")) : failure("cause", entry.error)) : failure("error", entry.error),
   );
 }

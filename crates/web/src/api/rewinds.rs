@@ -1,4 +1,4 @@
-//! Rewinding and forking sessions.
+//! Repairing, rewinding and forking sessions, and resolving their orphaned steps.
 
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
@@ -34,6 +34,11 @@ pub(super) struct Rewind {
     confirm: Vec<String>,
     #[serde(default)]
     undone: Vec<String>,
+    /// This and `ask_again` are only for a repair.
+    #[serde(default)]
+    keep: Vec<String>,
+    #[serde(default)]
+    ask_again: Vec<String>,
 }
 
 fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
@@ -41,6 +46,13 @@ fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Err
 }
 
 impl Rewind {
+    fn refuse_answers(&self) -> Result<(), ApiError> {
+        if self.keep.is_empty() && self.ask_again.is_empty() {
+            return Ok(());
+        }
+        Err(ApiError::invalid("`keep` and `ask_again` apply only to a repair"))
+    }
+
     fn request(self, id: String) -> v1::AppRewindRequest {
         let reason = self.reason.unwrap_or_default();
         let Rewind { role, step, upgrade, dry_run, force, result, confirm, undone, .. } = self;
@@ -67,6 +79,7 @@ pub(super) async fn rewind(
     headers: HeaderMap,
     Body(rewind): Body<Rewind>,
 ) -> Reply {
+    rewind.refuse_answers()?;
     if rewind.id.is_some() {
         return Err(ApiError::invalid("`id` names a fork, and a rewind keeps the session's id"));
     }
@@ -78,6 +91,7 @@ pub(super) async fn rewind(
 }
 
 pub(super) async fn fork(Caller(client): Caller, Segments(id): Segments<String>, Body(fork): Body<Rewind>) -> Reply {
+    fork.refuse_answers()?;
     let fork_as = fork.id.clone().unwrap_or_else(random_id);
     if fork_as.is_empty() {
         return Err(ApiError::invalid("`id` is empty"));
@@ -87,4 +101,44 @@ pub(super) async fn fork(Caller(client): Caller, Segments(id): Segments<String>,
     let (status, plan) =
         (if reply.created { StatusCode::CREATED } else { StatusCode::OK }, reply.plan.unwrap_or_default());
     Ok((status, Json(json!({"id": fork_as, "created": reply.created, "plan": rollbacks::json(&plan)}))).into_response())
+}
+
+pub(super) async fn repair(
+    Caller(client): Caller,
+    Segments(id): Segments<String>,
+    headers: HeaderMap,
+    Body(repair): Body<Rewind>,
+) -> Reply {
+    if repair.id.is_some() {
+        return Err(ApiError::invalid("`id` names a fork, and a repair keeps the session's id"));
+    }
+    let (keep, ask_again) = (repair.keep.clone(), repair.ask_again.clone());
+    let options =
+        Some(v1::AppRewindRequest { request_id: request_id(&headers, "repair", &id), ..repair.request(id.clone()) });
+    let reply =
+        client.repair_app_session(v1::AppRepairRequest { options, keep, ask_again, ..Default::default() }).await?;
+    let body = json!({"id": id, "plan": rollbacks::json(&reply.plan.unwrap_or_default())});
+    Ok(with_findings(Json(body).into_response(), &reply.unchecked, &reply.warning))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Resolve {
+    step: Option<String>,
+    reason: String,
+}
+
+pub(super) async fn resolve(
+    Caller(client): Caller,
+    Segments(id): Segments<String>,
+    headers: HeaderMap,
+    Body(Resolve { step, reason }): Body<Resolve>,
+) -> Reply {
+    if step.as_deref() == Some("") {
+        return Err(ApiError::invalid("`step` is empty; leave it out to resolve all steps"));
+    }
+    let (request_id, step) = (request_id(&headers, "resolve", &id), step.unwrap_or_default());
+    let reply = client.resolve_app_steps(v1::AppResolveRequest { request_id, id: id.clone(), step, reason }).await?;
+    let resolved: Vec<_> = reply.steps.iter().map(rollbacks::step).collect();
+    Ok(Json(json!({"id": id, "resolved": resolved})).into_response())
 }

@@ -170,6 +170,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             "limit" => request.limit = value.parse().map_err(|_| invalid("a number"))?,
             "stranded" => request.stranded = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "retrying" => request.retrying = value.parse().map_err(|_| invalid("`true` or `false`"))?,
+            "orphaned" => request.orphaned = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "status" => {
                 for status in value.split(',') {
                     request.push_status(views::parse_status(status).map_err(|error| ApiError::invalid(&error))?);
@@ -180,7 +181,8 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
                 request.labels.insert(key.to_owned(), text.to_owned());
             }
             _ => {
-                let known = "app, status, label, search, since_ms, until_ms, limit, page_token, stranded, retrying";
+                let known =
+                    "app, status, label, search, since_ms, until_ms, limit, page_token, stranded, retrying, orphaned";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }

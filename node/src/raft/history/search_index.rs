@@ -1,4 +1,4 @@
-//! An inverted index of the finished sessions by status, app and label, so that a search reads only summaries that may match.
+//! An inverted index of the finished sessions by status, app, label and orphaned steps, so that a search reads only summaries that may match.
 //!
 //! A key is `255, 2`, a hash of the term, and the key of a summary, so each term lists its sessions newest first. The keys are written
 //! and deleted in the same batch as their summary.
@@ -44,6 +44,10 @@ impl Term {
         Term::new(&[b"app", name.as_bytes()])
     }
 
+    fn orphaned() -> Self {
+        Term::new(&[b"orphaned"])
+    }
+
     fn label((key, value): (&String, &String)) -> Self {
         Term::new(&[b"label", key.as_bytes(), value.as_bytes()])
     }
@@ -57,7 +61,9 @@ impl Term {
 fn keys(key: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
     let Ok(summary) = history::decode::<Summary>(value) else { return Vec::new() };
     let terms = [Term::status(convert::status(summary.status)), Term::app(&summary.app)];
-    terms.into_iter().chain(summary.labels.iter().map(Term::label)).map(|term| term.key(key)).collect()
+    // A resolution must leave the keys as they are, or the deletion of the summary would miss one.
+    let orphaned = (summary.orphans > 0 || !summary.resolutions.is_empty()).then(Term::orphaned);
+    terms.into_iter().chain(orphaned).chain(summary.labels.iter().map(Term::label)).map(|term| term.key(key)).collect()
 }
 
 /// The changes to the index that go with `writes`. `stored` reads a key from the disk as it is before them.
@@ -122,7 +128,13 @@ impl HistoryStore {
     /// `None` if the request has no indexed filter, or the index is incomplete.
     pub(crate) fn candidates(&self, request: &v1::AppListRequest) -> Option<Candidates<'_>> {
         let app = (!request.app.is_empty()).then(|| Term::app(&request.app));
-        let single = request.labels.iter().map(Term::label).chain(app).map(|term| vec![Postings::new(term)]);
+        let single = request
+            .labels
+            .iter()
+            .map(Term::label)
+            .chain(app)
+            .chain(request.orphaned.then(Term::orphaned))
+            .map(|term| vec![Postings::new(term)]);
         let statuses: Vec<_> = request.status().map(Term::status).map(Postings::new).collect();
         let clauses: Vec<_> = single.chain([statuses]).filter(|clause| !clause.is_empty()).collect();
         (!clauses.is_empty() && self.is_indexed.load(Ordering::Acquire)).then(|| {

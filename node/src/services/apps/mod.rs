@@ -35,7 +35,9 @@ use tonic::{Request, Response, Status, Streaming};
 use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes, upgrades};
 use self::scheduler::placement::Placement;
-use self::sessions::{callbacks, exports, follow, interface, lookup, rewinds, search, signals, snapshots, waiting};
+use self::sessions::{
+    callbacks, exports, follow, interface, lookup, repairs, resolutions, rewinds, search, signals, snapshots, waiting,
+};
 use self::workers::{acceptance, registration, runs, status};
 use super::Answer;
 use super::authorization::{Caller, Export};
@@ -364,6 +366,16 @@ impl v1::applications_server::Applications for AppsService {
     async fn rewind(&self, request: Request<v1::AppRewindRequest>) -> Answer<v1::AppRewindReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         Ok(Response::new(rewinds::rewind(self, &caller, request).await?))
+    }
+
+    async fn repair(&self, request: Request<v1::AppRepairRequest>) -> Answer<v1::AppRewindReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(repairs::repair(self, &caller, request).await?))
+    }
+
+    async fn resolve(&self, request: Request<v1::AppResolveRequest>) -> Answer<v1::AppResolveReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(resolutions::resolve(self, &caller, request).await?))
     }
 
     async fn snapshot(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSnapshot> {

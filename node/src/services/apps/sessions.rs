@@ -10,6 +10,8 @@ pub(super) mod interface;
 mod links;
 pub(crate) mod lookup;
 pub(crate) mod relocation;
+pub(super) mod repairs;
+pub(super) mod resolutions;
 pub(super) mod rewinds;
 pub(crate) mod search;
 pub(super) mod signals;

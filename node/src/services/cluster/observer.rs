@@ -20,6 +20,7 @@ use super::verdict::{self, CommitWatch};
 use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
 use crate::raft::consensus::inspection::{LoggedEntry, RaftStatus};
+use crate::services::apps::sessions::search::open_steps_by_app;
 use crate::services::apps::workers::status::apps_without_workers;
 use crate::state::app_metrics::retry_candidates;
 use crate::state::history_budget::HistoryBudget;
@@ -112,6 +113,9 @@ impl Observer {
             (applied, state.view(), AppFigures::of(state, *history_budget), retry_candidates(state))
         });
         replica.metrics().apps().observe_retries(view.apps(), &active, now);
+        // A node that cannot read its history reports that itself.
+        let open_steps = leads.then(|| open_steps_by_app(view.apps(), consensus.history()).ok()).flatten();
+        replica.metrics().apps().observe_open_steps(view.apps(), &open_steps.unwrap_or_default());
         of_sessions.set_paused_deployments(view.sessions().filter(|session| session.paused.is_some()).count());
         let sessions = view.sessions().count();
         drop(view);

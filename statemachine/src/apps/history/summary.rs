@@ -11,8 +11,8 @@ use crate::apps::model::revision::resources::demand;
 use crate::apps::model::session::placement::seats;
 use crate::apps::model::{
     AffectedStep, AppSession, BACKOFF_KEY, BranchSummary, DEADLINE_KEY, Event, Exchange, Flow, Log, LogLine, Outputs,
-    Payload, Phase, Question, Recovery, RequestKey, Revision, RevisionSpec, Rollback, Status, StepOutcome, StepSummary,
-    Timeline, Verdict, Wait,
+    Payload, Phase, Question, Recovery, RequestKey, Resolution, Revision, RevisionSpec, Rollback, Status, StepOutcome,
+    StepSummary, Timeline, Verdict, Wait,
 };
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
@@ -31,8 +31,10 @@ pub struct Summary {
     pub agent: Option<AgentId>,
     pub workflow: String,
     pub flow: Flow,
-    /// The length of [`Details::orphaned`]. The history has it from level 7 on.
+    /// The number of [`Details::orphaned`] without a resolution. The history has it from level 7 on.
     pub orphans: u64,
+    /// They are here, and not in the details, because the history can rewrite a summary after it has archived those.
+    pub resolutions: Vec<Resolution>,
 }
 
 impl Summary {
@@ -72,6 +74,7 @@ impl Summary {
                 session.flow.awaited_limit().map(|name| format!("a step waits for limit `{name}`")).unwrap_or_default()
             }
         };
+        let ledger = session.rollbacks.as_ref().and_then(|it| it.with_listed_steps());
         Summary {
             id: session.id.clone(),
             generation: session.generation,
@@ -85,7 +88,8 @@ impl Summary {
             agent: session.host().map(|host| host.agent.clone()),
             workflow: session.workflow.clone(),
             flow: session.flow.options(),
-            orphans: session.peek_rollbacks().map_or(0, |it| it.orphaned().count() as u64),
+            orphans: session.open_step_count(),
+            resolutions: ledger.map(|it| it.resolutions.clone()).unwrap_or_default(),
         }
     }
 }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
 use super::{
-    Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Reference, Report, RevisionId, RevisionSpec,
-    Rewind, Rollout, Saved, Share, TraceContext,
+    AffectedStep, Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Reference, Report, RevisionId,
+    RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
@@ -93,6 +93,8 @@ pub enum AppCommand {
     Operate(Box<Operation>, Box<AppCommand>),
     /// From the leader or a client, once the leader has found that the session fits.
     Move(Box<Move>),
+    /// From clients, once the leader has found the steps.
+    Resolve(#[serde(with = "crate::encoding::named")] Box<Resolve>),
 }
 
 impl AppCommand {
@@ -105,6 +107,7 @@ impl AppCommand {
             AppCommand::Tick(tick) => Some(&tick.id),
             AppCommand::Signal(signal) => Some(&signal.id),
             AppCommand::Rewind(request) => Some(&request.id),
+            AppCommand::Resolve(request) => Some(&request.id),
             AppCommand::Relocate(request) => Some(&request.id),
             AppCommand::Move(command) => Some(&command.id),
             AppCommand::Control { id, .. }
@@ -237,6 +240,18 @@ pub struct RelocationRequest {
 pub struct RewindRequest {
     pub id: SessionId,
     pub rewind: Rewind,
+}
+
+/// Marks listed steps of a session as handled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resolve {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub steps: Vec<AffectedStep>,
+    pub who: String,
+    pub reason: String,
+    /// The summary of a finished session as the history has it, because applying an entry reads no disk.
+    pub summary: Option<Vec<u8>>,
 }
 
 /// Starts a session from a copy.

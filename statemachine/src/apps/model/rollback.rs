@@ -68,6 +68,8 @@ pub struct Rollbacks {
     /// The forks that borrow such steps from this session.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) forks: Vec<Generation>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) resolutions: Vec<Resolution>,
 }
 
 impl Rollbacks {
@@ -132,8 +134,10 @@ impl Rollbacks {
 
     pub(crate) fn begin_cut(&mut self, origin: Origin) {
         self.count += 1;
-        if origin.is_manual() {
+        if origin.is_requested() {
             self.request = None;
+        }
+        if origin.is_manual() {
             self.displaced_outputs.clear();
         }
     }
@@ -257,11 +261,19 @@ pub enum Origin {
     Divergence,
     Rewind,
     Fork,
+    /// From feature level 10 on.
+    Repair,
 }
 
 impl Origin {
+    /// Whether the calls past the line run again.
     pub fn is_manual(self) -> bool {
         matches!(self, Origin::Rewind | Origin::Fork)
+    }
+
+    /// Whether an operator has asked for it.
+    pub fn is_requested(self) -> bool {
+        self.is_manual() || self == Origin::Repair
     }
 
     /// The name that clients see.
@@ -271,6 +283,7 @@ impl Origin {
             Origin::Divergence => "divergence",
             Origin::Rewind => "rewind",
             Origin::Fork => "fork",
+            Origin::Repair => "repair",
         }
     }
 }
@@ -308,6 +321,8 @@ pub enum Reason {
     Callback,
     /// A fork starts from a kept checkpoint, which has none of the role's later events.
     EarlierRound,
+    /// An operator repairs the step with this key.
+    Repaired { step: String },
 }
 
 impl Reason {
@@ -319,6 +334,7 @@ impl Reason {
             Reason::StaysDown => "it stays down, and its later messages were not final".to_owned(),
             Reason::Requested { step: Some(step) } => format!("it is rewound to before step `{step}`"),
             Reason::Requested { step: None } => "it is rewound to its checkpoint".to_owned(),
+            Reason::Repaired { step } => format!("its step `{step}` is repaired"),
             Reason::Stopped => "the original was stopped there".to_owned(),
             Reason::Undone { what } => format!("the original has undone {what}"),
             Reason::Callback => "it made a callback there, whose URL leads to the original".to_owned(),
@@ -354,6 +370,16 @@ pub struct AffectedStep {
     /// The arguments of an orphan, for display.
     #[serde(default, skip_serializing_if = "is_default")]
     pub arguments: String,
+}
+
+/// An operator's statement that a listed step is handled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resolution {
+    pub step: AffectedStep,
+    pub time: EntryTime,
+    /// The credential, as the audit log names it.
+    pub who: String,
+    pub reason: String,
 }
 
 /// An agent's record about rollbacks. A `key` is that of a step or child, and not of one attempt. A leftover's key is its [`Call::id`].
@@ -443,17 +469,47 @@ pub struct Repair {
     pub confirmed: Vec<String>,
     /// The effects past the line that the operator has undone.
     pub undone: Vec<String>,
+    /// Who has asked for it, and why. From feature level 10 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cause: String,
+    /// Set if the calls past the line stay in effect, as `session repair` asks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub corrections: Option<Corrections>,
+}
+
+/// The options that only `session repair` has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Corrections {
+    /// The keys of later steps of the target's role that run again too.
+    pub further_steps: Vec<String>,
+    /// The names of the answers past the line that still count.
+    pub kept: Vec<String>,
+    /// The names of those that do not.
+    pub asked_again: Vec<String>,
 }
 
 impl Rewind {
+    pub fn corrections(&self) -> Option<&Corrections> {
+        self.repair.as_ref()?.corrections.as_ref()
+    }
+
+    /// Whether it needs `Feature::Corrections`.
+    pub(crate) fn uses_corrections(&self) -> bool {
+        self.repair.as_ref().is_some_and(|it| it.corrections.is_some() || !it.cause.is_empty())
+    }
+
     /// The origin and the cause of its rollback.
     pub fn describe(&self) -> (Origin, String) {
         let (origin, cause) = if self.is_fork {
             (Origin::Fork, "the session is a fork")
+        } else if self.corrections().is_some() {
+            (Origin::Repair, "a client asked for a repair")
         } else {
             (Origin::Rewind, "a client asked for a rewind")
         };
-        (origin, cause.to_owned())
+        let given = self.repair.as_ref().map(|it| it.cause.as_str()).filter(|it| !it.is_empty());
+        (origin, given.unwrap_or(cause).to_owned())
     }
 }
 

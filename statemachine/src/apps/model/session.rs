@@ -205,6 +205,14 @@ impl AppSession {
         self.rollbacks.as_ref().map(PackedRollbacks::peek)
     }
 
+    /// The number of its listed steps that no operator has resolved.
+    pub fn open_step_count(&self) -> u64 {
+        self.rollbacks
+            .as_ref()
+            .and_then(PackedRollbacks::with_listed_steps)
+            .map_or(0, |it| it.open_steps().len() as u64)
+    }
+
     pub(crate) fn rollbacks_mut(&mut self) -> &mut Rollbacks {
         self.rollbacks.get_or_insert_default()
     }

@@ -1,6 +1,7 @@
 //! Resolves and previews the rewind or fork that an operator asks for.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use rekindle_protocol::image::RoleId;
 
@@ -21,7 +22,35 @@ const LISTED_STEPS: usize = 12;
 /// The `order` of an attempt without an outcome.
 const OPEN: u64 = u64::MAX;
 
+/// The calls of one step that have ended within some time.
+#[derive(Debug, Default)]
+pub struct Runs {
+    /// Their roles and keys, in the order of each role's journal.
+    pub calls: Vec<(RoleId, String)>,
+    /// Whether one is, or may be, from before a checkpoint.
+    pub has_earlier: bool,
+}
+
 impl Saved {
+    /// Finds the calls of the step with this name.
+    pub fn runs(&self, role: Option<&str>, name: &str, time: &Range<EntryTime>) -> Runs {
+        let is_meant =
+            |id: RoleId| role.is_none_or(|role| self.network.roles.get(id.index()).is_some_and(|it| it.name == role));
+        let mut runs = Runs::default();
+        for (id, journal) in self.network.role_ids().zip(self.journals()).filter(|(id, _)| is_meant(*id)) {
+            let mut seen = BTreeSet::new();
+            let outcomes = journal.events.iter().filter_map(Event::outcome);
+            let own =
+                outcomes.filter(|it| it.attempt.name == name && time.contains(&it.time)).map(|it| it.attempt.step());
+            runs.calls.extend(own.filter(|key| seen.insert(*key)).map(|key| (id, key.to_owned())));
+        }
+        let past = &self.past_steps;
+        let is_incomplete = past.len() >= limits::SUMMARY_ENTRIES && past.iter().all(|it| it.time >= time.start);
+        runs.has_earlier = (is_incomplete && self.started < time.end)
+            || past.iter().any(|it| it.name == name && is_meant(it.role) && time.contains(&it.time));
+        runs
+    }
+
     /// Resolves the rewind target that an operator has named. `step` is a key, or a step name that stands for its last call. With neither a
     /// role nor a step, the target is the latest failed step after which no step of its role has ended.
     pub fn target(&self, role: Option<&str>, step: Option<&str>) -> Result<Option<Target>, Refusal> {

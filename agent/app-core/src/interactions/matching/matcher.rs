@@ -21,6 +21,9 @@ use super::request::{Request, split_key, split_name};
 use crate::interactions::calls::CallLog;
 use crate::journal::{Env, Reporter, Track, Violation};
 
+/// Begins the key of the memo that a role has raised an exception at the position that follows.
+pub(crate) const RAISED_MEMO: &str = "raised/";
+
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
     groups: BTreeMap<String, Group>,
@@ -54,6 +57,8 @@ pub(crate) struct Matcher {
     edition_rules: EditionRules,
     /// What a message says about the latest request of a replay.
     latest: Option<Box<Latest>>,
+    /// Set if the recorded run has ended with an uncaught exception: the session's id for a shell, and the role's name.
+    raised: Option<Box<(String, String)>>,
 }
 
 #[derive(Debug)]
@@ -76,6 +81,9 @@ impl Matcher {
         matcher.edition_rules = calls.state.edition_rules(track.role);
         let memos = calls.state.replays_of(track.role).map(|it| &it.memos);
         let is_cancelled = |key: &str| memos.is_some_and(|it| it.contains_key(&format!("{CANCELLED_MEMO}{key}")));
+        if memos.is_some_and(|it| it.contains_key(&format!("{RAISED_MEMO}{}", track.end()))) {
+            matcher.raised = Some(Box::new((env.id_for_shell(), env.network.role_name(track.role).to_owned())));
+        }
         for record in records::collect(track, calls.state.effects_of(track.role), reruns, waits) {
             // A later question or read would take the record of a deleted one, where no trial can see it.
             let is_visible = record.call.is_effect()
@@ -414,10 +422,27 @@ impl Matcher {
         {
             *at = place;
         }
+        if let Some(hint) = self.cleanup_hint(self.first_deviation(position)) {
+            return violation.followed_by(&format!("{change}\nhint: {hint}"));
+        }
         violation.followed_by(&format!(
             "{change}; hint: {}; hint: `session resume --accept-changes` reuses the outcomes of equal calls, and runs all others, \
              so first list arguments such as timestamps in `varies`",
             self.advice(&self.removal(position).unwrap_or_else(|| self.renaming()))
+        ))
+    }
+
+    /// What is safe if the recorded run had effects from this position on, and then raised. Accepting the new order would put the
+    /// repaired work after them.
+    fn cleanup_hint(&self, position: u64) -> Option<String> {
+        let (id, role) = self.raised.as_deref()?;
+        let effects = || self.records().filter(|it| it.call.kind() == Kind::Step && it.call.is_effect());
+        let cleanup = effects().filter(|it| it.call.position >= position).min_by_key(|it| it.call.position)?;
+        let last = effects().filter(|it| it.call.position < position).max_by_key(|it| it.call.position);
+        Some(format!(
+            "the recorded run has ended with an exception, and step `{}` may be its cleanup, which the new calls must not follow. {}",
+            cleanup.name(),
+            super::remedies::safe_commands(id, role, last.map(|it| it.key.as_str()))
         ))
     }
 

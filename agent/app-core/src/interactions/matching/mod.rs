@@ -12,7 +12,7 @@ mod changes;
 mod matcher;
 pub(crate) mod memos;
 mod records;
-mod remedies;
+pub(crate) mod remedies;
 mod request;
 
-pub(crate) use self::matcher::Matcher;
+pub(crate) use self::matcher::{Matcher, RAISED_MEMO};

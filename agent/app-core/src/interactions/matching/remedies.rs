@@ -1,6 +1,12 @@
 //! What to do about a replay that differs, in the language of the role's SDK.
 
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::rollback::ledger::Kind;
 use rekindle_statemachine::apps::rollback::signature::Signature;
+use rekindle_statemachine::printable::shell_word;
+
+use crate::interactions::calls::CallLog;
+use crate::journal::Env;
 
 const MAX_LITERAL_BYTES: usize = 40;
 
@@ -140,6 +146,26 @@ impl Edit {
             None => format!("{}; if the code has not changed, {determinism}", self.remedy(language)),
         }
     }
+}
+
+/// The commands that are safe once the calls after this position may have cleaned up, as by releasing a lock.
+pub(crate) fn after_cleanup(role: RoleId, position: u64, env: &Env, calls: &CallLog) -> String {
+    let earlier = calls
+        .state
+        .calls_of(role)
+        .filter(|(_, it)| it.kind() == Kind::Step && it.is_effect() && it.position < position);
+    let last = earlier.max_by_key(|(_, it)| it.position).map(|(key, _)| key.as_str());
+    safe_commands(&env.id_for_shell(), env.network.role_name(role), last)
+}
+
+/// `last` is the key of the last effect before the cleanup.
+pub(super) fn safe_commands(id: &str, role: &str, last: Option<&str>) -> String {
+    let step = last.map(|key| format!(" --step {}", shell_word(key))).unwrap_or_default();
+    format!(
+        "End the session with `rekindle session cancel {id}`, or go back to the step that began what the cleanup has ended. This shows \
+         the plan for the last effect before it: `rekindle session rewind {id} --role {}{step} --dry-run`",
+        shell_word(role)
+    )
 }
 
 /// The offset of the first item in which two previews differ.

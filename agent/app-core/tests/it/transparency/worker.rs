@@ -246,7 +246,7 @@ impl Instance {
         let key = format!("{role}:{key}@{}", running.execution);
         let (action, settles) = (request.action, self.ledger.settle.is_some());
         if settles && !action.is_idempotent() {
-            let nothing = Miss { cause: Cause::Raised, lookup: Some(Lookup::Empty), retry: false };
+            let nothing = Miss { cause: Cause::Raised, lookup: Some(Lookup::Empty), retry: false, pause: false };
             return outside.look_up(&key).map_or((0, Some(nothing)), |effect| (effect, None));
         }
         let retry = !action.is_given_up();
@@ -255,8 +255,12 @@ impl Instance {
         let looks_up = running.is_in_doubt || (*attempt > 1 && action.trouble == Some(Trouble::Slow));
         let lookup = (!action.is_idempotent()).then_some(if looks_up { Lookup::Empty } else { Lookup::Unused });
         let raises = matches!(trouble, Some(Trouble::Flaky | Trouble::Reset));
-        let failure =
-            trouble.map(|_| Miss { cause: if raises { Cause::Raised } else { Cause::TimedOut }, lookup, retry });
+        let failure = trouble.map(|_| Miss {
+            cause: if raises { Cause::Raised } else { Cause::TimedOut },
+            lookup,
+            retry,
+            pause: false,
+        });
         if trouble == Some(Trouble::Flaky) {
             return (0, failure);
         }

@@ -16,7 +16,7 @@ use rekindle_proto::v1::{self, AppAction, AppStatus};
 use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
 
-use super::deletion::Left;
+use super::deletion::{self, Left};
 use super::{export, list, rewind};
 use crate::args::apps::{AppSession, Bulk, SessionFilter, Stop};
 use crate::args::{Global, ResumeFrom, Session};
@@ -263,6 +263,7 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
     if let Some(includes_descendants) = scope.descendants {
         let (mut found, descendants) = Left::of(client, &sessions, includes_descendants).await?;
         sessions.extend(descendants);
+        deletion::warn_of_orphans(sessions.iter());
         if filter.status.is_empty() {
             let unfinished = list::matches(client, filter, &UNFINISHED, u32::MAX).await?;
             found.unfinished.extend(unfinished.apps.sessions.into_iter().map(|session| session.id));
@@ -335,7 +336,7 @@ impl<'a> Report<'a> {
             hints.extend(hint.map(|hint| format!("hint: {}", shown(hint))).filter(|hint| !hints.contains(hint)));
         }
         for Remark { session, reason } in &self.warnings {
-            lines.push(format!("warning: session {} {}", shown(session), shown(reason)));
+            lines.push(format!("warning: session {} {}", shown(session), text::with_hints(reason)));
         }
         let mut reasons: BTreeMap<&str, u64> = BTreeMap::new();
         self.unchecked.iter().for_each(|it| *reasons.entry(&it.reason).or_default() += 1);

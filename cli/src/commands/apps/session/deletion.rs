@@ -97,6 +97,17 @@ async fn children(client: &Client, parents: &[v1::AppSession]) -> Result<Vec<v1:
     Ok(children)
 }
 
+/// Warns that these sessions take orphaned steps with them which no operator has resolved.
+pub(super) fn warn_of_orphans<'a>(sessions: impl Iterator<Item = &'a v1::AppSession>) {
+    let ids: Vec<&str> =
+        sessions.filter(|it| it.finished_ms > 0 && it.orphaned_step_count > 0).map(|it| it.id.as_str()).collect();
+    if !ids.is_empty() {
+        let more = if ids.len() > NAMED { ", …" } else { "" };
+        let (count, names) = (text::sessions(ids.len() as u64), shown(&ids[..ids.len().min(NAMED)].join(", ")));
+        say(&format!("warning: the deletion erases the unresolved orphaned steps of {count} ({names}{more})"));
+    }
+}
+
 /// `session delete ID`
 pub(super) async fn delete_one(
     client: &Client,
@@ -106,6 +117,7 @@ pub(super) async fn delete_one(
     output: &Output,
 ) -> Result<()> {
     let (left, descendants) = Left::of(client, std::slice::from_ref(session), includes_descendants).await?;
+    warn_of_orphans(descendants.iter().chain([session]));
     // An unfinished session is refused, and must keep its descendants. Otherwise they go first, so that the command can be repeated.
     for target in descendants.iter().rev().filter(|_| session.finished_ms > 0).chain([session]) {
         let (id, action, reason) = (target.id.clone(), AppAction::Delete.into(), reason.to_owned());

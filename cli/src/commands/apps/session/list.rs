@@ -68,6 +68,7 @@ impl Matches {
         rows.retain(|row| {
             let has_status = filter.status.is_empty() || filter.status.iter().any(|it| status_name(*it) == row.phase);
             has_status
+                && !filter.orphaned
                 && row.started_at_ms >= filter.since.unwrap_or(0)
                 && filter.until.is_none_or(|until| row.started_at_ms < until)
                 && row.session.to_ascii_lowercase().contains(&search)
@@ -93,6 +94,7 @@ pub(crate) async fn matches(
             search: filter.search.clone().unwrap_or_default(),
             stranded: filter.stranded,
             retrying: filter.retrying,
+            orphaned: filter.orphaned,
             limit,
             page_token,
         })
@@ -101,6 +103,8 @@ pub(crate) async fn matches(
     loop {
         let missing = limit.saturating_sub(u32::try_from(all.apps.sessions.len()).unwrap_or(u32::MAX));
         if missing == 0 || all.apps.next_page_token.is_empty() {
+            // A node of an earlier release ignores this filter.
+            all.apps.sessions.retain(|it| !filter.orphaned || it.orphaned_step_count > 0);
             return Ok(all);
         }
         let next = page(all.apps.next_page_token, missing).await?.apps.unwrap_or_default();

@@ -9,7 +9,7 @@ use rekindle_rpc::Client;
 use serde_json::json;
 
 use crate::args::apps::{Repair, RewindPoint};
-use crate::commands::apps::read_json;
+use crate::commands::apps::{read_json, text};
 
 const OWN_KEY_NOTE: &str = "note: a compensated step runs again under a new idempotency key. If its provider gets another key, \
                             such as an order number, it may ignore the repeat, and the effect stays undone";
@@ -35,10 +35,14 @@ pub(crate) fn with_repair(request: v1::AppRewindRequest, repair: &Repair) -> Res
 
 pub(crate) fn warn_of_trial(id: &str, reason: &str, warning: &str) {
     if !warning.is_empty() {
-        say(&format!("warning: session {} {}", shown(id), shown(warning)));
+        say(&format!("warning: session {} {}", shown(id), text::with_hints(warning)));
     }
     if !reason.is_empty() {
-        say(&format!("warning: session {} was not replayed against the new code: {}", shown(id), shown(reason)));
+        say(&format!(
+            "warning: session {} was not replayed against the new code: {}",
+            shown(id),
+            text::with_hints(reason)
+        ));
     }
 }
 

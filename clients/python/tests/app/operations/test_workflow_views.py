@@ -254,10 +254,41 @@ def test_a_step_gets_another_result(dev, page):
     late_question = "import('/elements.js').then(({ sure }) => sure('Another question?', 'Yes'))"
     assert page.browser.evaluate(late_question) is False
     page.check("result")
-    page.click("Accept these effects and set the result")
+    page.fill("Reason", "the rate was in per mille")
+    page.click("Set the result")
+    page.reads("the repair would leave behind step charge", "#diagnosis")
+    page.check("repair-paused")
+    page.click("Resume")
     page.reads("109", "#signals")
     page.reads("still in effect", "#timeline")
+    page.reads("the rate was in per mille", "#timeline")
     page.check("repaired")
+    session.terminate()
+
+    page.click("Sessions")
+    page.reads(session.id, "#attention")
+    page.open(session)
+    page.click("Resolve")
+    page.fill("What you have done", "refunded by hand")
+    page.click("Resolve the step")
+    page.reads("UTC: refunded by hand", "#orphans")
+    page.check("resolved")
+    page.click("Sessions")
+    page.reads(session.id, "#of-apps")
+    assert session.id not in page.browser.evaluate("document.querySelector('#attention')?.textContent ?? ''")
+
+
+@pytest.mark.slow
+def test_text_neither_reorders_nor_widens_a_page(dev, page):
+    text = "\u202e" + "W" * 250
+    session = dev.admin.start("counter.order", ORDER | {"item": text}, id="W" * 200, labels={"note": text[:200]})
+    until(lambda: session.status().questions)
+    dev.cli("session", "pause", session.id, "--reason", text * 4)
+    for name, show in (("wide-session", lambda: page.open(session)), ("wide-list", lambda: page.click("Sessions"))):
+        show()
+        page.reads("\\u{202e}WWW")
+        assert "\u202e" not in page.visible_text("main")
+        page.check(name)
     session.terminate()
 
 

@@ -431,7 +431,8 @@ export class RunningAttempt implements Running {
 
   #miss(cause: Miss["cause"], retry = false): Miss {
     const lookup = this.#foundNothing ? "empty" : this.#isLookingUp ? "failed" : "unused";
-    return { cause, lookup: this.plan.unknown && lookup, retry };
+    const miss: Miss = { cause, lookup: this.plan.unknown && lookup, retry };
+    return retry && this.plan.retry?.pausesAfter(this.number) ? { ...miss, pause: true } : miss;
   }
 
   #fail(miss: Miss, error: unknown): void {

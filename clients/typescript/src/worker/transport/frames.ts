@@ -296,6 +296,7 @@ export interface Miss {
   cause: "raised" | "terminal" | "unsure" | "timed_out" | "unstorable" | "interrupted";
   lookup: "unused" | "failed" | "empty" | undefined;
   retry: boolean;
+  pause?: true;
 }
 
 export interface LateSuccess {

@@ -38,6 +38,7 @@ pub(super) async fn await_cut(
     mut follower: Follower,
     planned: &AppSession,
     limit: Duration,
+    done: &str,
 ) -> Result<Confirmation, RequestError> {
     let deadline = Instant::now() + limit;
     let mut was_pending = false;
@@ -45,7 +46,7 @@ pub(super) async fn await_cut(
     while let Ok(found) = follower.look().await {
         let Some(session) = found.unfinished().filter(|it| has_pending_rewind(it)) else {
             return match refusal(planned, &found, was_pending) {
-                Some(why) => Err(RequestError::invalid(format!("session `{}` was not rewound: {why}", planned.id))),
+                Some(why) => Err(RequestError::invalid(format!("session `{}` was not {done}: {why}", planned.id))),
                 None => Ok(Confirmation::Certain),
             };
         };
@@ -66,14 +67,15 @@ pub(super) fn of_retry(
     cluster: &ClusterService,
     found: &Found,
     request: &v1::AppRewindRequest,
+    done: &str,
 ) -> Option<Result<v1::AppRewindReply, RequestError>> {
     let id = request::request_id(&request.request_id).ok().filter(|_| !request.dry_run)?;
     if !cluster.replica.state().has_accepted(id) || found.unfinished().is_some_and(has_pending_rewind) {
         return None;
     }
     let rollbacks = apps::session(found.summary(), found.details()).rollbacks;
-    let Some(plan) = rollbacks.into_iter().rfind(|it| it.origin == "rewind") else {
-        return Some(Err(RequestError::invalid(format!("session `{}` was not rewound: {MOVED_ON}", request.id))));
+    let Some(plan) = rollbacks.into_iter().rfind(|it| ["rewind", "repair"].contains(&it.origin.as_str())) else {
+        return Some(Err(RequestError::invalid(format!("session `{}` was not {done}: {MOVED_ON}", request.id))));
     };
     let warning =
         "had accepted this request before; the plan is that of its latest rewind: check its timeline".to_owned();
@@ -102,5 +104,8 @@ fn refusal(planned: &AppSession, found: &Found, was_pending: bool) -> Option<Str
 }
 
 fn last_rewind(history: &[Rollback]) -> Option<EntryTime> {
-    history.iter().rfind(|rollback| rollback.origin == Origin::Rewind).map(|rollback| rollback.time)
+    history
+        .iter()
+        .rfind(|rollback| matches!(rollback.origin, Origin::Rewind | Origin::Repair))
+        .map(|rollback| rollback.time)
 }

@@ -196,6 +196,7 @@ impl Found {
     fn timeline_with(&self, saved: Option<&Saved>) -> v1::AppTimeline {
         let shown = convert::session(self.summary(), self.details());
         let mut standing = shown.orphaned_steps.clone();
+        standing.extend(shown.resolved_steps.iter().filter_map(|it| it.step.clone()));
         let (mut timeline, reach) = match self {
             Found::Unfinished(session, revision) => {
                 let network = session.network(&revision.spec);

@@ -10,13 +10,14 @@ use rekindle_statemachine::apps::RESTORED_LABEL;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::forks::Fork;
-use rekindle_statemachine::apps::limits::{SAVED_BYTES, SUPPLIED_BYTES};
+use rekindle_statemachine::apps::limits::{PREVIEW_BYTES, SAVED_BYTES, SUPPLIED_BYTES};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::Rollback;
-use rekindle_statemachine::apps::rollback::rewind::{Repair, Rewind, RewindRequest};
+use rekindle_statemachine::apps::rollback::rewind::{Corrections, Repair, Rewind, RewindRequest};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::apps::timeline::cut;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::shared::Shared;
@@ -52,19 +53,36 @@ pub(crate) async fn rewind(
     let (cluster, id) = (&*service.cluster, SessionId(request.id.clone()));
     cluster.consensus.read_barrier().await?;
     let found = lookup::find(cluster, &id, None).await?;
-    let repair = repair(cluster, &request)?;
-    if !request.fork_as.is_empty() {
-        return fork(service, caller, &found, &request).await;
+    if request.fork_as.is_empty() {
+        return go_back(service, caller, &found, &request, None).await;
     }
-    if let Some(reply) = confirmation::of_retry(cluster, &found, &request) {
+    repair(cluster, &request, None)?;
+    fork(service, caller, &found, &request).await
+}
+
+/// Rewinds a session, or with `corrections` repairs it.
+pub(super) async fn go_back(
+    service: &AppsService,
+    caller: &Caller,
+    found: &Found,
+    request: &v1::AppRewindRequest,
+    corrections: Option<Corrections>,
+) -> Result<v1::AppRewindReply, RequestError> {
+    let (cluster, id) = (&*service.cluster, SessionId(request.id.clone()));
+    let done = if corrections.is_some() { "repaired" } else { "rewound" };
+    let mut repair = repair(cluster, request, corrections)?;
+    if let Some(repair) = repair.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Corrections)) {
+        repair.cause = cause(caller, request, repair);
+    }
+    if let Some(reply) = confirmation::of_retry(cluster, found, request, done) {
         return reply;
     }
     let Some(session) = found.unfinished() else {
         return Err(RequestError::invalid(format!(
-            "session `{id}` has finished, so it cannot be rewound\nhint: `rekindle session fork` continues it under a new id"
+            "session `{id}` has finished, so it cannot be {done}\nhint: `rekindle session fork` continues it under a new id"
         )));
     };
-    let saved = journals(cluster, &found).await?;
+    let saved = journals(cluster, found).await?;
     let target = saved.target(given(&request.role), given(&request.step))?;
     if target.is_none() {
         return Err(RequestError::invalid(format!(
@@ -82,7 +100,7 @@ pub(crate) async fn rewind(
         v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles(&saved, &spec))), ..Default::default() };
     if let Some(Err(why)) = rewind.repair.as_ref().map(|it| it.check_confirmed(&plan, &saved.network)) {
         if !request.dry_run {
-            return Err(RequestError::invalid(format!("session `{id}` was not rewound: {why}")));
+            return Err(RequestError::invalid(format!("session `{id}` was not {done}: {why}")));
         }
         reply.warning = format!("needs a confirmation: {why}");
     }
@@ -98,14 +116,14 @@ pub(crate) async fn rewind(
     if request.result.is_some() && !request.force {
         // A trial has no instance of a nondeterministic role to continue with.
         let plan = run_blocking(|| saved.plan(&spec, &rewind, false, now)).unwrap_or(plan);
-        check_result(cluster, (session, &plan), revision, renumbered).await?;
+        check_result(cluster, (session, &plan), revision, renumbered, done).await?;
     }
     if !request.dry_run {
         let command = AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }));
         service.commit(caller, Some(request::request_id(&request.request_id)?), command).await?;
         let follower = Follower::of(Arc::clone(&service.cluster), caller.clone(), id, session.generation);
-        let limit = confirmation::time_limit(&request);
-        if let Confirmation::Unanswered = confirmation::await_cut(follower, session, limit).await? {
+        let limit = confirmation::time_limit(request);
+        if let Confirmation::Unanswered = confirmation::await_cut(follower, session, limit, done).await? {
             let separator = if reply.warning.is_empty() { "" } else { "; it " };
             reply.warning.extend([separator, "has yet to go back, and its agent may refuse that: check its timeline"]);
         }
@@ -113,14 +131,29 @@ pub(crate) async fn rewind(
     Ok(reply)
 }
 
+/// Says who has asked for a rewind or a repair, and why.
+fn cause(caller: &Caller, request: &v1::AppRewindRequest, repair: &Repair) -> String {
+    let what = match given(&request.step) {
+        Some(step) if repair.corrections.is_some() || repair.result.is_some() => format!("a repair of step `{step}`"),
+        _ => "a rewind".to_owned(),
+    };
+    let who = caller.operation().map(|it| format!(" by {}", it.who)).unwrap_or_default();
+    let why = given(&request.reason).map(|reason| format!(": {reason}")).unwrap_or_default();
+    cut(&format!("{what}{who}{why}"), PREVIEW_BYTES)
+}
+
 /// Validates the operator's options. Returns `None` below [`Feature::Repairs`].
-fn repair(cluster: &ClusterService, request: &v1::AppRewindRequest) -> Result<Option<Box<Repair>>, RequestError> {
+fn repair(
+    cluster: &ClusterService,
+    request: &v1::AppRewindRequest,
+    corrections: Option<Corrections>,
+) -> Result<Option<Box<Repair>>, RequestError> {
     let (result, confirmed, undone) = (request.result.clone(), request.confirm.clone(), request.undone.clone());
-    let repair = Repair { result, confirmed, undone };
+    let repair = Repair { result, confirmed, undone, cause: String::new(), corrections };
     let is_supported = cluster.replica.state().level().has(Feature::Repairs);
     let bytes: usize = repair.result.iter().chain(&repair.confirmed).chain(&repair.undone).map(|it| it.len() + 1).sum();
     let problem = match repair.result.as_deref().map(serde_json::from_str::<serde::de::IgnoredAny>) {
-        _ if bytes == 0 => return Ok(is_supported.then(Box::default)),
+        _ if bytes == 0 => return Ok(is_supported.then(|| Box::new(repair))),
         _ if !request.fork_as.is_empty() => "a fork takes no `result`, `confirm` or `undone`".to_owned(),
         _ if !is_supported => {
             format!("`result` and `undone` need feature level {}: finish the upgrade first", Feature::Repairs.since())
@@ -128,7 +161,9 @@ fn repair(cluster: &ClusterService, request: &v1::AppRewindRequest) -> Result<Op
         _ if bytes > SUPPLIED_BYTES => format!("the result and the names exceed {} KiB", SUPPLIED_BYTES >> 10),
         Some(Err(error)) => format!("the result is not JSON: {error}"),
         Some(_) if request.step.is_empty() => "a result needs a step\nhint: name it with `--step`".to_owned(),
-        None if !repair.confirmed.is_empty() => "`confirm` applies only to a `result`".to_owned(),
+        None if !repair.confirmed.is_empty() && repair.corrections.is_none() => {
+            "`confirm` applies only to a `result`".to_owned()
+        }
         _ => return Ok(Some(Box::new(repair))),
     };
     Err(RequestError::invalid(problem))
@@ -140,6 +175,7 @@ async fn check_result(
     (session, plan): (&AppSession, &Rollback),
     revision: RevisionId,
     network: Shared<Network>,
+    done: &str,
 ) -> Result<(), RequestError> {
     let target = cluster.replica.state().apps().revision(revision).map(|it| Arc::clone(&it.spec));
     let target = target.ok_or_else(|| RequestError::invalid("the session's revision no longer exists".to_owned()))?;
@@ -154,7 +190,7 @@ async fn check_result(
              hint: `--force` skips that check, and the session then pauses if the result does not decode"
         ),
     };
-    Err(RequestError::invalid(format!("session `{}` was not rewound: {problem}", session.id)))
+    Err(RequestError::invalid(format!("session `{}` was not {done}: {problem}", session.id)))
 }
 
 async fn fork(
@@ -199,7 +235,7 @@ async fn fork(
     Ok(reply)
 }
 
-fn given(text: &str) -> Option<&str> {
+pub(super) fn given(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 

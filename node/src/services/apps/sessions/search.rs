@@ -7,7 +7,7 @@ use std::io;
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::access::Access;
+use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
 use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::apps::{Apps, Retrying};
@@ -54,6 +54,26 @@ pub(crate) async fn sessions(
         status::explain(&cluster.replica, session);
     }
     Ok(page)
+}
+
+/// The number of orphaned steps that are not resolved, by app. It covers the sessions of a listing's first page. Blocks.
+pub(crate) fn open_steps_by_app(apps: &Apps, store: &HistoryStore) -> io::Result<BTreeMap<String, u64>> {
+    let request = v1::AppListRequest { orphaned: true, ..Default::default() };
+    let (apps, workflow) = (apps.clone(), String::new());
+    let access = Access {
+        permission: Permission::Read,
+        sessions: String::new(),
+        apps: String::new(),
+        worker: None,
+        only_serves: false,
+    };
+    let search = Search { apps, access, request, workflow, limit: MAX_PAGE, stranded: None };
+    let newest = Generation(u64::MAX);
+    let mut counts = BTreeMap::new();
+    for summary in search.finished(store, newest)?.sessions.into_iter().chain(search.unfinished(newest).sessions) {
+        *counts.entry(summary.app).or_default() += summary.orphans;
+    }
+    Ok(counts)
 }
 
 struct Search {
@@ -144,6 +164,7 @@ impl Search {
                     Status::of(&session.lifecycle.phase),
                     &session.labels,
                 )
+                && (!self.request.orphaned || session.open_step_count() > 0)
                 && (!self.request.retrying || Retrying::of(session).is_some())
                 && let Some(revision) = revision.seen_by(session)
             {
@@ -203,6 +224,7 @@ impl Search {
         }
         // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
         if self.request.is_early_enough(summary.started.0)
+            && (!self.request.orphaned || summary.orphans > 0)
             && self.matches(&summary.id, (&summary.app, &summary.workflow), summary.status, &summary.labels)
             && self.apps.session(summary.generation).is_none()
             && store.find(&self.apps, &summary.id)?.is_some_and(|known| known.generation == summary.generation)

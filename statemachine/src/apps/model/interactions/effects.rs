@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 pub use super::call::{Call, Detail, Form, Moment, Settlement, StepDetail};
 use super::ledger::{
-    Booking, Class, Deadline, Doubt, Draws, Holdings, Kind, Predecessors, Replays, Standing, Supplied,
+    Booking, Class, Correction, Deadline, Doubt, Draws, Holdings, Kind, Predecessors, Replays, Standing, Supplied,
 };
 use crate::apps::model::{Attempt, Checkpoint, Cut, Event, Origin, Payload, Status, StepOutcome, Verdict, limits};
 
@@ -193,6 +193,8 @@ pub struct Displaced {
     /// An operator has accepted new code with another order, so an equal request claims it at any point.
     pub is_loose: bool,
     pub booking: Option<Booking>,
+    /// Set from the cut of a repair until its conclusion.
+    pub correction: Option<Correction>,
 }
 
 impl Displaced {
@@ -304,6 +306,14 @@ pub enum Fate {
     Undone,
     /// It is an output that clients may have read. Only the preview of a rewind has this fate.
     Emitted,
+    /// In a repair, an equal call keeps it, and otherwise it is compensated.
+    Reversible,
+    /// In a repair, an equal call keeps it, and otherwise the session pauses.
+    Irreversible,
+    /// It is a signal or a callback past the line of a repair, and its value counts again.
+    Answered,
+    /// Likewise, but the operator has yet to choose between that and asking again.
+    Undecided,
 }
 
 impl Fate {
@@ -324,6 +334,10 @@ impl Fate {
             Fate::Supplied => "supplied",
             Fate::Undone => "undone",
             Fate::Emitted => "emitted",
+            Fate::Reversible => "reversible",
+            Fate::Irreversible => "irreversible",
+            Fate::Answered => "answered",
+            Fate::Undecided => "undecided",
         }
     }
 }

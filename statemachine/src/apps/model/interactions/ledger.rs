@@ -8,6 +8,7 @@
 //! * a callback past the line stays open only while a kept effect contains its token.
 
 mod causality;
+mod corrections;
 mod deadlines;
 mod decisions;
 mod displacement;
@@ -35,7 +36,7 @@ pub use self::precedence::{Precedence, Predecessors};
 pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 pub use self::standing::Standing;
 use self::standing::Transition;
-pub use self::terms::{Booking, Supplied, Supply, Terms};
+pub use self::terms::{Booking, Correction, Supplied, Supply, Terms, Validity};
 pub use super::call::{Doubt, Kind, interaction_id, round_of, split_id};
 use super::effects::Displaced;
 pub use super::timers::Deadline;
@@ -100,16 +101,22 @@ pub enum Decision {
     Spent { role: RoleId, key: String, call: Box<Call> },
     /// Sets [`Call::is_unreceived`] for the call with this key. From feature level 9 on.
     Receipt { role: RoleId, key: String, is_unreceived: bool },
+    /// In a repair, no call may claim these leftovers any more. From feature level 10 on.
+    Outdate(Vec<LeftoverId>),
+    /// The roles have claimed what they can. The repair's other leftovers are compensated, or become orphans.
+    Conclude,
 }
 
 impl Decision {
     /// The roles that it names.
     pub(crate) fn roles(&self) -> Vec<RoleId> {
         match self {
-            Decision::Pivot | Decision::Stop => Vec::new(),
+            Decision::Pivot | Decision::Stop | Decision::Conclude => Vec::new(),
             Decision::StopRoles(roles) => roles.clone(),
             Decision::Claim { role, leftover, .. } => vec![*role, leftover.0],
-            Decision::Accept(leftovers) => leftovers.iter().map(|(role, _)| *role).collect(),
+            Decision::Accept(leftovers) | Decision::Outdate(leftovers) => {
+                leftovers.iter().map(|(role, _)| *role).collect()
+            }
             Decision::Doubt((role, _))
             | Decision::Overtake(role)
             | Decision::Cancel { leftover: (role, _), .. }
@@ -129,7 +136,9 @@ impl Decision {
     pub(crate) fn bytes(&self) -> usize {
         256 + match self {
             Decision::Claim { call, .. } | Decision::Spent { call, .. } => call.bytes(),
-            Decision::Accept(leftovers) => leftovers.iter().map(|(_, id)| id.len()).sum(),
+            Decision::Accept(leftovers) | Decision::Outdate(leftovers) => {
+                leftovers.iter().map(|(_, id)| id.len()).sum()
+            }
             Decision::Draw { batch, .. } => size_of_val(batch),
             Decision::StopRoles(roles) => size_of_val(&roles[..]),
             Decision::Skip { key, .. } | Decision::Unkeyed { key, .. } | Decision::Receipt { key, .. } => key.len(),
@@ -137,9 +146,12 @@ impl Decision {
             Decision::Replay { note, .. } => note.bytes(),
             Decision::Assess { note, .. } => note.bytes(),
             Decision::Return { checkpoint, .. } => checkpoint.state.size(),
-            Decision::Doubt(_) | Decision::Pivot | Decision::Stop | Decision::Overtake(_) | Decision::Cancel { .. } => {
-                0
-            }
+            Decision::Doubt(_)
+            | Decision::Conclude
+            | Decision::Pivot
+            | Decision::Stop
+            | Decision::Overtake(_)
+            | Decision::Cancel { .. } => 0,
         }
     }
 }

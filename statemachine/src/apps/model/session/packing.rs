@@ -30,9 +30,19 @@ impl PackedRollbacks {
         self.decoded.get().map_or_else(|| Cow::Owned(self.decode()), |decoded| Cow::Borrowed(&**decoded))
     }
 
+    /// The ledger, unless it is known to list no step. This decodes nothing.
+    pub(crate) fn with_listed_steps(&self) -> Option<&Rollbacks> {
+        self.encoded.is_empty().then(|| &**self)
+    }
+
     pub(crate) fn pack(&mut self) {
         if self.encoded.is_empty() {
-            if !self.history.is_empty() || self.calls().nth(MAX_CALLS).is_some() || self.bytes() > MAX_BYTES {
+            let is_large = || self.calls().nth(MAX_CALLS).is_some() || self.bytes() > MAX_BYTES;
+            if !self.history.is_empty()
+                || is_large()
+                || !self.resolutions.is_empty()
+                || self.orphaned().next().is_some()
+            {
                 return;
             }
             let Ok(encoded) = named::write(&[], &**self) else { return };

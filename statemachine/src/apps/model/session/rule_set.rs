@@ -39,6 +39,7 @@ pub struct Rules {
     /// A role may continue before its step's outcome is durable.
     pub early_results: bool,
     pub repairs: bool,
+    pub corrections: bool,
     pub bindings: bool,
     pub grants: bool,
     pub stops: bool,
@@ -69,6 +70,7 @@ impl Rules {
             kept_deadlines: level.has(Feature::Matching),
             early_results: level.has(Feature::Matching),
             repairs: level.has(Feature::Repairs),
+            corrections: level.has(Feature::Corrections),
             bindings: level.has(Feature::Bindings),
             grants: level.has(Feature::Grants),
             stops: level.has(Feature::Stops),

@@ -6,6 +6,7 @@ use rekindle_protocol::image::RoleId;
 
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::interactions::ledger::Doubt;
+use crate::apps::model::interactions::resolutions::open_steps;
 use crate::apps::model::{
     AffectedStep, AppEffect, AppSession, Attempt, Call, Effects, Event, Fate, Journal, Measurement, Status, Verdict,
     limits,
@@ -36,7 +37,7 @@ pub(super) fn report(
         context.effects.push(AppEffect::Measured { app: summary.app.clone(), measurement });
     }
     details.orphaned.extend(added);
-    summary.orphans = details.orphaned.len() as u64;
+    summary.orphans = open_steps(details.orphaned.iter().cloned(), &summary.resolutions).len() as u64;
 }
 
 fn in_doubt(session: &AppSession, was_stopped: bool) -> Vec<AffectedStep> {

@@ -70,6 +70,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
             history: _,
             ranks: _,
             reports: _,
+            resolutions: _,
             discrepancies: _,
             originals: _,
             revocable: _,

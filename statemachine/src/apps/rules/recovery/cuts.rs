@@ -12,7 +12,7 @@ use crate::apps::model::{
 };
 use crate::apps::rules::children::{drop_child, transfer_child};
 use crate::apps::rules::signals::links;
-use crate::apps::rules::signals::waits::withdraw_waits;
+use crate::apps::rules::signals::waits::{release_reply, withdraw_waits};
 use crate::apps::rules::timeline::note_rollback;
 
 pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Change, effects: &mut Vec<AppEffect>) {
@@ -61,6 +61,8 @@ fn cut(
         let links = Trace::of(spec, session.network(spec), &journals)
             .links(&rollback.cuts, session.placement.rules().ordered_claims);
         let timers = withdrawals::recorded_timers(&rollbacks);
+        let terms = rollback.terms.clone().unwrap_or_default();
+        terms.filter_signals(&mut session.signals.buffered);
         let withdrawn = rollbacks.displace(&mut rollback, execution, (session.roles.len(), &links), |cut| {
             withdraw_answers(&mut session.signals.buffered, cut);
             let (removed, open) = cut_journal(session, cut, origin);
@@ -68,6 +70,10 @@ fn cut(
             links::cut(session, cut);
             (removed, open)
         });
+        terms.filter_signals(&mut session.signals.buffered);
+        for number in terms.dropped {
+            release_reply(session, number, Err("an operator has repaired the session, and asks again".to_owned()));
+        }
         if session.placement.rules().loss_reports {
             rollbacks.complete_plan(&mut rollback, &withdrawn, &session.signals.buffered);
         }
@@ -99,7 +105,7 @@ fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Op
             let is_late = |role: &RoleId| recovery.concerns(*role) && !previous.failed.contains(role);
             recovery.death.is_some() && !rollback.failed.is_empty() && rollback.failed.iter().all(is_late)
         };
-        !rollback.origin.is_manual()
+        !rollback.origin.is_requested()
             && previous.is_none_or(|previous| previous.time < recovery.time || is_rest(previous))
             && (recovery.role.is_none() || rollback.cuts.iter().any(|cut| recovery.concerns(cut.role)))
     };
@@ -156,6 +162,10 @@ pub fn repeat_signals(signals: &mut Vec<Signal>, cut: &Cut, removed: &[Event], o
         follows_message |= matches!(event, Event::Received { .. });
         match event {
             Event::Signal(signal) if !cut.is_external => Some(Signal { question: None, ..(**signal).clone() }),
+            // The operator decides which answers count.
+            Event::Signal(signal) if origin == Origin::Repair => {
+                Some(Signal { question: None, ..(**signal).clone() }).filter(|signal| signal.number > 0)
+            }
             // Only a session that expects rollbacks binds each answer to the question that is open when it arrives.
             Event::Signal(signal) if signal.question.is_some() || (follows_message && origin.is_manual()) => None,
             // Number 0 stands for the answer of a member that the quorum did not wait for.

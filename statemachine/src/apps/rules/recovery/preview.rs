@@ -10,8 +10,8 @@ use super::cuts::repeat_signals;
 use super::trace::Trace;
 use crate::apps::model::interactions::ledger::{Supply, Terms};
 use crate::apps::model::{
-    AffectedStep, Attempt, Cut, Event, Fate, Repair, Rewind, Rollback, Rollbacks, Signal, Target, Verdict, limits,
-    truncated,
+    AffectedStep, Attempt, Corrections, Cut, Event, Fate, Origin, Repair, Rewind, Rollback, Rollbacks, Signal, Target,
+    Verdict, limits, truncated,
 };
 use crate::printable::excerpt;
 
@@ -43,7 +43,7 @@ impl Preview<'_> {
         let terms = rollback.terms.clone();
         let withdrawn = ledger.displace(&mut rollback, "", (self.open.len(), &links), cut_journal);
         ledger.complete_plan(&mut rollback, &withdrawn, &signals);
-        if terms.as_ref().is_some_and(|terms| terms.supply.is_some()) {
+        if rollback.origin == Origin::Repair || terms.as_ref().is_some_and(|terms| terms.supply.is_some()) {
             rollback.steps.extend(self.outputs(&rollback.cuts));
         }
         Rollback { terms, ..rollback }
@@ -65,14 +65,43 @@ impl Preview<'_> {
     pub fn repair(&self, rewind: &Rewind, mut rollback: Rollback) -> Result<Rollback, String> {
         let Some(repair) = &rewind.repair else { return Ok(self.complete(rollback)) };
         let supply = repair.result.as_ref().map(|json| self.supply(rewind.target.as_ref(), json)).transpose()?;
-        let mut terms = Box::new(Terms { undone: Vec::new(), supply });
+        let mut terms = Box::new(Terms { supply, ..Terms::default() });
         if !repair.undone.is_empty() {
             let plan = self.complete(Rollback { terms: Some(terms.clone()), ..rollback.clone() });
             let resolve = |name: &String| find_undone(name, &plan, self.trace.network);
             terms.undone = repair.undone.iter().map(resolve).collect::<Result<_, _>>()?;
         }
         rollback.terms = Some(terms);
-        Ok(self.complete(rollback))
+        match (&repair.corrections, &rewind.target) {
+            (None, _) => Ok(self.complete(rollback)),
+            (Some(corrections), Some(Target { role, step: Some(key) })) => {
+                self.correct(rollback, (*role, key), corrections, &repair.confirmed)
+            }
+            (Some(_), _) => Err("a repair needs a step\nhint: name it with `--step`".to_owned()),
+        }
+    }
+
+    /// Completes the rollback of `session repair`.
+    fn correct(
+        &self,
+        mut rollback: Rollback,
+        (role, key): (RoleId, &String),
+        corrections: &Corrections,
+        confirmed: &[String],
+    ) -> Result<Rollback, String> {
+        let terms = rollback.terms.get_or_insert_default();
+        let wrong = terms.supply.is_none().then_some(key).into_iter().chain(&corrections.further_steps);
+        terms.wrong = wrong.map(|key| (role, key.clone())).collect();
+        let answers = self.decide_answers(corrections, &rollback.cuts, terms)?;
+        let mut plan = self.complete(rollback);
+        let is_confirmed = |step: &&AffectedStep| {
+            matches!(step.fate, Fate::Irreversible | Fate::Uncompensated)
+                && confirmed.iter().any(|name| is_named(name, step, self.trace.network))
+        };
+        let keys = plan.steps.iter().filter(is_confirmed).map(|step| (step.role, step.key.clone())).collect();
+        plan.terms.get_or_insert_default().confirmed = keys;
+        plan.steps.extend(answers);
+        Ok(plan)
     }
 
     fn supply(&self, target: Option<&Target>, json: &str) -> Result<Supply, String> {
@@ -89,7 +118,7 @@ impl Preview<'_> {
         Ok(Supply { role: *role, key: key.clone(), json: json.to_owned(), signature })
     }
 
-    fn past(&self, cut: &Cut) -> &[Event] {
+    pub(super) fn past(&self, cut: &Cut) -> &[Event] {
         let timeline = &self.trace.timelines[cut.role.index()];
         let kept = usize::try_from(cut.to.saturating_sub(timeline.base.position)).unwrap_or(usize::MAX);
         timeline.events.get(kept..).unwrap_or_default()
@@ -99,6 +128,9 @@ impl Preview<'_> {
 impl Repair {
     /// Refuses a result while the plan has an effect that stays or an output, and the operator has not confirmed it.
     pub fn check_confirmed(&self, plan: &Rollback, network: &Network) -> Result<(), String> {
+        if self.corrections.is_some() {
+            return self.check_decided(plan, network);
+        }
         let is_unconfirmed = |step: &&AffectedStep| {
             matches!(step.fate, Fate::Uncompensated | Fate::Retried | Fate::Kept | Fate::Emitted)
                 && self.result.is_some()
@@ -117,6 +149,29 @@ impl Repair {
             Vec::from_iter(flags).join(" ")
         )))
     }
+
+    /// Refuses a repair that passes an output or an answer, unless the operator has decided about it.
+    fn check_decided(&self, plan: &Rollback, network: &Network) -> Result<(), String> {
+        let (mut items, mut flags) = (BTreeSet::new(), BTreeSet::new());
+        for step in &plan.steps {
+            let (name, role) = (excerpt(&step.name, limits::NAME_BYTES), network.role_name(step.role));
+            if step.fate == Fate::Undecided {
+                items.insert(format!("the answer `{name}` to `{role}`"));
+                flags.insert(format!("`--keep {name}` if that answer still counts, or else `--ask-again {name}`"));
+            } else if step.fate == Fate::Emitted && !self.confirmed.iter().any(|it| is_named(it, step, network)) {
+                items.insert(format!("an output of `{role}`"));
+                flags.insert(format!("`--confirm {OUTPUT}` if clients may keep what they have read"));
+            }
+        }
+        if items.is_empty() {
+            return Ok(());
+        }
+        Err(truncated(format!(
+            "the step is followed by {}\nhint: add {}",
+            Vec::from_iter(items).join(" and "),
+            Vec::from_iter(flags).join(", and ")
+        )))
+    }
 }
 
 impl AffectedStep {
@@ -126,7 +181,7 @@ impl AffectedStep {
     }
 }
 
-fn is_named(name: &str, step: &AffectedStep, network: &Network) -> bool {
+pub(super) fn is_named(name: &str, step: &AffectedStep, network: &Network) -> bool {
     let own = name.strip_prefix(network.role_name(step.role)).and_then(|rest| rest.strip_prefix(':'));
     own.into_iter().chain([name]).any(|name| !name.is_empty() && (name == step.name || name == step.key))
 }

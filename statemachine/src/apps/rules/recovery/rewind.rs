@@ -36,7 +36,11 @@ impl Rewind {
                 return Err(format!("role `{name}` has crashed or was removed, and cannot run again"));
             }
             let position = position.ok_or_else(|| format!("role `{name}` has saved a checkpoint after the step"))?;
-            bounds.push(Bound { role: *role, position, reason: Reason::Requested { step: step.clone() } });
+            let reason = match step.clone() {
+                Some(step) if self.corrections().is_some() => Reason::Repaired { step },
+                step => Reason::Requested { step },
+            };
+            bounds.push(Bound { role: *role, position, reason });
         }
         Ok(bounds)
     }
@@ -109,7 +113,8 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
     }
     // The agent of an older assignment may not know these options, and would run the step.
     let has_options = request.rewind.repair.as_ref().is_some_and(|it| it.result.is_some() || !it.undone.is_empty());
-    if has_options && session.host().is_some() && !session.placement.rules().repairs {
+    let (rules, corrects) = (session.placement.rules(), request.rewind.corrections().is_some());
+    if session.host().is_some() && ((has_options && !rules.repairs) || (corrects && !rules.corrections)) {
         return Err(Refusal::Invalid(format!(
             "session `{id}` has been running since before the cluster's upgrade\nhint: pause it, and repeat the rewind"
         )));
@@ -118,6 +123,9 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
     let (generation, number) = (session.generation, context.entry);
     context.change(generation, |session, _, effects| {
         session.rollbacks_mut().request = Some(Rewind { number, is_fork: false, ..request.rewind.clone() });
+        if corrects {
+            session.rollbacks_mut().withdraw_questions();
+        }
         lift_pause(session);
         session.lifecycle.resume();
         session.notify(effects);

@@ -95,7 +95,7 @@ pub(crate) fn refuse(context: &mut ApplyContext<'_>, generation: Generation, cut
         // The notice has to be addressed while the session still has its agent.
         session.notify(effects);
         session.log_line(RoleId(0), "error", reason.clone(), now);
-        if cut.origin == Origin::Rewind {
+        if matches!(cut.origin, Origin::Rewind | Origin::Repair) {
             session.rollbacks_mut().request = None;
         }
         let reason =

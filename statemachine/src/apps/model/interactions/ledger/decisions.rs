@@ -62,15 +62,12 @@ impl Rollbacks {
                 Vec::new()
             }
             Decision::Accept(leftovers) => self.accept(leftovers),
-            Decision::Overtake(role) => {
-                for leftover in self.of(*role).displaced.values_mut() {
-                    leftover.is_disturbed |= leftover.standing == Standing::Orphaned && !leftover.is_loose;
-                }
-                let foundation = self.foundation();
-                self.select(|its, it| {
-                    it.class() == Class::ReadOnly && !it.is_loose && (its == *role || !it.precedes(its, &foundation))
-                })
+            Decision::Outdate(leftovers) => {
+                self.outdate(leftovers);
+                Vec::new()
             }
+            Decision::Conclude => self.conclude_repair(),
+            Decision::Overtake(role) => self.overtake(*role),
             Decision::Cancel { leftover, .. } => vec![leftover.clone()],
             Decision::Stop => {
                 self.stop(|_| true);
@@ -113,6 +110,15 @@ impl Rollbacks {
         void.iter().filter_map(|id| self.withdraw(id)).collect()
     }
 
+    fn overtake(&mut self, role: RoleId) -> Vec<LeftoverId> {
+        for leftover in self.of(role).displaced.values_mut() {
+            leftover.is_disturbed |= leftover.standing == Standing::Orphaned && !leftover.is_loose;
+        }
+        let foundation = self.foundation();
+        let is_read = |it: &Displaced| it.class() == Class::ReadOnly && !it.is_loose && it.open_correction().is_none();
+        self.select(|its, it| is_read(it) && (its == role || !it.precedes(its, &foundation)))
+    }
+
     fn stop(&mut self, has_ended: impl Fn(&RoleId) -> bool) {
         let ended = self.effects.pairs_mut().filter(|(role, _)| has_ended(role));
         let leftovers = ended.flat_map(|(_, effects)| effects.displaced.values_mut());
@@ -125,6 +131,7 @@ impl Rollbacks {
 
     /// Withdraws a leftover that an operator has undone, and gives up those that rest on it.
     pub(crate) fn note_undone(&mut self, id: &LeftoverId) -> Vec<Withdrawn> {
+        self.outdate(&self.successors([id].into_iter()));
         for successor in self.successors([id].into_iter()) {
             if let Some(leftover) = self.leftover_mut(&successor).filter(|it| it.is_owed()) {
                 leftover.consent = Consent::Given;
@@ -166,6 +173,7 @@ impl Rollbacks {
         let stays = |it: &&Displaced| {
             it.is_owed()
                 || it.is_kept_for_draws(&held)
+                || (it.open_correction().is_some() && it.class().is_effect())
                 || (it.standing == Standing::Pending && !it.is_discarded && it.class() == Class::Irreversible)
         };
         let claimed = self.calls().filter(|call| call.is_effect());
@@ -183,7 +191,7 @@ impl Rollbacks {
         dependents.chain(leftovers.iter().cloned()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    fn successors<'a>(&self, leftovers: impl Iterator<Item = &'a LeftoverId>) -> Vec<LeftoverId> {
+    pub(super) fn successors<'a>(&self, leftovers: impl Iterator<Item = &'a LeftoverId>) -> Vec<LeftoverId> {
         let mut oldest: BTreeMap<(RoleId, u64), &Displaced> = BTreeMap::new();
         for (role, it) in
             leftovers.filter_map(|id| Some((id.0, self.leftover(id).filter(|it| it.call.place.rank.is_some())?)))
@@ -205,6 +213,7 @@ impl Rollbacks {
             let Some(leftover) = self.leftover_mut(&id) else { continue };
             let is_needed =
                 !leftover.is_discarded && leftover.precedes(id.0, &foundation) && !Mutant::NoPivot.is_injected();
+            let is_needed = is_needed || leftover.open_correction().is_some();
             let is_undone = leftover.class() == Class::Reversible && !is_needed && !leftover.is_kept_for_draws(&held);
             leftover.standing.apply(if is_undone { Transition::Undo } else { Transition::Keep });
             // The rewind has promised to compensate this step, whose outcome is still unknown.
@@ -217,7 +226,7 @@ impl Rollbacks {
         self.follow_undoing()
     }
 
-    fn accept(&mut self, leftovers: &[LeftoverId]) -> Vec<LeftoverId> {
+    pub(super) fn accept(&mut self, leftovers: &[LeftoverId]) -> Vec<LeftoverId> {
         let leftovers = self.with_dependents(leftovers);
         let held = self.held_draws();
         for id in &leftovers {
@@ -243,7 +252,8 @@ impl Rollbacks {
         let holders = self.leftovers().filter(|(.., it)| it.is_owed()).map(|(.., it)| &it.call);
         let held: BTreeSet<&String> = holders.flat_map(|call| &call.callbacks).collect();
         if !Mutant::CallbackSurvives.is_injected() {
-            void.extend(self.select(|_, it| it.call.kind() == Kind::Callback && !held.contains(&it.call.name)));
+            let is_free = |it: &Displaced| !held.contains(&it.call.name) && it.open_correction().is_none();
+            void.extend(self.select(|_, it| it.call.kind() == Kind::Callback && is_free(it)));
         }
         void
     }

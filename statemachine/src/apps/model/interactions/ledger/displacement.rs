@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::image::RoleId;
 
 use super::causality::{Point, Points};
-use super::{Booking, Class, Kind, Link, STARTED_KEY, Standing, Transition, Withdrawn, round_of};
+use super::{Booking, Class, Kind, Link, STARTED_KEY, Standing, Terms, Transition, Withdrawn, round_of};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
 use crate::apps::model::{
@@ -44,6 +44,8 @@ impl Rollbacks {
         mut cut_journal: impl FnMut(&Cut) -> (Vec<Event>, Vec<Attempt>),
     ) -> Vec<Withdrawn> {
         let (origin, terms) = (rollback.origin, rollback.terms.take());
+        let corrects = origin == Origin::Repair || (!origin.is_manual() && self.is_correcting());
+        self.drop_stale_resolutions();
         self.begin_cut(origin);
         self.adopt_unsorted();
         // A role that is not cut may have leftovers of an earlier rollback, which follow a message past this line.
@@ -97,13 +99,11 @@ impl Rollbacks {
             execution.clone_into(&mut effects.execution);
             effects.supplied.retain(|key, _| origin != Origin::Rewind || effects.calls.contains_key(key));
         }
-        if let Some(terms) = &terms {
-            self.book(terms, &self.select(|_, it| it.is_discarded && it.standing == Standing::Pending));
-            if let Some(supply) = &terms.supply {
-                self.supply(supply, Some(self.count));
-            }
-        }
+        self.apply_terms(terms.as_deref(), corrects);
         self.order(points, links);
+        if origin == Origin::Repair {
+            self.follow_terms();
+        }
         self.trace_draws();
         self.note_cut_senders(&rollback.cuts);
         rollback.steps = self.fates();
@@ -117,9 +117,27 @@ impl Rollbacks {
         let void = self.select(|_, it| origin == Origin::Fork || it.is_void());
         withdrawn.extend(void.iter().filter_map(|id| self.withdraw(id)));
         if origin == Origin::Fork {
-            (self.reports, self.discrepancies) = (Vec::new(), 0);
+            (self.reports, self.resolutions, self.discrepancies) = (Vec::new(), Vec::new(), 0);
         }
         withdrawn
+    }
+
+    /// `corrects` is set for the cut of a repair, and for a rollback that interrupts a repair.
+    fn apply_terms(&mut self, terms: Option<&Terms>, corrects: bool) {
+        if corrects {
+            self.open_corrections(terms);
+        }
+        let Some(terms) = terms else { return };
+        if !corrects {
+            self.book(terms, &self.select(|_, it| it.is_discarded && it.standing == Standing::Pending));
+        }
+        if let Some(supply) = &terms.supply {
+            self.supply(supply, Some(self.count));
+        }
+        // The sender of a new answer needs the time again.
+        for effects in self.effects.values_mut().filter(|_| !(terms.dropped.is_empty() && terms.renewed.is_empty())) {
+            effects.deadlines.clear();
+        }
     }
 
     /// From feature level 8 on, a rewind also names the steps that it may yet compensate, and what it has withdrawn: the effects of earlier
@@ -153,11 +171,16 @@ impl Rollbacks {
         let held = self.held_draws();
         let mut steps: Vec<_> = self
             .leftovers()
-            .filter(|(.., it)| it.cut == self.count || (it.call.is_child() && it.is_discarded))
+            .filter(|(.., it)| {
+                it.cut == self.count || it.open_correction().is_some() || (it.call.is_child() && it.is_discarded)
+            })
             .collect();
         // A rewind reports no child as an orphan, so its plan names them.
         steps.retain(|(.., it)| {
-            it.open.is_some() || it.is_in_doubt() || !it.outcomes.is_empty() || (it.call.is_child() && it.is_discarded)
+            it.open.is_some()
+                || it.is_in_doubt()
+                || !it.outcomes.is_empty()
+                || (it.call.is_child() && (it.is_discarded || it.correction.is_some()))
         });
         steps.sort_by_key(|(role, _, it)| (*role, it.call.place.rank.unwrap_or(u64::MAX)));
         let affected = |(role, _, it): (RoleId, &String, &Displaced)| {
@@ -176,7 +199,10 @@ impl Rollbacks {
                 role,
                 key: it.key.clone(),
                 name: it.call.listed_name().to_owned(),
-                fate: it.booked_fate().unwrap_or(fate),
+                fate: it
+                    .corrected_fate(self.edition_rules(role).keeps_failed_keys)
+                    .or(it.booked_fate())
+                    .unwrap_or(fate),
                 arguments: String::new(),
             }
         };
@@ -291,6 +317,6 @@ impl Effects {
 impl Cut {
     /// Whether a role that has returned at this position runs again.
     pub fn undoes_return_at(&self, position: u64) -> bool {
-        self.to < position || matches!(self.reason, Reason::Requested { .. })
+        self.to < position || matches!(self.reason, Reason::Requested { .. } | Reason::Repaired { .. })
     }
 }

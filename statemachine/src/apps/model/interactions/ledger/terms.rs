@@ -3,7 +3,9 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use crate::apps::model::Signal;
 use crate::apps::model::interactions::signature::Signature;
+use crate::encoding::is_default;
 
 /// How the cut of a rewind treats the effects past its line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +14,34 @@ pub struct Terms {
     /// The keys of the steps and children that the operator has undone.
     pub undone: Vec<(RoleId, String)>,
     pub supply: Option<Supply>,
+    /// In a repair, the keys of the steps that run again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub wrong: Vec<(RoleId, String)>,
+    /// In a repair, the keys of the effects that may stay without a claim.
+    #[serde(skip_serializing_if = "is_default")]
+    pub confirmed: Vec<(RoleId, String)>,
+    /// In a repair, the names of the callbacks that get new URLs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub renewed: Vec<String>,
+    /// In a repair, the numbers of the signals that no longer count.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dropped: Vec<u64>,
+    /// In a repair, the numbers of the signals that count again, whichever question they have answered.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kept: Vec<u64>,
+}
+
+impl Terms {
+    /// Applies the operator's choices to the buffered signals, before the cut and again after it.
+    pub fn filter_signals(&self, signals: &mut Vec<Signal>) {
+        signals.retain(|signal| !self.dropped.contains(&signal.number));
+        for signal in signals.iter_mut().filter(|signal| self.kept.contains(&signal.number)) {
+            signal.question = None;
+            if signal.answered().is_some() {
+                signal.label = signal.name().to_owned();
+            }
+        }
+    }
 }
 
 /// A step's result, as an operator has given it.
@@ -44,4 +74,23 @@ pub enum Booking {
     Supplied,
     /// The operator has undone it.
     Undone,
+}
+
+/// What a repair has noted about a leftover.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Correction {
+    pub validity: Validity,
+    /// The operator accepts that the effect stays, even if no call claims it.
+    pub is_confirmed: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Validity {
+    /// An equal call claims it, once the effects before it are claimed.
+    #[default]
+    Valid,
+    /// Other effects precede its call now.
+    Outdated,
+    /// The operator has asked for it to run again.
+    Wrong,
 }

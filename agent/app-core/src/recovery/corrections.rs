@@ -1,0 +1,139 @@
+//! Leads a repair from its cut to its conclusion: gives the claims their turns, and then pauses or gives up what is unclaimed.
+
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced, Fate};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId};
+
+use super::discrepancies::{self, holds_token};
+use super::{Lifecycle, Role, Slot, Stores, coded_roles, stability};
+use crate::interactions::claims::{Contest, Request, Ruling};
+use crate::interactions::corrections::is_comparable;
+use crate::interactions::{CallLog, StepTag};
+use crate::journal::Env;
+
+/// The number of calls that a pause describes.
+const SHOWN_CALLS: usize = 4;
+
+/// Takes the next decision of a repair, and returns whether there was one. `is_finished` is set if every role has returned.
+pub(super) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_finished: bool) -> bool {
+    let is_quiet = is_finished || is_quiet(slots, env, &stores.calls);
+    let mut turns: Vec<_> = slots.iter().filter_map(|slot| Some((slot, next_turn(slot.role.as_ref()?)?))).collect();
+    turns.sort_by_key(|(_, (rank, _))| *rank);
+    for (slot, (rank, request)) in turns {
+        let Some(role) = slot.role.as_ref() else { continue };
+        let passed = stores.calls.passed_by(request, &role.instance.contests);
+        let is_next = passed.is_empty() && !awaits_supplied(slot, &stores.calls);
+        if (is_quiet || is_next) && stores.calls.due_turns.insert((request.role, rank)) {
+            let outdated = stores.calls.outdated_by(request, passed);
+            if !outdated.is_empty() {
+                stores.calls.decide(Decision::Outdate(outdated), env, &mut stores.reporter);
+            }
+            return true;
+        }
+    }
+    let contests = || coded_roles(slots).filter(|it| is_running(it)).flat_map(|role| role.instance.contests.values());
+    let is_contested =
+        |it: &Contest| it.turn.is_none() && matches!(stores.calls.rule(&it.request, env), Ruling::Contested(_));
+    if !is_quiet || !contests().all(is_contested) {
+        return false;
+    }
+    let cause = match contests().min_by_key(|it| it.since) {
+        Some(Contest { request, .. }) => {
+            format!("role `{}` now calls {}", env.network.role_name(request.role), request.call.describe())
+        }
+        None if is_finished => "the session now ends".to_owned(),
+        None => "the session now waits".to_owned(),
+    };
+    if is_finished {
+        // The returns become stable first, so that neither a pause nor a compensation makes a role run again.
+        stability::commit(slots, env, stores, true);
+    }
+    match objection(&cause, env, &stores.calls) {
+        Some(reason) => discrepancies::pause(reason, unclaimed_effects(&stores.calls), stores),
+        None => conclude(&cause, env, stores),
+    }
+    true
+}
+
+/// Gives up the leftovers that no call has claimed.
+pub(super) fn conclude(cause: &str, env: &Env, stores: &mut Stores) {
+    stores.calls.due_turns.clear();
+    stores.calls.is_concluding = true;
+    discrepancies::give_up(Decision::Conclude, unclaimed_effects(&stores.calls), cause, env, stores);
+}
+
+fn unclaimed_effects(calls: &CallLog) -> Vec<LeftoverId> {
+    calls.state.select(|_, it| it.open_correction().is_some() && it.class().is_effect())
+}
+
+fn is_running(role: &Role) -> bool {
+    role.lifecycle == Lifecycle::Running
+}
+
+/// The role's claim with the lowest rank, among those that wait for their turns.
+fn next_turn(role: &Role) -> Option<(u64, &Request)> {
+    let contests = role.instance.contests.values().take_while(|_| is_running(role));
+    contests.filter_map(|it| Some((it.turn?.rank()?, &it.request))).min_by_key(|(rank, _)| *rank)
+}
+
+/// Whether a step of the role is about to get an operator's result, which is the first outcome past the line.
+fn awaits_supplied(Slot { track, role, .. }: &Slot, calls: &CallLog) -> bool {
+    let mut running = role.iter().flat_map(|role| role.instance.steps.tagged(StepTag::Granted));
+    running.any(|(_, step)| calls.state.supplied(track.role, step.attempt.step(), None).is_some())
+}
+
+/// Whether no role is on its way to another call. One that never reports being blocked gets `claim_timeout`.
+fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
+    let is_overdue =
+        coded_roles(slots).any(|role| discrepancies::timeout_of(role, env, calls).is_some_and(|at| at <= env.now));
+    slots.iter().all(|slot| {
+        let Some(role) = slot.role.as_ref().filter(|it| !it.has_returned() && !it.is_dormant()) else { return true };
+        let had_ended = |key: &str| calls.call(slot.track.role, key).is_some_and(Call::has_claimed_outcome);
+        let is_waiting =
+            (role.is_blocked() || role.instance.runs_a_step()) && !role.instance.awaits_repeated_end(had_ended);
+        is_running(role)
+            && role.instance.outbox.queued() == 0
+            && !awaits_supplied(slot, calls)
+            && (is_waiting || (is_overdue && slot.track.recorded().is_none()))
+    })
+}
+
+/// The reason for a pause, unless every unclaimed effect can be compensated or has an operator's consent.
+fn objection(cause: &str, env: &Env, calls: &CallLog) -> Option<String> {
+    let is_held = |it: &Displaced| holds_token(it, calls) && it.class().is_effect();
+    let stays = |role, it: &Displaced| {
+        let fate = it.corrected_fate(calls.edition_rules(role, env).keeps_failed_keys);
+        matches!(fate, Some(Fate::Irreversible | Fate::Uncompensated))
+            && it.correction.is_some_and(|it| !it.is_confirmed)
+    };
+    let mut lasting: Vec<_> = calls.state.leftovers().filter(|(.., it)| it.open_correction().is_some()).collect();
+    lasting.retain(|(role, _, it)| it.consent != Consent::Given && (stays(*role, it) || is_held(it)));
+    if lasting.is_empty() || Mutant::RepairNeverPauses.is_injected() {
+        return None;
+    }
+    lasting.sort_by_key(|(.., it)| it.call.place.rank);
+    let mut shown: Vec<String> = lasting.iter().take(SHOWN_CALLS).map(|(.., it)| describe(it)).collect();
+    shown.extend(lasting.len().checked_sub(SHOWN_CALLS).filter(|more| *more > 0).map(|more| format!("{more} more")));
+    let renewal = if lasting.iter().any(|(.., it)| is_held(it)) {
+        "\nhint: the URL of a callback is in such a call, and is still valid; to replace it, repeat the repair with `--ask-again callback`"
+    } else {
+        ""
+    };
+    Some(format!(
+        "the repair would leave behind {}, because {cause}; nothing has been compensated{renewal}\n\
+         hint: `rekindle session resume {}` compensates what it can, and lists the rest in `orphaned_steps`{}",
+        shown.join(", "),
+        env.id_for_shell(),
+        discrepancies::undone_hint(&unclaimed_effects(calls), env, calls)
+    ))
+}
+
+fn describe(leftover: &Displaced) -> String {
+    let call = leftover.call.describe();
+    match leftover.class() {
+        Class::Reversible => call,
+        _ if !is_comparable(&leftover.call) => format!("{call} (its arguments cannot be compared)"),
+        _ if leftover.success().is_none() && !leftover.call.is_child() => format!("{call} (it may have taken effect)"),
+        _ => call,
+    }
+}

@@ -1,0 +1,38 @@
+//! Checks the promise of a repair on the real state machine and engine: the session ends as if the step had been right the first time, or
+//! it pauses before it has compensated anything. The reference is one run of the corrected program, without an engine.
+
+mod program;
+mod run;
+mod worker;
+
+use rekindle_protocol::mutants::{self, Mutant};
+use rekindle_testkit::seeds;
+
+use self::run::{End, Run};
+
+#[test]
+#[expect(clippy::print_stdout, reason = "the share of pauses is a result")]
+fn a_repaired_session_ends_like_the_corrected_program() {
+    let (mut finished, mut paused) = (0, 0);
+    for seed in seeds(150, 1_500) {
+        match Run::new(seed).finish() {
+            Ok(End::Finished) => finished += 1,
+            Ok(End::Paused) => paused += 1,
+            Err(violation) => panic!("seed {seed}: {violation}"),
+        }
+    }
+    println!("{finished} finished, {paused} paused");
+}
+
+#[test]
+fn every_mutant_of_a_repair_is_caught() {
+    for mutant in [
+        Mutant::RepairIgnoresDroppedEffects,
+        Mutant::RepairIgnoresNewOrder,
+        Mutant::RepairReadsEarly,
+        Mutant::RepairNeverPauses,
+        Mutant::RepairKeepsAnswers,
+    ] {
+        assert!(mutants::with(mutant, || (0..3_000).any(|seed| Run::new(seed).finish().is_err())), "{mutant:?}");
+    }
+}

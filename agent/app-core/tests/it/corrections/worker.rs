@@ -1,0 +1,263 @@
+//! A model of an SDK that runs one role of a [`Program`]. Role `a` runs its own blocks, and sends the others to `b`.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use rekindle_statemachine::apps::payload::JSON;
+use rekindle_wire::frames::{FromWorker, Take, ToWorker, Undo};
+use serde_json::{Value as Json, json};
+
+use super::program::{Call, Kind, Program, Provider, Request, Values, answer};
+
+/// The signal for which the program waits at its end.
+pub(super) const END: &str = "end";
+
+pub(super) struct World {
+    pub(super) program: Program,
+    pub(super) provider: Provider,
+    pub(super) is_corrected: bool,
+    /// The role and the key of the wrong call.
+    pub(super) wrong: Option<(String, String)>,
+    /// The intents of steps are indexes into this.
+    pub(super) intents: Vec<(usize, Request)>,
+    pub(super) result: Option<Values>,
+}
+
+enum Pending {
+    Call { task: usize, number: usize, key: String, request: Request },
+    Message,
+    End,
+    Undo(u64),
+}
+
+/// A step that has been told to run.
+pub(super) struct Running {
+    request: u64,
+    execution: String,
+    key: Option<String>,
+    supplied: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Instance {
+    role: String,
+    pub(super) out: VecDeque<(FromWorker, Bytes)>,
+    pub(super) running: Vec<Running>,
+    is_gone: bool,
+    values: Values,
+    block: usize,
+    tasks: Vec<VecDeque<Call>>,
+    counts: BTreeMap<String, usize>,
+    pending: BTreeMap<u64, Pending>,
+    adopted: Option<(u64, String, u64)>,
+    requests: u64,
+    seen: u64,
+}
+
+fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> T {
+    serde_json::from_slice(body).expect("JSON")
+}
+
+impl Instance {
+    pub(super) fn take(&mut self, header: ToWorker, body: &[u8], world: &mut World) {
+        self.seen += 1;
+        if let ToWorker::Result { request, assigned: Some(own), .. }
+        | ToWorker::Run { request, assigned: Some(own), .. } = &header
+            && let Some(Pending::Call { key, .. }) = self.pending.get_mut(request)
+        {
+            key.clone_from(own);
+        }
+        match header {
+            ToWorker::Abort { .. } => {
+                self.is_gone = true;
+                self.running.clear();
+                self.emit(json!({"type": "aborted"}), "");
+            }
+            _ if self.is_gone => {}
+            ToWorker::Adopt { order, key, .. } => self.adopted = Some((order, key, parse(body))),
+            ToWorker::Start { role, undo, ledger, .. } => {
+                self.role = role;
+                if let Some(settle) = ledger.and_then(|it| it.settle) {
+                    let (number, request) = world.intents[parse::<usize>(settle.intent.as_bytes())];
+                    self.step(0, (number, settle.key, request), world);
+                } else if undo == Some(Undo::Only) {
+                    self.emit(json!({"type": "done", "compensations": true}), "");
+                } else if self.role == "a" {
+                    self.lead(world);
+                } else {
+                    self.receive("a");
+                }
+            }
+            ToWorker::Cancel { .. } => {
+                self.emit(json!({"type": "cancelled"}), "");
+                let (order, key, receipt) = self.adopted.take().expect("only a compensation is cancelled");
+                let (request, key) = (self.expect(Pending::Undo(receipt)), format!("undo/{key}"));
+                let step = json!({"type": "step", "request": request, "key": key, "name": "undo", "attempt": 1, "begin": false, "compensates": order});
+                self.emit(step, "");
+            }
+            ToWorker::Run { request, execution, key, supplied, .. } => {
+                self.running.push(Running { request, execution, key, supplied });
+            }
+            ToWorker::Result { request, .. }
+            | ToWorker::Message { request, .. }
+            | ToWorker::Signal { request, .. }
+            | ToWorker::Fired { request, .. } => self.answer(request, body, world),
+            _ => {}
+        }
+        self.report_if_idle();
+    }
+
+    fn report_if_idle(&mut self) {
+        if !self.is_gone && !self.pending.is_empty() && self.running.is_empty() {
+            self.emit(json!({"type": "idle", "seen": self.seen}), "");
+        }
+    }
+
+    /// Lets one of the running steps take effect.
+    pub(super) fn perform(&mut self, at: usize, world: &mut World) {
+        let Running { request: id, execution, key: origin, supplied } = self.running.remove(at);
+        let (result, has_undo) = match &self.pending[&id] {
+            _ if supplied.is_some() => (parse(supplied.unwrap_or_default().as_bytes()), false),
+            Pending::Call { number, key, request, .. } => {
+                let is_wrong = *number == world.program.wrong && !world.is_corrected;
+                if is_wrong {
+                    world.wrong = Some((self.role.clone(), key.clone()));
+                }
+                let key = format!("{}:{}@{execution}", self.role, origin.as_ref().unwrap_or(key));
+                (world.provider.perform(key, *request, is_wrong), request.kind == Kind::Book)
+            }
+            Pending::Undo(receipt) => {
+                world.provider.compensate(*receipt);
+                (0, false)
+            }
+            Pending::Message | Pending::End => panic!("request {id} is not a step"),
+        };
+        let content_type = if has_undo { format!("{JSON};undo=0") } else { JSON.to_owned() };
+        self.emit(
+            json!({"type": "complete", "request": id, "outcome": "ok", "content_type": content_type}),
+            &result.to_string(),
+        );
+    }
+
+    fn answer(&mut self, id: u64, body: &[u8], world: &mut World) {
+        match self.pending.remove(&id).expect("a pending request") {
+            Pending::Call { task, number, request, .. } => {
+                self.values.insert(number, if request.kind == Kind::Sleep { 0 } else { parse(body) });
+                self.advance(task, world);
+                if self.pending.is_empty() {
+                    self.end_block(world);
+                }
+            }
+            Pending::Message if body.is_empty() => self.finish(),
+            Pending::Message => {
+                (self.block, self.values) = parse(body);
+                if self.role == "a" { self.lead(world) } else { self.begin_block(world) }
+            }
+            Pending::End => {
+                world.result = Some(self.values.clone());
+                self.emit(json!({"type": "send", "to": "b", "label": "stop"}), "");
+                self.finish();
+            }
+            Pending::Undo(_) => self.finish(),
+        }
+    }
+
+    fn finish(&mut self) {
+        self.is_gone = true;
+        self.emit(json!({"type": "done"}), "");
+    }
+
+    /// Continues role `a` with the next block.
+    fn lead(&mut self, world: &mut World) {
+        match world.program.blocks.get(self.block).map(|block| block.role) {
+            Some(0) => self.begin_block(world),
+            Some(_) => self.pass_to("b", "go"),
+            None => {
+                let request = self.expect(Pending::End);
+                self.emit(json!({"type": "listen", "request": request, "key": "0/signal/end/1", "name": END}), "");
+            }
+        }
+    }
+
+    fn pass_to(&mut self, peer: &str, label: &str) {
+        self.emit(json!({"type": "send", "to": peer, "label": label}), &json!([self.block, self.values]).to_string());
+        self.receive(peer);
+    }
+
+    fn receive(&mut self, peer: &str) {
+        let request = self.expect(Pending::Message);
+        self.emit(json!({"type": "receive", "request": request, "from": peer, "take": Take::One}), "");
+    }
+
+    fn begin_block(&mut self, world: &mut World) {
+        self.tasks = world.program.blocks[self.block].tasks(&self.values).into_iter().map(VecDeque::from).collect();
+        for task in 0..self.tasks.len() {
+            self.advance(task, world);
+        }
+        if self.pending.is_empty() {
+            self.end_block(world);
+        }
+    }
+
+    fn end_block(&mut self, world: &mut World) {
+        self.block += 1;
+        if self.role == "a" { self.lead(world) } else { self.pass_to("a", "back") }
+    }
+
+    /// Makes the next call of a task.
+    fn advance(&mut self, task: usize, world: &mut World) {
+        while let Some(call) = self.tasks.get_mut(task).and_then(VecDeque::pop_front) {
+            let Some(request) = call.request(&self.values) else { continue };
+            let (number, name) = (call.number, format!("{:?}", request.kind));
+            let pending = |key: &str| Pending::Call { task, number, key: key.to_owned(), request };
+            return match request.kind {
+                Kind::Ask => {
+                    let (name, key) = (format!("ask-{number}"), format!("0/signal/ask-{number}/1"));
+                    let (id, shown) = (self.expect(pending(&key)), answer(request).to_string());
+                    self.emit(
+                        json!({"type": "listen", "request": id, "key": key, "name": name, "type_name": shown}),
+                        "",
+                    );
+                }
+                Kind::Sleep => {
+                    let key = self.key("sleep");
+                    let id = self.expect(pending(&key));
+                    self.emit(json!({"type": "sleep", "request": id, "key": key, "ms": 150, "signature": {}}), "");
+                }
+                _ => {
+                    let key = self.key(&format!("step/{name}"));
+                    self.step(task, (number, key, request), world);
+                }
+            };
+        }
+    }
+
+    fn step(&mut self, task: usize, (number, key, request): (usize, String, Request), world: &mut World) {
+        let Request { kind, account, argument } = request;
+        let call = json!({
+            "idempotent": true, "compensable": kind == Kind::Book, "readonly": kind == Kind::Read, "intent": world.intents.len().to_string(),
+            "signature": {"arguments": [["account", account * 1_000, false], ["argument", argument, false]], "pauses": true},
+        });
+        world.intents.push((number, request));
+        let attempt = format!("{key}/1");
+        let id = self.expect(Pending::Call { task, number, key, request });
+        let (name, begin) = (format!("{kind:?}"), kind == Kind::Book);
+        self.emit(json!({"type": "step", "request": id, "key": attempt, "name": name, "attempt": 1, "begin": begin, "call": call}), "");
+    }
+
+    fn key(&mut self, group: &str) -> String {
+        let count = self.counts.entry(group.to_owned()).or_default();
+        *count += 1;
+        format!("0/{group}/{count}")
+    }
+
+    fn expect(&mut self, pending: Pending) -> u64 {
+        self.requests += 1;
+        self.pending.insert(self.requests, pending);
+        self.requests
+    }
+
+    fn emit(&mut self, header: Json, body: &str) {
+        self.out.push_back((serde_json::from_value(header).expect("a frame"), body.to_owned().into()));
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the calls that a repair corrects. From there on it takes the path of a rewind.
+
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::limits::SUPPLIED_BYTES;
+use rekindle_statemachine::apps::rollback::rewind::{Corrections, Runs};
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::{EntryTime, SessionId};
+
+use super::lookup::{self, Found};
+use super::rewinds::{self, given};
+use crate::runtime::threads::run_blocking;
+use crate::services::apps::AppsService;
+use crate::services::authorization::Caller;
+use crate::services::cluster::ClusterService;
+
+pub(crate) async fn repair(
+    service: &AppsService,
+    caller: &Caller,
+    request: v1::AppRepairRequest,
+) -> Result<v1::AppRewindReply, RequestError> {
+    let cluster = &*service.cluster;
+    cluster.consensus.read_barrier().await?;
+    check(cluster, &request).map_err(RequestError::invalid)?;
+    let v1::AppRepairRequest { options, keep: kept, ask_again: asked_again, since_ms, until_ms } = request;
+    let mut options = options.unwrap_or_default();
+    let found = lookup::find(cluster, &SessionId(options.id.clone()), None).await?;
+    let mut corrections = Corrections { further_steps: Vec::new(), kept, asked_again };
+    if until_ms > 0 {
+        let time = EntryTime(since_ms)..EntryTime(until_ms);
+        let runs = match found.journals(cluster).await? {
+            Some(saved) => run_blocking(|| saved.runs(given(&options.role), &options.step, &time)),
+            None => Runs { has_earlier: true, ..Runs::default() },
+        };
+        if let Some(skipped) = reason_to_skip(&found, &runs) {
+            return Ok(v1::AppRewindReply { skipped: skipped.to_owned(), ..Default::default() });
+        }
+        corrections.further_steps = aim(&mut options, &found, runs).map_err(RequestError::invalid)?;
+    }
+    rewinds::go_back(service, caller, &found, &options, Some(corrections)).await
+}
+
+fn check(cluster: &ClusterService, request: &v1::AppRepairRequest) -> Result<(), String> {
+    let options = request.options.as_ref().filter(|it| !it.step.is_empty());
+    let options = options.ok_or("a repair needs a step\nhint: name it with `--step`")?;
+    if !cluster.replica.state().level().has(Feature::Corrections) {
+        Err(format!("a repair needs feature level {}: finish the upgrade first", Feature::Corrections.since()))
+    } else if !options.fork_as.is_empty() {
+        Err("a repair keeps the session's id".to_owned())
+    } else if request.keep.iter().chain(&request.ask_again).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
+        Err(format!("the names exceed {} KiB", SUPPLIED_BYTES >> 10))
+    } else if (request.since_ms > 0 || request.until_ms > 0) && request.until_ms <= request.since_ms {
+        Err("`until` must be after `since`".to_owned())
+    } else if request.until_ms > 0 && options.result.is_some() {
+        Err("a result answers one call, so it cannot be combined with a time range".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+fn reason_to_skip(found: &Found, runs: &Runs) -> Option<&'static str> {
+    match found.unfinished() {
+        _ if runs.calls.is_empty() && !runs.has_earlier => Some("unaffected"),
+        None => Some("finished"),
+        Some(session) => session.peek_rollbacks()?.request.as_ref()?.corrections().map(|_| "pending"),
+    }
+}
+
+/// Points the request at the first of these calls, and returns the keys of the others.
+fn aim(options: &mut v1::AppRewindRequest, found: &Found, runs: Runs) -> Result<Vec<String>, String> {
+    let (names, mut calls) = (found.role_names(), runs.calls.into_iter());
+    let Some((role, key)) = calls.next().filter(|_| !runs.has_earlier) else {
+        return Err("the step may have run before the session's last checkpoint, which a repair cannot pass\n\
+                    hint: with `keep_checkpoints`, a fork can go back further"
+            .to_owned());
+    };
+    let (roles, keys): (Vec<_>, Vec<_>) = calls.unzip();
+    if roles.iter().any(|other| *other != role) {
+        return Err("several roles have run the step\nhint: repair one at a time, with `--role`".to_owned());
+    }
+    (options.role, options.step) = (names.get(role.index()).cloned().unwrap_or_default(), key);
+    Ok(keys)
+}

@@ -1,0 +1,131 @@
+//! The leftovers of a repair. They stay in effect until the roles have claimed what they can, and are then given up together.
+//! From feature level 10 on.
+
+use rekindle_protocol::image::RoleId;
+
+use super::{Booking, Class, Correction, Kind, LeftoverId, Precedence, Standing, Terms, Validity};
+use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::{Consent, Fate, Origin, Rollbacks};
+
+impl Displaced {
+    /// Set while a repair has yet to decide about it.
+    pub fn open_correction(&self) -> Option<Correction> {
+        self.correction.filter(|_| !self.is_discarded && matches!(self.standing, Standing::Pending | Standing::Kept))
+    }
+
+    /// Its fate in the plan of a repair. `keeps_keys` is set if a failed step runs again under its idempotency key.
+    pub fn corrected_fate(&self, keeps_keys: bool) -> Option<Fate> {
+        let is_retried = keeps_keys && self.call.is_idempotent() && self.success().is_none();
+        Some(match (self.open_correction()?.validity, self.class()) {
+            (Validity::Valid, Class::ReadOnly) if self.success().is_some() => Fate::Kept,
+            (_, Class::Inert | Class::ReadOnly) => Fate::Repeated,
+            (Validity::Valid, Class::Reversible) => Fate::Reversible,
+            (_, Class::Reversible) => Fate::Compensated,
+            (Validity::Wrong, Class::Irreversible) if is_retried => Fate::Retried,
+            (Validity::Wrong, Class::Irreversible) => Fate::Uncompensated,
+            (_, Class::Irreversible) => Fate::Irreversible,
+        })
+    }
+}
+
+impl Rollbacks {
+    /// Whether a repair has leftovers that are neither claimed nor given up.
+    pub fn is_correcting(&self) -> bool {
+        self.leftovers().any(|(.., it)| it.open_correction().is_some())
+    }
+
+    /// Whether it needs `Feature::Corrections`.
+    pub(crate) fn uses_corrections(&self) -> bool {
+        !self.resolutions.is_empty()
+            || self.request.as_ref().is_some_and(|it| it.uses_corrections())
+            || self.history.iter().any(|it| it.origin == Origin::Repair)
+            || self.leftovers().any(|(.., it)| it.correction.is_some())
+    }
+
+    /// Submits the leftovers of the last cut to a repair, with those that earlier cuts have kept. Called before they are ordered.
+    pub(super) fn open_corrections(&mut self, terms: Option<&Terms>) {
+        let count = self.count;
+        let is_open = |it: &Displaced| !it.is_discarded && matches!(it.standing, Standing::Pending | Standing::Kept);
+        let has_older = self.leftovers().any(|(.., it)| it.cut < count && is_open(it));
+        let mut withdrawn = Vec::new();
+        for id in self.select(|_, it| is_open(it)) {
+            let Some(leftover) = self.leftover_mut(&id) else { continue };
+            let correction = leftover.correction.get_or_insert_default();
+            let Some(terms) = terms else { continue };
+            let is_in =
+                |keys: &[(RoleId, String)]| keys.iter().any(|(role, key)| (*role, key) == (id.0, &leftover.key));
+            correction.is_confirmed = is_in(&terms.confirmed);
+            if is_in(&terms.wrong) {
+                correction.validity = Validity::Wrong;
+            }
+            let is_supplied = leftover.cut == count
+                && terms.supply.as_ref().is_some_and(|it| (it.role, &it.key) == (id.0, &leftover.key));
+            let is_renewed = leftover.call.kind() == Kind::Callback && terms.renewed.contains(&leftover.call.name);
+            leftover.is_discarded = is_supplied || is_renewed || is_in(&terms.undone);
+            withdrawn.extend(leftover.is_discarded.then(|| id.clone()));
+            (leftover.consent, leftover.is_loose) = (Consent::NotAsked, false);
+            // The journal has the order in which the session has accepted its earlier claims.
+            if !has_older {
+                leftover.call.place =
+                    Precedence { first_order: leftover.call.place.first_order, ..Precedence::default() };
+            }
+        }
+        if let Some(terms) = terms {
+            self.book(terms, &withdrawn);
+        }
+    }
+
+    /// Outdates what follows an effect that the operator has undone, and the reads after a failed effect that now has a result.
+    pub(super) fn follow_terms(&mut self) {
+        let undone = self.select(|_, it| it.booking == Some(Booking::Undone) && it.call.is_effect());
+        self.outdate(&self.successors(undone.iter()));
+        let completed =
+            self.select(|_, it| it.booking == Some(Booking::Supplied) && it.call.is_effect() && it.success().is_none());
+        let mut reads = self.successors(completed.iter());
+        reads.retain(|id| self.leftover(id).is_some_and(|it| it.call.is_readonly()));
+        self.outdate(&reads);
+    }
+
+    pub(super) fn outdate(&mut self, leftovers: &[LeftoverId]) {
+        for id in leftovers {
+            let correction = self.leftover_mut(id).and_then(|it| it.correction.as_mut());
+            if let Some(correction) = correction.filter(|it| it.validity == Validity::Valid) {
+                correction.validity = Validity::Outdated;
+            }
+        }
+    }
+
+    /// Gives up what no call has claimed. Returns the leftovers that leave the ledger.
+    pub(super) fn conclude_repair(&mut self) -> Vec<LeftoverId> {
+        let (mut effects, mut repeated, mut void) = (Vec::new(), Vec::new(), Vec::new());
+        for id in self.select(|_, it| it.open_correction().is_some()) {
+            let Some(leftover) = self.leftover_mut(&id) else { continue };
+            let (correction, class) = (leftover.correction.take().unwrap_or_default(), leftover.class());
+            if correction.is_confirmed && class == Class::Irreversible {
+                (leftover.consent, leftover.call.is_reported) = (Consent::Given, true);
+            }
+            if correction.validity == Validity::Wrong || (class == Class::Inert && leftover.call.kind() == Kind::Step) {
+                leftover.is_discarded = true;
+                repeated.push(id.clone());
+            }
+            match class {
+                Class::Reversible | Class::Irreversible => effects.push(id),
+                Class::ReadOnly => void.push(id),
+                Class::Inert => {}
+            }
+        }
+        self.book(&Terms::default(), &repeated);
+        // A question that follows other effects is a new one.
+        for own in self.effects.values_mut().filter(|_| !effects.is_empty()) {
+            own.deadlines.clear();
+        }
+        void.extend(self.accept(&effects));
+        void
+    }
+
+    /// Withdraws the questions of a pause, so that its end is no consent.
+    pub(crate) fn withdraw_questions(&mut self) {
+        let leftovers = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
+        leftovers.filter(|it| it.consent == Consent::Asked).for_each(|it| it.consent = Consent::NotAsked);
+    }
+}
