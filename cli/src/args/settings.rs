@@ -16,7 +16,7 @@ use rekindle_files::{abridge, parse_path, read_document, syntax_error};
 use serde::Serialize;
 use toml::{Table, Value};
 
-use crate::args::Cli;
+use crate::args::{self, Cli};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Longer than any key; an error repeats no more of an unknown one.
@@ -65,6 +65,10 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
         .map_err(|error| explain(error, from_file.as_ref()))?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     cli.global.has_default_endpoints = matches.value_source("endpoints") == Some(ValueSource::DefaultValue);
+    if matches!(cli.command, args::Command::Demo(_)) && matches.value_source("log") == Some(ValueSource::DefaultValue) {
+        // The warnings would be about the demo's own kills, which it reports itself.
+        "error".clone_into(&mut cli.global.log);
+    }
     let keys = from_file.map(|file| file.keys).unwrap_or_default();
     // To look them up takes longer than most commands run.
     let configured = inner(&matches).filter(|(path, _)| path.last().is_some_and(|verb| verb == CONFIG));

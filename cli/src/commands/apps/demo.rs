@@ -34,7 +34,7 @@ const INTRODUCTION: &str = "\
 A shop sends 12 orders to a warehouse and a bank, which both report to a ledger. Each role is a process, on a cluster of three nodes.
 The bank draws a random fee for each order, so it cannot be replayed. It is killed after order 6, together with the cluster's leader.
 ";
-const CONCLUSION: &str = "
+const CONCLUSION: &str = "\
 The ledger has booked every order exactly once, and agrees with the bank's balance. To write your own app:
   rekindle init hello && rekindle run hello/app.py";
 

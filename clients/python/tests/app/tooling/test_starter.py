@@ -13,7 +13,9 @@ TEMPLATES = ROOT / "cli/templates"
 
 
 def test_the_demo_recovers_without_python(tmp_path):
-    summary = json.loads(cli("demo", "-o", "json", PATH="/nonexistent", TMPDIR=str(tmp_path)).stdout)
+    demo = cli("demo", "-o", "json", PATH="/nonexistent", TMPDIR=str(tmp_path))
+    assert " WARN " not in demo.stderr
+    summary = json.loads(demo.stdout)
     assert summary["outcome"] == "completed"
     assert [output["data"]["orders"] for output in summary["outputs"]] == [12]
     [recovery] = summary["recoveries"]
