@@ -57,7 +57,14 @@ fn step(event: &Event, is_external: bool) -> Option<Step> {
         Event::Received { from, .. } => Some(Step::Received { from: *from }),
         Event::Signal(signal) => is_external.then(|| Step::Answered { label: signal.label.clone() }),
         Event::Taken(taken) => Some(Step::Taken { branch: taken.branch }),
-        Event::Step(_) | Event::Fired(_) | Event::Output | Event::Cancelled | Event::Shown | Event::Stopped(_) => None,
+        Event::Step(_)
+        | Event::Fired(_)
+        | Event::Output
+        | Event::Cancelled
+        | Event::Shown
+        | Event::Stopped(_)
+        | Event::Withdrawn(_)
+        | Event::Elapsed(_) => None,
     }
 }
 
