@@ -1,4 +1,4 @@
-"""The scenarios in Python. ../README.md describes each."""
+"""The scenarios in Python."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

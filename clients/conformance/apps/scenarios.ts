@@ -1,4 +1,4 @@
-/** The scenarios in TypeScript. ../README.md describes each. */
+/** The scenarios in TypeScript. scenarios.py specifies each. */
 
 import { App, type Attempt, type Context, OutcomeUnknown, StepTimeout, TerminalError, Timeout } from "rekindle";
 

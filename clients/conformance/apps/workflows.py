@@ -1,4 +1,4 @@
-"""Workflows without a protocol. ../README.md describes each."""
+"""Workflows without a protocol."""
 
 import asyncio
 import os

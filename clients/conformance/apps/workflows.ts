@@ -1,4 +1,4 @@
-/** Workflows without a protocol. ../README.md describes each. */
+/** Workflows without a protocol. workflows.py specifies each. */
 
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
