@@ -77,6 +77,18 @@ async def play(ctx: rekindle.Context, job: Job) -> None:
             await pay(job)
         finally:
             await ctx.cleanup(asyncio.gather(pay(job), opens(job)))
+    elif job.scenario == "finished_branch":
+        await asyncio.wait([asyncio.ensure_future(call) for call in (note(job, "flight"), pay(job))])
+    elif job.scenario == "withdrawn_wait":
+        waiting, _ = (asyncio.ensure_future(ctx.signal(name)) for name in ("drop", "never"))
+        await ctx.signal("crash")
+        if not (job.directory / "crash-withdrawn").exists():
+            waiting.cancel()
+            await asyncio.wait([waiting])
+            await ctx.checkpoint()
+            job.crash_point("withdrawn")
+        await waiting
+        await note(job, "approved")
     elif job.scenario == "parent":
         try:
             await ctx.call(play, dataclasses.replace(job, scenario="cleanup"))

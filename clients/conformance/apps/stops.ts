@@ -57,6 +57,20 @@ const SCENARIOS: Record<string, (ctx: Context, input: unknown) => Promise<unknow
   running_step: (ctx, input) => book(input, "b").finally(() => ctx.cleanup(() => unlock(input))),
   equal_call: (ctx, input) => pay(input).finally(() => ctx.cleanup(() => Promise.all([pay(input), opens(ctx, input)]))),
   parent: (ctx, input) => ctx.call(play, Job.parse(input).child("cleanup")).finally(() => ctx.cleanup(() => note(input, "parent"))),
+  finished_branch: (_ctx, input) => Promise.all([note(input, "flight"), pay(input)]),
+  withdrawn_wait: async (ctx, input) => {
+    const [job, controller] = [Job.parse(input), new AbortController()];
+    const waiting = ctx.signal("drop", { signal: controller.signal });
+    await Promise.race([ctx.signal("never"), ctx.signal("crash")]);
+    if (!job.exists("crash-withdrawn")) {
+      controller.abort();
+      await waiting.catch(() => undefined);
+      await ctx.checkpoint();
+      job.crashPoint("withdrawn");
+    }
+    await waiting;
+    await note(input, "approved");
+  },
   failing_child: (ctx, input) => ctx.call(play, Job.parse(input).child("fail")),
   fail: () => Promise.reject(new TerminalError("refused")),
   loop: async (ctx, input) => {

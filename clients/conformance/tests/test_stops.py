@@ -64,6 +64,25 @@ def test_an_equal_call_in_a_cleanup_takes_over_the_abandoned_step(stops):
     assert stops.ending(stops.cancel("equal_call")) == ("cancelled", "waiting pay release-a", [])
 
 
+def test_a_finished_branch_of_a_stopped_block_is_listed(stops):
+    handle = stops.start("finished_branch")
+    until(lambda: "waiting" in stops.effects() and sum(step.succeeded for step in handle.status().steps) == 2)
+    handle.cancel()
+    until(lambda: handle.status().orphaned_steps)
+    stops.open()
+    status, _, fates = stops.ending(handle)
+    assert (status, fates) == ("cancelled", ["unreceived"] * 2)
+
+
+def test_a_replay_listens_again_for_a_wait_that_the_crashed_run_has_withdrawn(stops):
+    handle = stops.start("withdrawn_wait", "exception")
+    handle.send("crash")
+    until(lambda: (info := handle.status()).finished or (info.recoveries and len(info.questions) == 2))
+    assert "approved" not in stops.effects()
+    handle.send("drop")
+    assert stops.ending(handle) == ("completed", "approved", [])
+
+
 def test_a_child_cleans_up_before_its_parent(stops):
     stops.open()
     assert stops.ending(stops.cancel("parent")) == ("cancelled", "reserve-a waiting unlock release-a parent release-a", [])

@@ -136,6 +136,7 @@ impl Role<'_> {
                 let outcome = self.child("cleanup").await;
                 ctx.cleanup(self.note("parent")).await.and(outcome)?;
             }
+            "finished_branch" => _ = try_join(self.note("flight").into_future(), self.pay().into_future()).await?,
             "failing_child" => self.child("fail").await?,
             "fail" => return Err(Error::terminal("refused").into()),
             "loop" => {
@@ -201,6 +202,23 @@ impl Role<'_> {
                     job.crash_point("beside")
                 };
                 try_join3(answer, async { Ok(self.pay().await?) }, crash).await?;
+            }
+            "withdrawn_wait" => {
+                let mut waiting = Box::pin(ctx.signal("drop").receive::<()>());
+                let mut never = Box::pin(ctx.signal("never").receive::<()>());
+                tokio::select! {
+                    biased;
+                    signal = &mut waiting => signal?,
+                    signal = &mut never => signal?,
+                    signal = ctx.signal("crash").receive::<()>() => signal?,
+                }
+                if job.first_time("withdrawn") {
+                    drop(waiting);
+                    ctx.checkpoint(&()).await?;
+                    return job.crash_point("withdrawn");
+                }
+                waiting.await?;
+                self.note("approved").await?;
             }
             "pay" => self.pay().await?,
             "second_wait" => {

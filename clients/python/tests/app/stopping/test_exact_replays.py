@@ -143,7 +143,7 @@ def define_refund(app, pay, options):
     """The first run crashes after its wait was withdrawn."""
     runs = []
 
-    @app.workflow
+    @app.workflow(checkpoint_every="1h")
     async def refund(ctx):
         async def payment():
             await ctx.signal("approve", **options)
@@ -175,15 +175,19 @@ def test_a_withdrawn_wait_listens_again(provider, options):
 
 
 def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(tmp_path):
+    def settle(handle, paid):
+        def is_settled(info):
+            return paid.is_set() or (info.recoveries and (info.questions or info.status == "paused"))
+
+        return until(lambda: is_settled(info := handle.status()) and info)
+
     with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=9"]) as cluster:
         cluster.wait_for_agent()
         for options in ({}, {"timeout": NEVER}):
             app, paid = rekindle.App(f"old-{uuid.uuid4().hex}", edition=1), threading.Event()
             refund = define_refund(app, paid.set, options)
             with app.serve(endpoints=cluster.endpoints) as client:
-                handle = client.start(refund)
-                until(lambda: paid.is_set() or (handle.status().recoveries and (handle.status().questions or handle.status().status == "paused")))
-                info = handle.status()
+                info = settle(client.start(refund), paid)
             assert not paid.is_set()
             assert info.questions or "whether that wait has timed out or was cancelled" in info.reason
 

@@ -36,7 +36,7 @@ export class Holdback {
 }
 
 function isDelayed(header: FromWorker): boolean {
-  // A replay that does not repeat the crash would take the recorded withdrawal of a wait for its timeout.
+  // Below feature level 10, a replay that does not repeat the crash cannot tell a recorded withdrawal from a timeout.
   if (header.type === "withdraw") return true;
   return header.type === "step" || header.type === "call" || (header.type === "sleep" && header.ms > 0);
 }
