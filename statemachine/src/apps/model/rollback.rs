@@ -21,7 +21,7 @@ use super::{
     Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Original, Payload, RevisionId, StepOutcome,
 };
 use crate::encoding::is_default;
-use crate::ids::{EntryTime, Generation};
+use crate::ids::{EntryTime, Generation, RequestId};
 use crate::shared::{Shared, SmallMap};
 
 /// A session's rollback state.
@@ -32,6 +32,9 @@ pub struct Rollbacks {
     pub effects: SmallMap<RoleId, Box<Effects>>,
     /// A rewind that the agent has yet to perform.
     pub request: Option<Rewind>,
+    /// The last request whose rewind was dropped, with the reason.
+    #[serde(skip_serializing_if = "is_default")]
+    pub refusal: Option<(RequestId, String)>,
     /// Until its agent releases the session, every role has the policy `Policy::ReplayOrRollBack` at least.
     pub accepts_divergence: bool,
     /// Step outcomes up to this `order` are those of the session from which it was forked.
@@ -252,6 +255,9 @@ pub struct Rollback {
     /// Set for a rewind from feature level 9 on, until the cut is applied.
     #[serde(skip_serializing_if = "is_default")]
     pub terms: Option<Box<Terms>>,
+    /// The [`Repair::request`] that it has performed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: Option<RequestId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -472,6 +478,12 @@ pub struct Repair {
     /// Who has asked for it, and why. From feature level 10 on.
     #[serde(skip_serializing_if = "is_default")]
     pub cause: String,
+    /// The client's request, whose retry gets the stored verdict. From feature level 10 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: Option<RequestId>,
+    /// Where a target without a step resumes, if that is after its saved checkpoint. From feature level 10 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub round_start: Option<u64>,
     /// Set if the calls past the line stay in effect, as `session repair` asks.
     #[serde(skip_serializing_if = "is_default")]
     pub corrections: Option<Corrections>,
@@ -494,9 +506,13 @@ impl Rewind {
         self.repair.as_ref()?.corrections.as_ref()
     }
 
+    pub fn request_id(&self) -> Option<RequestId> {
+        self.repair.as_ref()?.request
+    }
+
     /// Whether it needs `Feature::Corrections`.
     pub(crate) fn uses_corrections(&self) -> bool {
-        self.repair.as_ref().is_some_and(|it| it.corrections.is_some() || !it.cause.is_empty())
+        self.repair.as_ref().is_some_and(|it| it.corrections.is_some() || !it.cause.is_empty() || it.request.is_some() || it.round_start.is_some())
     }
 
     /// The origin and the cause of its rollback.

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use rekindle_protocol::image::RoleId;
 
-use crate::apps::model::interactions::ledger::Kind;
+use crate::apps::model::interactions::ledger::{Kind, round_of, split_id};
 use crate::apps::model::revision::unknown_role;
 use crate::apps::model::{
     Attempt, Call, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
@@ -87,6 +87,29 @@ impl Saved {
             )));
         }
         Ok(Some(target(*role, attempt)))
+    }
+
+    /// The position of the role's first request since its last call of `ctx.checkpoint`, if an earlier round follows the saved
+    /// checkpoint. The SDKs begin each key with its round.
+    pub fn round_start(&self, role: RoleId) -> Option<u64> {
+        let journal = &self.roles.get(role.index())?.0;
+        let end = journal.end();
+        let answers = (end - journal.events.len() as u64..).zip(&journal.events).filter_map(|(position, event)| {
+            let key = match event {
+                Event::Step(outcome) => &outcome.attempt.key,
+                Event::Fired(timer) => &timer.key,
+                Event::Withdrawn(wait) => &wait.key,
+                _ => return None,
+            };
+            Some((key, position))
+        });
+        let timers = self.timers.iter().filter(|it| it.role == role).map(|it| &it.key);
+        let open = journal.begun.iter().map(|it| &it.key).chain(timers).map(|key| (key, end));
+        let calls = self.calls_of(role).map(|(key, call)| (key, call.position));
+        let all = answers.chain(open).chain(calls);
+        let rounds: BTreeSet<(u64, u64)> = all.map(|(key, position)| (round_of(split_id(key).1), position)).collect();
+        let (first, last) = (rounds.first()?.0, rounds.last()?.0);
+        rounds.range((last, 0)..).next().filter(|_| first < last).map(|(_, position)| *position)
     }
 
     /// Previews a rewind of the session as recorded in the log. Unless `is_running`, nondeterministic roles have lost their instances.

@@ -81,15 +81,16 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
     let (id, name) = (SessionId(request.id), callback_name(&request.token));
     let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
     // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
-    let info = match inspect(cluster, &id, &request.token).await {
-        // A rollback may have withdrawn the callback since an attempt whose reply was lost.
-        Err(_) if cluster.replica.state().has_accepted(request_id) => return Ok(v1::AppSignalReply::default()),
-        info => info?,
-    };
+    let (info, key) = (inspect(cluster, &id, &request.token).await, delivery_key(&name, &payload));
+    // An attempt whose reply was lost may have used the callback up, or a rollback may have withdrawn it since.
+    let is_open = info.as_ref().is_ok_and(|it| !it.used);
+    if !is_open && cluster.replica.state().has_accepted(request_id) {
+        return stored_verdict(cluster, &id, &name, &key).await;
+    }
+    let info = info?;
     if info.used {
         return Ok(DUPLICATE);
     }
-    let key = delivery_key(&name, &payload);
     let mut follower = Follower::new(Arc::clone(cluster), caller.clone(), id.0.clone(), false).await?;
     let answer = if info.web { links::answer(&follower.look().await?, &id, &name, &payload)? } else { None };
     if let Some(answer) = answer {
@@ -122,6 +123,24 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
             Err(_) => return Ok(v1::AppSignalReply { buffered: true, duplicate: false }),
         }
     }
+}
+
+/// Answers a request whose earlier attempt was committed. Only the delivery of a web callback can have been rejected or overtaken.
+async fn stored_verdict(
+    cluster: &ClusterService,
+    id: &SessionId,
+    name: &str,
+    key: &RequestKey,
+) -> Result<v1::AppSignalReply, RequestError> {
+    if !lookup::exists(cluster, id)? {
+        return Ok(v1::AppSignalReply::default());
+    }
+    let found = lookup::find(cluster, id, None).await?;
+    let is_delivery = match &found {
+        Found::Unfinished(session, _) => session.signals.exchange(key).is_some(),
+        Found::Finished(record) => record.1.exchange(key).is_some(),
+    };
+    Ok(if is_delivery { verdict(&found, name, key)? } else { None }.unwrap_or_default())
 }
 
 /// `None` until the role has judged the delivery with this key, or has accepted another.

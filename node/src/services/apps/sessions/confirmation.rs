@@ -5,6 +5,7 @@ use std::time::Duration;
 use rekindle_proto::convert::{apps, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::rollback::{Origin, Rollback};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::ids::EntryTime;
@@ -70,16 +71,34 @@ pub(super) fn of_retry(
     done: &str,
 ) -> Option<Result<v1::AppRewindReply, RequestError>> {
     let id = request::request_id(&request.request_id).ok().filter(|_| !request.dry_run)?;
-    if !cluster.replica.state().has_accepted(id) || found.unfinished().is_some_and(has_pending_rewind) {
+    if !cluster.replica.state().has_accepted(id) {
         return None;
     }
-    let rollbacks = apps::session(found.summary(), found.details()).rollbacks;
-    let Some(plan) = rollbacks.into_iter().rfind(|it| ["rewind", "repair"].contains(&it.origin.as_str())) else {
-        return Some(Err(RequestError::invalid(format!("session `{}` was not {done}: {MOVED_ON}", request.id))));
+    let ledger = found.unfinished().and_then(|session| session.rollbacks.as_ref());
+    if ledger.and_then(|it| it.request.as_ref()).is_some_and(|it| it.request_id().is_none_or(|its| its == id)) {
+        return None;
+    }
+    let refuse = |why: &str| {
+        let why = if why.is_empty() { MOVED_ON } else { why };
+        Some(Err(RequestError::invalid(format!("session `{}` was not {done}: {why}", request.id))))
     };
-    let warning =
-        "had accepted this request before; the plan is that of its latest rewind: check its timeline".to_owned();
-    Some(Ok(v1::AppRewindReply { plan: Some(plan), warning, ..Default::default() }))
+    if let Some((_, why)) = ledger.and_then(|it| it.refusal.as_ref()).filter(|(its, _)| *its == id) {
+        return refuse(why);
+    }
+    let details = found.details();
+    let own = details.rollbacks.iter().rposition(|it| it.request == Some(id));
+    let latest = details.rollbacks.iter().rposition(|it| matches!(it.origin, Origin::Rewind | Origin::Repair));
+    // A rewind below feature level 10 does not name its request.
+    let (at, warning) = match (own, latest.filter(|at| details.rollbacks[*at].request.is_none())) {
+        (Some(at), _) => (Some(at), ""),
+        (None, Some(at)) => {
+            (Some(at), "had accepted this request before; the plan is that of its latest rewind: check its timeline")
+        }
+        (None, None) if details.rollbacks.len() < limits::ROLLBACKS => return refuse(""),
+        (None, None) => (None, "had accepted this request before: check its timeline"),
+    };
+    let plan = at.and_then(|at| apps::session(found.summary(), details).rollbacks.into_iter().nth(at));
+    Some(Ok(v1::AppRewindReply { plan, warning: warning.to_owned(), ..Default::default() }))
 }
 
 fn has_pending_rewind(session: &AppSession) -> bool {

@@ -73,6 +73,7 @@ pub(super) async fn go_back(
     let mut repair = repair(cluster, request, corrections)?;
     if let Some(repair) = repair.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Corrections)) {
         repair.cause = cause(caller, request, repair);
+        repair.request = request::request_id(&request.request_id).ok();
     }
     if let Some(reply) = confirmation::of_retry(cluster, found, request, done) {
         return reply;
@@ -88,6 +89,9 @@ pub(super) async fn go_back(
         return Err(RequestError::invalid(format!(
             "the last step of session `{id}` has not failed: name a step or a role"
         )));
+    }
+    if let Some(repair) = repair.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Corrections)) {
+        repair.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
     }
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
@@ -149,7 +153,7 @@ fn repair(
     corrections: Option<Corrections>,
 ) -> Result<Option<Box<Repair>>, RequestError> {
     let (result, confirmed, undone) = (request.result.clone(), request.confirm.clone(), request.undone.clone());
-    let repair = Repair { result, confirmed, undone, cause: String::new(), corrections };
+    let repair = Repair { result, confirmed, undone, corrections, ..Repair::default() };
     let is_supported = cluster.replica.state().level().has(Feature::Repairs);
     let bytes: usize = repair.result.iter().chain(&repair.confirmed).chain(&repair.undone).map(|it| it.len() + 1).sum();
     let problem = match repair.result.as_deref().map(serde_json::from_str::<serde::de::IgnoredAny>) {

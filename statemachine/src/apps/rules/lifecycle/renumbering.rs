@@ -57,6 +57,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
     if let Some(rollbacks) = rollbacks {
         let Rollbacks {
             request,
+            refusal: _,
             count: _,
             effects: _,
             accepts_divergence: _,

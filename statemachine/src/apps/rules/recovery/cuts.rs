@@ -8,7 +8,7 @@ use super::trace::Trace;
 use super::withdrawals;
 use crate::apps::model::{
     AppEffect, AppSession, Attempt, BACKOFF_KEY, Change, Cut, Decision, Event, FiredTimer, Origin, Recovery,
-    RevisionSpec, Rollback, Signal, limits,
+    RevisionSpec, Rewind, Rollback, Signal, limits,
 };
 use crate::apps::rules::children::{drop_child, transfer_child};
 use crate::apps::rules::signals::links;
@@ -16,6 +16,9 @@ use crate::apps::rules::signals::waits::{release_reply, withdraw_waits};
 use crate::apps::rules::timeline::note_rollback;
 
 pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Change, effects: &mut Vec<AppEffect>) {
+    if matches!(change, Change::Refused) {
+        note_refusal(session);
+    }
     let withdrawn = session.rollbacks_mut().apply(change);
     withdrawals::withdraw(session, withdrawn);
     match change {
@@ -48,6 +51,16 @@ pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Chan
     }
 }
 
+/// Keeps the reason why the pending rewind is dropped, which is the last line of the session's log.
+pub(super) fn note_refusal(session: &mut AppSession) {
+    let reason = session.activity.log.after(0).last().filter(|(_, line)| line.level == "error");
+    let reason = reason.map(|(_, line)| line.text.clone()).unwrap_or_default();
+    let rollbacks = session.rollbacks_mut();
+    if let Some(request) = rollbacks.request.as_ref().and_then(Rewind::request_id) {
+        rollbacks.refusal = Some((request, reason));
+    }
+}
+
 fn cut(
     session: &mut AppSession,
     spec: &RevisionSpec,
@@ -56,6 +69,7 @@ fn cut(
     effects: &mut Vec<AppEffect>,
 ) {
     let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
+    rollback.request = rollbacks.request.as_ref().and_then(Rewind::request_id).filter(|_| origin.is_requested());
     if session.placement.rules().ledger {
         let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
         let links = Trace::of(spec, session.network(spec), &journals)

@@ -6,6 +6,7 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 
+use super::cuts::note_refusal;
 use super::plan::Bound;
 use super::trace::{Timeline, Trace};
 use crate::apps::model::{AppSession, Event, Reason, Recovery, Rewind, RewindRequest, Rollbacks, Saved, Target};
@@ -29,7 +30,10 @@ impl Rewind {
             let timeline = trace.timelines.get(role.index()).ok_or("the protocol no longer has the role")?;
             let position = match step {
                 Some(key) => first_attempt(timeline, key).or(is_open(*role, key).then(|| timeline.end())),
-                None => Some(timeline.base.position),
+                None => {
+                    let start = self.repair.as_ref().and_then(|it| it.round_start).unwrap_or(0);
+                    Some(start.min(timeline.end()).max(timeline.base.position))
+                }
             };
             let name = trace.network.role_name(*role);
             if timeline.base.down {
@@ -50,7 +54,7 @@ impl Saved {
     /// Gives this copy the request of a fork, and makes its steps the original's.
     pub fn fork(&mut self, rewind: Rewind) {
         let (request, inherited, history, held) = (Some(rewind), self.steps, Vec::new(), Vec::new());
-        let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, ..self.rollbacks() };
+        let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, refusal: None, ..self.rollbacks() };
         self.rollbacks = Some(Box::new(rollbacks));
         self.keeps_blobs = false;
     }
@@ -145,13 +149,14 @@ pub(crate) fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
     drop(context.change(generation, |session, _, _| match outcome {
         Ok(_) => session.rollbacks_mut().request.iter_mut().for_each(|rewind| rewind.upgrade = None),
         Err(refusal) => {
-            session.rollbacks_mut().request = None;
             session.log_line(
                 RoleId(0),
                 "error",
                 format!("the rewind was dropped, because its upgrade failed: {refusal}"),
                 now,
             );
+            note_refusal(session);
+            session.rollbacks_mut().request = None;
         }
     }));
 }

@@ -38,7 +38,8 @@ impl Rollbacks {
     pub(crate) fn uses_corrections(&self) -> bool {
         !self.resolutions.is_empty()
             || self.request.as_ref().is_some_and(|it| it.uses_corrections())
-            || self.history.iter().any(|it| it.origin == Origin::Repair)
+            || self.refusal.is_some()
+            || self.history.iter().any(|it| it.origin == Origin::Repair || it.request.is_some())
             || self.leftovers().any(|(.., it)| it.correction.is_some())
     }
 
