@@ -123,7 +123,8 @@ impl World {
         while let Some(effect) = effects.pop_front() {
             match effect {
                 Effect::Spawn { process, .. } => {
-                    let (instance, header) = (InstanceId(0), FromWorker::Hello { protocol: VERSION });
+                    let (instance, header) =
+                        (InstanceId(0), FromWorker::Hello { protocol: VERSION, editions: <_>::default() });
                     self.engine.accept(process, Frame { instance, header, body: "".into() }, self.now);
                 }
                 Effect::Write(process, frame) => self.answer(process, &frame),

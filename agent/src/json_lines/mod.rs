@@ -32,7 +32,7 @@ pub async fn serve(spec: Spec) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     let (reader, writer) = UnixStream::from_std(socket)?.into_split();
     let (agent, frames) = mpsc::channel(MAX_QUEUED_FRAMES);
-    send_frame(&agent, InstanceId(0), FromWorker::Hello { protocol: VERSION }).await;
+    send_frame(&agent, InstanceId(0), FromWorker::Hello { protocol: VERSION, editions: <_>::default() }).await;
     tokio::select! {
         ended = route(reader, spec, agent) => ended,
         ended = write(writer, frames) => ended,

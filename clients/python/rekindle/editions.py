@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, fields
 from typing import NamedTuple
 
@@ -64,6 +65,12 @@ def check(edition: object) -> None:
 def defaults(edition: int | None) -> Defaults:
     """None is edition 1."""
     return _SAFE_DEFAULTS if edition in (2, 3) else Defaults()
+
+
+def registered(of_app: int | None, of_workflows: Iterable[tuple[str, int | None]]) -> dict[str, int]:
+    """What a worker tells its agent: the app's edition under the empty name, and each workflow's that differs."""
+    own = of_app or 1
+    return {"": own} | {name: number for name, number in of_workflows if number and number != own}
 
 
 def rules(edition: int | None) -> Rules:

@@ -401,14 +401,17 @@ impl App {
     pub(crate) fn into_program(self) -> Program {
         let workflows = self.workflows.into_iter().map(|it| (it.name, it.roles, it.on_change, it.edition));
         let mut hosted = HashMap::new();
+        let of_app = self.edition.unwrap_or(Rules::EARLIER);
+        let mut editions = vec![(String::new(), of_app.edition())];
         for (workflow, roles, on_change, edition) in workflows.chain([(String::new(), self.roles, None, None)]) {
-            let rules = edition.or(self.edition).unwrap_or(Rules::EARLIER);
+            let rules = edition.unwrap_or(of_app);
+            editions.extend((rules != of_app).then(|| (workflow.clone(), rules.edition())));
             let pauses_on_change = on_change.or(self.on_change) == Some(OnChange::Pause);
             for (name, role) in roles {
                 hosted.insert(role_key(&workflow, &name), Arc::new(Role { pauses_on_change, rules, ..role }));
             }
         }
-        Program { roles: hosted, registry: self.registry.into() }
+        Program { roles: hosted, registry: self.registry.into(), editions: editions.into_iter().collect() }
     }
 
     pub(crate) fn with_mocks(mut self, mocks: ApplyMocks) -> Self {

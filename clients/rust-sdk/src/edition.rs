@@ -21,6 +21,11 @@ impl Rules {
     /// Of editions 1 and 2, which differ only in their defaults.
     pub(crate) const EARLIER: Self = Self::all(false);
 
+    /// The newest edition that has these rules.
+    pub(crate) fn edition(self) -> u32 {
+        if self == Self::CURRENT { 3 } else { 2 }
+    }
+
     const fn all(holds: bool) -> Self {
         Self {
             settles_calls: holds,

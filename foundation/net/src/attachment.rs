@@ -1,6 +1,6 @@
 //! The first and the last frame on an attached worker's connection. Both agents and the nodes that relay to them handle these.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -38,6 +38,8 @@ pub struct Attach {
     pub process: String,
     pub origin: Option<Origin>,
     pub max_steps: Option<NonZeroUsize>,
+    /// As in the `hello` of a hosted worker.
+    pub editions: BTreeMap<String, u32>,
     authorization: Option<String>,
     secrets: Vec<String>,
     /// The worker has connected over TLS without a certificate, to this process or to a node that relays for it.

@@ -24,7 +24,8 @@ use super::hosted::{HostedSession, Placement};
 use super::late::Undoings;
 use super::spread::Spread;
 use super::{
-    Effect, ProcessId, copies, handover, inheritance, leases, outputs, places, remote, stalls, stragglers, takeovers,
+    Effect, ProcessId, copies, editions, handover, inheritance, leases, outputs, places, remote, stalls, stragglers,
+    takeovers,
 };
 use crate::journal::Violation;
 use crate::recovery::Failure;
@@ -241,7 +242,8 @@ impl Engine {
         if let Some(header) = header.split_off_undone() {
             self.accept(process, Frame { instance, header, body: body.clone() }, now);
         }
-        if matches!(header, FromWorker::Hello { .. }) {
+        if let FromWorker::Hello { editions, .. } = header {
+            self.register_editions(process, editions);
             return self.host.pools.mark_ready(process);
         }
         if let FromWorker::Reserved { count } = header {
@@ -308,6 +310,11 @@ impl Engine {
         self.host.attached.workers.insert(process, Worker { grant, stage: Stage::Serving });
         self.host.attached.check_soon();
         process
+    }
+
+    /// Stores the editions that a worker has named in its first frame.
+    pub fn register_editions(&mut self, process: ProcessId, by_workflow: BTreeMap<String, u32>) {
+        editions::register(&mut self.host, process, by_workflow);
     }
 
     /// Names the process of a worker that has just attached. Its attempts then outlive its connections.
@@ -462,6 +469,7 @@ impl Engine {
             outputs::apply(&mut self.host, generation, output, now);
         }
         stragglers::warn(&mut self.host, generation);
+        editions::announce(&mut self.host, generation);
         if is_over {
             self.remove(generation, now);
         } else if inheritance::serve_survivors(&mut self.host, generation, now) {

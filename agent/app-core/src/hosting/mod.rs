@@ -3,6 +3,7 @@
 mod attached;
 mod capacity;
 mod copies;
+mod editions;
 mod effect;
 mod engine;
 pub mod handover;

@@ -1,9 +1,21 @@
 //! How far a session's stop has reached one instance of a role in edition 3.
 
+use rekindle_statemachine::apps::rollback::ledger::EditionRules;
 use rekindle_statemachine::ids::EntryTime;
 
 /// How long an instance that has started after the stop may take to return to its calls.
 const RETURN_TIMEOUT_MS: u64 = 10_000;
+
+/// What the worker of an instance has registered about its role's edition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Registration {
+    /// Its SDK is of release 0.6 or earlier, or the instance has no single worker on this agent.
+    #[default]
+    Absent,
+    /// The worker is still loading the app.
+    Pending,
+    Edition(EditionRules),
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Arrival {

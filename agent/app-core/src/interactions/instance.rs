@@ -12,7 +12,6 @@ use rekindle_statemachine::shared::{Listed, Listing};
 use rekindle_wire::draws::Drawn;
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, LinkRequest, Restart, ToWorker};
 
-use super::Arrival;
 use super::claims::Contests;
 use super::firings::DueTimers;
 use super::forecasts::Forecast;
@@ -20,6 +19,7 @@ use super::matching::Matcher;
 use super::permits::Limited;
 use super::places::Places;
 use super::swaps::Swaps;
+use super::{Arrival, Registration};
 use crate::channels::Receive;
 use crate::journal::{Env, Marks, Outbox};
 
@@ -67,6 +67,7 @@ pub(crate) struct Instance {
     pub(crate) stopping_since: Option<EntryTime>,
     /// It has sent a frame that follows the memo of its edition, if it has one.
     pub(crate) has_shown_edition: bool,
+    pub(crate) registration: Registration,
     /// Until when a stop waits for that.
     pub(crate) edition_deadline: Option<EntryTime>,
     /// The role has returned, and the instance stays for its compensations.

@@ -32,7 +32,7 @@ mod turns;
 pub(crate) mod verdicts;
 pub(crate) mod withdrawals;
 
-pub(crate) use self::arrival::Arrival;
+pub(crate) use self::arrival::{Arrival, Registration};
 pub(crate) use self::calls::Decoding;
 pub(crate) use self::calls::{CallLog, Choices, Findings};
 pub(crate) use self::instance::{Action, Cancel, Expected, FailedStep, Instance, Interest, Relocation, Sleep, StepTag};

@@ -43,7 +43,7 @@ pub(crate) use self::places::Demand;
 use self::residence::{Residence, Stage};
 use self::trial::Trial;
 use crate::channels::Drain;
-use crate::interactions::{Expected, Relocation};
+use crate::interactions::{Expected, Registration, Relocation};
 use crate::journal::{Env, Stamp};
 use crate::recovery::{Lifecycle, NEVER, Slot, Stores, compensation, late, stability};
 
@@ -260,6 +260,18 @@ impl Session {
     pub(crate) fn release_late(&mut self, held: late::Held, error: Option<&str>, now: EntryTime) {
         self.env.now = now;
         late::release(held, error, &self.env, &mut self.stores);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.env.stop.is_some()
+    }
+
+    /// Returns whether the role's instance had another.
+    pub(crate) fn note_registration(&mut self, id: RoleId, registration: Registration) -> bool {
+        let role = self.slots.get_mut(id.index()).and_then(|slot| slot.role.as_mut());
+        let Some(role) = role.filter(|it| it.instance.registration != registration) else { return false };
+        (role.instance.registration, role.instance.edition_deadline) = (registration, None);
+        true
     }
 
     /// Makes each step of the role's instance wait for a place.

@@ -580,7 +580,7 @@ impl Runner<'_> {
             return false;
         }
         if stopping::applies(self.track, self.instance, self.env, &self.stores.calls)
-            || stopping::awaits_edition(self.instance, self.env)
+            || stopping::awaits_edition(self.track, self.instance, self.env, &self.stores.calls)
             || self.instance.steps.iter().any(|step| self.steps.is_open(&step.attempt.key))
         {
             return false;

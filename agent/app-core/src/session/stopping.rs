@@ -9,17 +9,27 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::shared::Place;
 use rekindle_wire::frames::{FromWorker, ToWorker};
 
-use crate::interactions::{Action, Arrival, CallLog, Cancel, Instance, Interest, Sleep, StepLog, StepTag};
+use crate::interactions::{
+    Action, Arrival, CallLog, Cancel, Instance, Interest, Registration, Sleep, StepLog, StepTag,
+};
 use crate::journal::{Env, Reporter, Track};
 use crate::recovery::{Lifecycle, Role};
 
-/// How long a stop waits for an instance that has started, and has sent nothing yet.
-const EDITION_TIMEOUT_MS: u64 = 2_000;
+/// How long a stop waits for the first frame of an instance whose worker has registered no edition.
+const UNREGISTERED_TIMEOUT_MS: u64 = 2_000;
 
 /// Whether the memo of edition 3 may still be on its way, so that `cancel` would apply the rules of an earlier edition.
-pub(super) fn awaits_edition(instance: &mut Instance, env: &Env) -> bool {
-    let is_unknown = env.rules.stops && instance.stop == Arrival::Live && !instance.has_shown_edition;
-    is_unknown && env.now < *instance.edition_deadline.get_or_insert(EntryTime(env.now.0 + EDITION_TIMEOUT_MS))
+pub(super) fn awaits_edition(track: &Track, instance: &mut Instance, env: &Env, calls: &CallLog) -> bool {
+    if !env.rules.stops || instance.stop != Arrival::Live || instance.has_shown_edition {
+        return false;
+    }
+    match instance.registration {
+        Registration::Pending => true,
+        Registration::Edition(rules) => rules.settles_calls && !calls.edition_rules(track.role, env).settles_calls,
+        Registration::Absent => {
+            env.now < *instance.edition_deadline.get_or_insert(EntryTime(env.now.0 + UNREGISTERED_TIMEOUT_MS))
+        }
+    }
 }
 
 /// Whether the instance gets `stop`, or has got it, and `cancel` has to wait for its cleanup.

@@ -142,7 +142,7 @@ impl<W: Workers> Agent<W> {
                 }
                 Effect::Spawn { process, .. } => {
                     self.workers.spawn(process);
-                    let header = FromWorker::Hello { protocol: VERSION };
+                    let header = FromWorker::Hello { protocol: VERSION, editions: <_>::default() };
                     self.engine.accept(
                         process,
                         Frame { instance: InstanceId(0), header, body: "".into() },

@@ -53,6 +53,7 @@ impl Bridge {
         let Some(&process) = self.processes.get(&id) else {
             if let Change::Granted(peer, grant) = change {
                 let process = engine.attach_worker(grant);
+                engine.register_editions(process, peer.editions.clone());
                 if let Some(max_steps) = peer.max_steps.filter(|_| !self.runs_trials()) {
                     engine.bound_worker(process, max_steps);
                 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the lease ends here no earlier than on the worker, which counts from when it sent its request.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
 use std::pin::pin;
@@ -46,10 +47,10 @@ pub(in crate::apps) async fn serve(
     let attach = Attach::read(&mut socket, info.is_uncertified).await;
     let neighbour = attach.as_ref().ok().and_then(|attach| attach.origin.clone()).and_then(Neighbour::find);
     let opened = attach.and_then(|attach| {
-        let max_steps = attach.max_steps;
+        let (max_steps, editions) = (attach.max_steps, attach.editions.clone());
         let process = Some(attach.process.clone()).filter(|process| !process.is_empty());
         let claim = claim(attach, &roster, &guard)?;
-        Connection::new(roster, claim, process, max_steps, frames)
+        Connection::new(roster, claim, process, max_steps, editions, frames)
     });
     let mut connection = match opened {
         Ok(connection) => connection,
@@ -119,6 +120,7 @@ impl Connection {
         claim: WorkerClaim,
         process: Option<String>,
         max_steps: Option<NonZeroUsize>,
+        editions: BTreeMap<String, u32>,
         frames: mpsc::UnboundedSender<Vec<Frame<ToWorker>>>,
     ) -> Result<Self, Close> {
         let secret = format!("{:032x}", rand::random::<u128>());
@@ -127,6 +129,7 @@ impl Connection {
             name: claim.name.clone(),
             process,
             max_steps,
+            editions,
             secret,
             frames,
             standing,

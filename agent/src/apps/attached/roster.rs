@@ -33,6 +33,7 @@ pub(super) struct Peer {
     /// The identity of its process, if its attempts outlive the connection.
     pub(super) process: Option<String>,
     pub(super) max_steps: Option<NonZeroUsize>,
+    pub(super) editions: BTreeMap<String, u32>,
     /// Only the worker knows it, so no other can confirm the end of its instances.
     pub(super) secret: String,
     /// Holds only instance starts and replies. A worker that does not read them is disconnected.

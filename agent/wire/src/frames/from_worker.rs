@@ -22,6 +22,9 @@ const FRAME_CREDIT: u64 = 64;
 pub enum FromWorker {
     Hello {
         protocol: u32,
+        /// By workflow. The empty name stands for the app, and for each workflow that is not listed.
+        #[serde(default, skip_serializing_if = "is_default")]
+        editions: BTreeMap<String, u32>,
     },
     Send {
         to: String,

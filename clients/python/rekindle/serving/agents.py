@@ -99,7 +99,7 @@ class AgentLink:
             if not self._needs_agent():
                 break
             attach = self._registry.attach_frame(self._name) | {"process": self._roles.attempts.process}
-            attach["origin"] = origin()
+            attach["origin"], attach["editions"] = origin(), self._roles.editions
             if self._roles.places is not None:
                 attach["max_steps"] = self._roles.places.count
             try:

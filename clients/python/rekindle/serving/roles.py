@@ -13,7 +13,7 @@ import time
 from functools import partial
 from typing import Any
 
-from .. import hooks
+from .. import editions, hooks
 from ..app import App
 from ..codecs import failures
 from ..errors import terminal_error
@@ -44,6 +44,7 @@ class RoleThread:
     def __init__(self, app: App, state: Any, step_loop: asyncio.AbstractEventLoop | None, max_steps: int | None = None) -> None:
         self.step_loop = step_loop
         self.attempts = AttemptTable()
+        self.editions = editions.registered(app.edition, ((name, it.edition) for name, it in app.workflows.items()))
         self._connections: dict[Lease, Write] = {}
         self._app = app
         self._context = contextvars.copy_context()

@@ -11,6 +11,7 @@ import socket
 import sys
 import threading
 
+from .. import editions
 from ..errors import UsageError
 from ..loader import load
 from .diagnostics import debugger, logs, mistakes, watchdog
@@ -43,7 +44,8 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     if role := os.environ.get("REKINDLE_WORKER_ROLE"):
         loop.run_until_complete(host.loader.load(role))
     connection.listen(host.receive)
-    connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE}))
+    registered = editions.registered(app.edition, ((name, it.edition) for name, it in app.workflows.items()))
+    connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE, "editions": registered}))
     watchdog.start(loop, selector)
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=connection.disown)

@@ -19,10 +19,11 @@ pub(super) async fn work(app: App) -> Result {
     let (reader, writer) = take_socket()?.into_split();
     panics::record_locations();
     let (outbox, writer) = Outbox::new(writer);
-    outbox.to(0).write(ToAgent::Hello { protocol: 2 });
+    let program = app.into_program();
+    outbox.to(0).write(ToAgent::Hello { protocol: 2, editions: program.editions.clone() });
     // A failed write means that the socket is closed, which the reader sees too.
     let _writer = JoinSet::from_iter([writer]);
-    match host::serve(app.into_program().into(), outbox, reader).await {
+    match host::serve(program.into(), outbox, reader).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(format!("malformed frame: {error}").into()),
         // Dropping the runtime would wait for steps that block a thread.
         _ => std::process::exit(0),

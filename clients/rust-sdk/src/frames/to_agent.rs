@@ -11,6 +11,7 @@ use super::calls::{CallInfo, Facts, Flow, LateSuccess, Outcome, RequestSignature
 pub(crate) enum ToAgent {
     Hello {
         protocol: u32,
+        editions: BTreeMap<String, u32>,
     },
     Send {
         to: String,

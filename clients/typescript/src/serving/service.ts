@@ -210,6 +210,7 @@ export class Service {
       app: this.app.name,
       version: this.request.version,
       roles: this.request.roles,
+      editions: { "": this.app.edition ?? 1 },
       registration: this.#registration,
       name: `${hostname()}:${process.pid}`,
       process: this.#attempts.process,

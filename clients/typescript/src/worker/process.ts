@@ -33,7 +33,7 @@ export async function serve(app: App): Promise<void> {
   readFrames(socket, (id, header, payload) => host.receive(id, header, payload));
   routeConsole();
   containRejections();
-  host.write(0n, { type: "hello", protocol: 2 });
+  host.write(0n, { type: "hello", protocol: 2, editions: { "": app.edition ?? 1 } });
   startWatchdog();
 }
 

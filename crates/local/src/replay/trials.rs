@@ -137,7 +137,7 @@ impl Trials {
     fn perform(&mut self, effect: Effect, pipe: &mut Pipe) {
         match effect {
             Effect::Spawn { process, .. } => {
-                let header = FromWorker::Hello { protocol: frames::VERSION };
+                let header = FromWorker::Hello { protocol: frames::VERSION, editions: <_>::default() };
                 self.engine.accept(process, Frame { instance: InstanceId(0), header, body: Bytes::new() }, now());
             }
             Effect::Kill(process) => self.engine.exited(process, "stopped responding", now()),

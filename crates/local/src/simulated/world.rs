@@ -254,7 +254,7 @@ impl World {
         match effect {
             Effect::Spawn { process, spec, .. } => {
                 self.processes.insert(process, spec.app.clone());
-                let header = FromWorker::Hello { protocol: frames::VERSION };
+                let header = FromWorker::Hello { protocol: frames::VERSION, editions: <_>::default() };
                 self.engine.accept(process, Frame { instance: InstanceId(0), header, body: Bytes::new() }, self.now);
             }
             Effect::Kill(process) => {

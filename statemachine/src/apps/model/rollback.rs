@@ -512,7 +512,9 @@ impl Rewind {
 
     /// Whether it needs `Feature::Corrections`.
     pub(crate) fn uses_corrections(&self) -> bool {
-        self.repair.as_ref().is_some_and(|it| it.corrections.is_some() || !it.cause.is_empty() || it.request.is_some() || it.round_start.is_some())
+        self.repair.as_ref().is_some_and(|it| {
+            it.corrections.is_some() || !it.cause.is_empty() || it.request.is_some() || it.round_start.is_some()
+        })
     }
 
     /// The origin and the cause of its rollback.

@@ -63,6 +63,8 @@ pub(crate) struct Process {
     /// Whether it has loaded the app.
     pub(crate) ready: bool,
     pub(crate) pid: Option<u32>,
+    /// Those that it has registered, by workflow.
+    pub(crate) editions: BTreeMap<String, u32>,
     /// The session of its latest instance.
     session: Option<Generation>,
     wear: Usage,
@@ -176,7 +178,10 @@ impl Pools {
         self.numbers += 1;
         let (id, Group { revision, site, .. }) = (ProcessId(self.numbers), group);
         let (state, session, wear) = (ProcessState::Killed, site.map(|(session, _)| session), Usage::default());
-        self.processes.insert(id, Process { revision, state, instances, site, ready, pid: None, session, wear });
+        self.processes.insert(
+            id,
+            Process { revision, state, instances, site, ready, pid: None, session, wear, editions: BTreeMap::new() },
+        );
         self.set_state(id, ProcessState::Serving(group));
         id
     }
@@ -185,7 +190,20 @@ impl Pools {
         self.numbers += 1;
         let (id, state) = (ProcessId(self.numbers), ProcessState::Attached);
         let (revision, instances, site, session, wear) = Default::default();
-        self.processes.insert(id, Process { revision, state, instances, site, ready: true, pid: None, session, wear });
+        self.processes.insert(
+            id,
+            Process {
+                revision,
+                state,
+                instances,
+                site,
+                ready: true,
+                pid: None,
+                session,
+                wear,
+                editions: BTreeMap::new(),
+            },
+        );
         id
     }
 
@@ -212,8 +230,20 @@ impl Pools {
         self.numbers += 1;
         let (id, instances, wear) = (ProcessId(self.numbers), BTreeSet::new(), Usage::default());
         let state = ProcessState::Spare(role);
-        self.processes
-            .insert(id, Process { revision, state, instances, site, ready: false, pid: None, session: None, wear });
+        self.processes.insert(
+            id,
+            Process {
+                revision,
+                state,
+                instances,
+                site,
+                ready: false,
+                pid: None,
+                session: None,
+                wear,
+                editions: BTreeMap::new(),
+            },
+        );
         self.changes.push(Change::Spawn(id, revision, role));
         id
     }
@@ -249,6 +279,10 @@ impl Pools {
     pub(crate) fn mark_ready(&mut self, id: ProcessId) {
         self.processes.entry(id).and_modify(|process| process.ready = true);
         self.touch();
+    }
+
+    pub(crate) fn note_editions(&mut self, id: ProcessId, editions: BTreeMap<String, u32>) {
+        self.processes.entry(id).and_modify(|process| process.editions = editions);
     }
 
     pub(crate) fn note_memory(&mut self, id: ProcessId, bytes: u64) {

@@ -144,8 +144,11 @@ impl World {
                 let Some(site) = site else { return self.agents[home].engine.unreachable(process, "refused") };
                 site.owner = remote.epoch;
                 let (id, mut link) = (site.custody.launch(pool), Link::new(&host, process));
-                let mut hello =
-                    Frame { instance: InstanceId(0), header: FromWorker::Hello { protocol: VERSION }, body: "".into() };
+                let mut hello = Frame {
+                    instance: InstanceId(0),
+                    header: FromWorker::Hello { protocol: VERSION, editions: <_>::default() },
+                    body: "".into(),
+                };
                 site.custody.output(id, &mut hello);
                 link.outputs.push_back(Some(hello));
                 return drop(site.workers.insert(id, Worker { link: Some(link), ..Worker::default() }));

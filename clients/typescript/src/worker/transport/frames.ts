@@ -236,7 +236,7 @@ export type Request =
 
 export type FromWorker =
   | (Request & { request: number })
-  | { type: "hello"; protocol: 2 }
+  | { type: "hello"; protocol: 2; editions: Record<string, number> }
   | { type: "send"; to: string; label: string; place?: string }
   | {
       type: "call";

@@ -54,7 +54,8 @@ impl Saved {
     /// Gives this copy the request of a fork, and makes its steps the original's.
     pub fn fork(&mut self, rewind: Rewind) {
         let (request, inherited, history, held) = (Some(rewind), self.steps, Vec::new(), Vec::new());
-        let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, refusal: None, ..self.rollbacks() };
+        let rollbacks =
+            Rollbacks { request, inherited, held, replies: Vec::new(), history, refusal: None, ..self.rollbacks() };
         self.rollbacks = Some(Box::new(rollbacks));
         self.keeps_blobs = false;
     }

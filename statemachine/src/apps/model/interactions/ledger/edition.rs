@@ -35,6 +35,11 @@ impl EditionRules {
         guards_doubtful_undo: true,
     };
 
+    /// Those of the edition that a worker has registered.
+    pub fn of(edition: u32) -> Self {
+        if edition >= 3 { Self::CURRENT } else { Self::default() }
+    }
+
     /// Those that a role follows from a memo with this key on, if the memo changes its edition.
     pub fn entered_by(key: &str) -> Option<Self> {
         (key == EDITION_3_MEMO).then_some(Self::CURRENT)
