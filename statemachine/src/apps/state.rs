@@ -5,6 +5,7 @@ pub(crate) mod buckets;
 pub(crate) mod fair_queue;
 pub(crate) mod index;
 pub(crate) mod keys;
+pub(crate) mod networks;
 pub(crate) mod slots;
 
 use std::cmp::Reverse;
@@ -29,6 +30,7 @@ pub struct Apps {
     pub(super) apps: SharedMap<String, App>,
     pub(super) revisions: SharedMap<RevisionId, Revision>,
     /// Unfinished sessions, newest first.
+    #[serde(deserialize_with = "networks::read_sessions")]
     pub(super) sessions: SharedMap<Reverse<Generation>, Shared<AppSession>>,
     pub(super) ids: SharedMap<SessionId, Generation>,
     pub(crate) history: History,

@@ -118,15 +118,26 @@ impl<K: Ord + Serialize, V: Serialize> Serialize for SharedMap<K, V> {
     }
 }
 
-// imbl's own implementation allocates for the announced length, which damaged input could make arbitrarily large.
 impl<'de, K, V> Deserialize<'de> for SharedMap<K, V>
 where
     K: Deserialize<'de> + Ord + Clone,
     V: Deserialize<'de> + Clone,
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Pairs<K, V>(PhantomData<(K, V)>);
-        impl<'de, K, V> Visitor<'de> for Pairs<K, V>
+        SharedMap::read(deserializer, &mut |_| {})
+    }
+}
+
+// imbl's own implementation allocates for the announced length, which damaged input could make arbitrarily large.
+impl<'de, K, V> SharedMap<K, V>
+where
+    K: Deserialize<'de> + Ord + Clone,
+    V: Deserialize<'de> + Clone,
+{
+    /// Deserializes a map, and passes each value to `adjust` before it reads the next.
+    pub(crate) fn read<D: Deserializer<'de>>(from: D, adjust: &mut dyn FnMut(&mut V)) -> Result<Self, D::Error> {
+        struct Pairs<'a, K, V>(&'a mut dyn FnMut(&mut V), PhantomData<K>);
+        impl<'de, K, V> Visitor<'de> for Pairs<'_, K, V>
         where
             K: Deserialize<'de> + Ord + Clone,
             V: Deserialize<'de> + Clone,
@@ -139,13 +150,14 @@ where
 
             fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Self::Value, A::Error> {
                 let mut map = SharedMap::default();
-                while let Some((key, value)) = pairs.next_entry()? {
+                while let Some((key, mut value)) = pairs.next_entry::<K, V>()? {
+                    (self.0)(&mut value);
                     map.insert(key, value);
                 }
                 Ok(map)
             }
         }
-        deserializer.deserialize_map(Pairs(PhantomData))
+        from.deserialize_map(Pairs(adjust, PhantomData))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::journal::{Env, Track};
 
 /// Queues the prompt as if the instance had sent it, so that it is checked, recorded and replayed like any message.
 pub(crate) fn queue(track: &Track, instance: &mut Instance, env: &Env) {
-    if !env.spec.has_prompts || !instance.actions.is_empty() || track.was_ended() {
+    if !env.may_prompt() || !instance.actions.is_empty() || track.was_ended() {
         return;
     }
     let network = &*env.network;

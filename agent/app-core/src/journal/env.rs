@@ -62,6 +62,11 @@ impl Env {
         self.spec.claim_timeout_ms.unwrap_or(CLAIM_TIMEOUT_MS)
     }
 
+    /// False if the session's protocol has no prompt. With a patch off, it may have one that the revision's lacks.
+    pub(crate) fn may_prompt(&self) -> bool {
+        self.spec.has_prompts || !self.network.patches.is_empty()
+    }
+
     /// Whether neither a vote nor another agent stands between the session and its instances.
     pub(crate) fn has_direct_workers(&self) -> bool {
         self.spec.spread.is_none() && self.spec.roles.iter().all(|role| role.replicas.is_none_or(|copies| copies < 2))

@@ -30,9 +30,10 @@ pub(super) fn first_restart(role: RoleId, state: &Rollbacks, network: &Network, 
 
 /// Empty unless an instance is about to start.
 pub(super) fn prompts(slots: &[Slot], env: &Env, stores: &Stores) -> Prompts {
-    let is_needed = env.spec.has_prompts
+    let is_needed = env.may_prompt()
         && slots.iter().any(|slot| slot.track.len() > 0)
-        && coded_roles(slots).filter_map(Role::start_time).any(|at| at <= env.now);
+        && coded_roles(slots).filter_map(Role::start_time).any(|at| at <= env.now)
+        && env.network.has_prompts();
     if !is_needed {
         return Prompts::new();
     }

@@ -134,7 +134,9 @@ impl AppSession {
         let roles = self.roles.iter().map(|role| ROLE_BYTES + role.journal.bytes());
         let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
         let signals = self.signals.buffered.iter().map(|signal| signal.payload.size());
-        let network = self.network.as_ref().map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
+        // Only moves turn patches off, and the sessions of a rollout share their protocol.
+        let network = self.network.as_ref().filter(|network| network.patches.values().all(|is_on| *is_on));
+        let network = network.map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
         let own = SESSION_BYTES + self.input.size() + network;
         let own = own + self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
         let own = own + self.signals.inbox().map_or(0, Inbox::bytes);

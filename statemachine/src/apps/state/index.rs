@@ -8,6 +8,7 @@ use super::Apps;
 use super::admissions::Admissions;
 use super::buckets::Buckets;
 use super::keys::{Keys, is_same_stage};
+use super::networks::RecentNetworks;
 use crate::apps::model::{AppSession, Binding, Phase, Remnant, RevisionId, Status};
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Generation};
@@ -30,6 +31,7 @@ pub struct AppIndex {
     statuses: BTreeMap<(String, String), [u64; UNFINISHED.len()]>,
     pub(crate) admissions: Admissions,
     pub(crate) buckets: Buckets,
+    pub(crate) networks: RecentNetworks,
     paused: u64,
     bytes: u64,
 }

@@ -57,6 +57,8 @@ impl Script {
             self.show(&arguments.session())
         } else if directive == "books" {
             self.books(&arguments.session())
+        } else if directive == "protocols" {
+            self.protocols(&commands::required(&mut arguments, "app"))
         } else if directive == "watch" {
             self.watches = true;
             "watching\n".to_owned()

@@ -3,22 +3,50 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_proto::status::RequestError;
+use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::attachment::Service;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::shared::Shared;
 
 use super::sizes::{self, Sizes};
 use crate::services::cluster::ClusterService;
 
-/// The digest of each role's machine. Families have the protocol's typical sizes, because a service does not know another's `count`.
+/// The digest of each role's machine. It also covers the machine with the patches off, because the role's code has to follow both.
 pub(crate) async fn of(cluster: &ClusterService, spec: &RevisionSpec) -> Result<BTreeMap<String, u64>, RequestError> {
+    let newest = typical(cluster, spec, BTreeSet::new()).await?;
+    let mut machines = spec.machines_in(&newest);
+    if newest.patches.is_empty() {
+        return Ok(machines);
+    }
+    let oldest = match typical(cluster, spec, newest.patches.keys().cloned().collect()).await {
+        // No session can have that protocol.
+        Err(RequestError::Invalid { .. }) => return Ok(machines),
+        oldest => oldest?,
+    };
+    let (new_roles, old_roles) = (newest.declared(), oldest.declared());
+    for (role, old) in spec.machines_in(&oldest).into_iter().filter(|(role, _)| old_roles.contains(&role.as_str())) {
+        let new = machines.get(&role).filter(|new| **new != old && new_roles.contains(&role.as_str()));
+        let both = old ^ new.map_or(0, |new| new.rotate_left(1));
+        machines.insert(role, both);
+    }
+    Ok(machines)
+}
+
+/// The protocol with these patches off. Families have its typical sizes, because a service does not know another's `count`.
+async fn typical(
+    cluster: &ClusterService,
+    spec: &RevisionSpec,
+    off: BTreeSet<String>,
+) -> Result<Shared<Network>, RequestError> {
     if !spec.network.families.is_empty() {
-        match sizes::compile_in_pool(cluster, spec.source.clone(), Sizes::new(), spec.external_roles()).await {
+        let roles = (Sizes::new(), spec.external_roles());
+        match sizes::compile_variant(cluster, spec.source.clone(), roles, off.clone()).await {
             // The protocol is valid only at the sizes in the manifest.
             Err(RequestError::Invalid { .. }) => {}
-            typical => return Ok(spec.machines_in(&typical?.network)),
+            typical => return Ok(typical?.network),
         }
     }
-    Ok(spec.machines_in(&spec.network))
+    sizes::with_patches_off(cluster, spec, spec.network.sizes(), off).await
 }
 
 /// The roles of `new` whose machines are not those in the attached revision `old`, and the other roles.

@@ -54,7 +54,7 @@ pub(crate) async fn compile_in_pool(
     compile_variant(cluster, source, (sizes, external), BTreeSet::new()).await
 }
 
-async fn compile_variant(
+pub(super) async fn compile_variant(
     cluster: &ClusterService,
     source: ProtocolSource,
     (sizes, external): (Sizes, Vec<String>),
@@ -169,7 +169,6 @@ pub fn for_test(mut revision: RevisionSpec, name: &str, off: &BTreeSet<String>) 
             ));
         }
         spec.network = compile_here(spec, &spec.network.sizes(), off.clone()).map_err(|error| error.to_string())?;
-        spec.has_prompts = spec.network.has_prompts();
     }
     Ok(revision)
 }

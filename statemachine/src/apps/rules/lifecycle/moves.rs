@@ -178,6 +178,13 @@ fn check_patches(session: &AppSession, old: &Network, new: &Network) -> Result<(
     Ok(())
 }
 
+/// Prepares a new session that has the protocol of one that has moved.
+pub(super) fn drop_absent_roles(session: &mut AppSession, spec: &RevisionSpec) -> Result<(), Refusal> {
+    let network = session.network(spec).clone();
+    let mut absent = network.role_ids().zip(&network.roles).filter(|(_, role)| spec.settings(&role.name).is_none());
+    absent.try_for_each(|(id, machine)| drop_role(session, id, machine)).map_err(Refusal::Invalid)
+}
+
 /// The role keeps its id, and is down.
 fn drop_role(session: &mut AppSession, id: RoleId, machine: &Participant) -> Result<(), String> {
     let journal = &session.roles[id.index()].journal;
@@ -279,6 +286,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, command: &Move) -> Result<Ap
     let off = if off.is_empty() { String::new() } else { format!(", with these patches off: {}", off.join(", ")) };
     moved.log_line(RoleId(0), "info", format!("the session has moved to revision {number}{off}"), context.now);
     let before = session.revisions();
+    context.index.networks.share(&mut moved);
     context.change(generation, |session, _, effects| {
         *session = moved;
         dismiss_survivors(session, effects);

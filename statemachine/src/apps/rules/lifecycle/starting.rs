@@ -8,7 +8,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
 use super::scheduling::wake;
-use super::validation;
+use super::{moves, validation};
 use crate::apps::history::{Kind, app_hash};
 use crate::apps::model::{
     AppSession, Journal, Lifecycle, Outputs, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved, Start,
@@ -132,7 +132,7 @@ fn start_from(
             let retry = || Refusal::QueueFull(format!("app `{}` was deployed during the start", start.app));
             let revision = context.state.revision(*compiled_for).ok_or_else(retry)?;
             let spec = revision.spec.workflow(&spec.workflow).ok_or_else(retry)?;
-            if saved.is_some() && context.level.has(Feature::Moves) {
+            if (saved.is_some() || accepted_for.is_some()) && context.level.has(Feature::Moves) {
                 validation::check_saved_roles(&spec.roles, network)?;
             } else {
                 validation::check_roles(&spec.roles, network)?;
@@ -151,6 +151,8 @@ fn start_from(
     session.stable_keys = context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.stable_keys);
     if accepted_for.is_none() {
         check_capacity(context, &session, spec)?;
+    } else if context.level.has(Feature::Moves) {
+        moves::drop_absent_roles(&mut session, spec)?;
     }
     session.apps.clone_from(&start.apps);
     if let Some(saved) = saved {
@@ -264,7 +266,14 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         return Err(Refusal::Invalid("the snapshot is damaged: its roles are not those of its protocol".to_owned()));
     }
     let spec = context.state.revision(*revision).and_then(|it| it.spec.workflow(&saved.workflow));
-    if spec.is_some_and(|spec| spec.external_roles() != saved.external) {
+    let has_other_externals = |spec: &Arc<RevisionSpec>| {
+        // A role that only a patch has may be missing from the session.
+        let counts = |name: &&String| {
+            !context.level.has(Feature::Moves) || saved.network.declared().contains(&name.as_str())
+        };
+        !spec.external_roles().iter().filter(counts).eq(saved.external.iter().filter(counts))
+    };
+    if spec.is_some_and(has_other_externals) {
         return Err(Refusal::Invalid(format!(
             "the latest revision of app `{}` has other external roles than the snapshot\nhint: deploy the roles that the session had",
             saved.app

@@ -5,12 +5,15 @@
 
 use std::sync::Arc;
 
+use rekindle_protocol::network::Network;
+
 use super::scheduling::{finish, finish_as};
 use super::starting::{self, Target};
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{AppSession, Delivery, Payload, Signal, Start, Status};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::signals::is_for_code;
+use crate::cluster::features::Feature;
 use crate::encoding::bytes;
 use crate::ids::Generation;
 
@@ -67,8 +70,16 @@ fn next_start(context: &ApplyContext<'_>, generation: Generation) -> Option<(Sta
     let seed = blake3::Hasher::new().update(&start.seed).update(&context.entry.to_be_bytes()).finalize();
     start.seed = seed.as_bytes().first_chunk().copied().unwrap_or_default();
     let target = latest_for(context, session, &start, &signals).unwrap_or_else(|| {
-        start.network = session.network.clone().map(|network| (session.revision, network));
-        (session.revision, Arc::clone(context.state.spec_of(session)))
+        let spec = context.state.spec_of(session);
+        // A session that has moved may have patches off, and a new one has them on.
+        let takes_patches = |own: &Network| {
+            context.level.has(Feature::Moves)
+                && own.sizes() == spec.network.sizes()
+                && signals.iter().all(|signal| spec.network.role(own.role_name(signal.role)).is_some())
+        };
+        let network = session.network.as_ref().map(|own| if takes_patches(own) { &spec.network } else { own });
+        start.network = network.map(|network| (session.revision, network.clone()));
+        (session.revision, Arc::clone(spec))
     });
     Some((start, target, signals))
 }

@@ -113,6 +113,18 @@ impl Script {
                 host: arguments.word("on").map(|agent| self.host(agent)),
                 ..start(&id.0, &arguments.word("key").unwrap_or_default(), 0)
             })),
+            // A start that names the latest revision, and may reuse a finished id.
+            "start-or-signal" => {
+                let (revision, latest) = self.fixture.machine.apps().latest(&app(arguments)).expect("a deployed app");
+                let name = required(arguments, "name");
+                AppCommand::Start(Box::new(Start {
+                    app: latest.spec.app.clone(),
+                    network: Some((revision, latest.spec.network.clone())),
+                    signal: Some(Box::new(Delivery { name, payload, ..<_>::default() })),
+                    reuses_finished: true,
+                    ..start(&id.0, "", 0)
+                }))
+            }
             "signal" => {
                 let (role, label) = (required(arguments, "role"), required(arguments, "label"));
                 let question = arguments.number("question");

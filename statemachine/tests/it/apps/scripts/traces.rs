@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_statemachine::Applied;
+use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
 use rekindle_statemachine::apps::directive::{Assignment, ToAgent, relocation_directive};
 use rekindle_statemachine::apps::history;
@@ -10,6 +10,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{Generation, SessionId};
+use rekindle_statemachine::{Applied, StateMachine};
 
 use super::Script;
 use crate::trace;
@@ -116,5 +117,25 @@ impl Script {
             lines += &format!("  {}: {}\n", role.name, words.join(", "));
         }
         lines
+    }
+
+    /// The sessions of an app by the protocol that they share in memory, which is the same after a restore.
+    pub(super) fn protocols(&self, app: &str) -> String {
+        let describe = |machine: &StateMachine| {
+            let (apps, mut groups) = (machine.apps(), Vec::<(&Network, Vec<&str>)>::new());
+            for session in apps.sessions_from(Generation(u64::MAX)).filter(|it| apps.spec_of(it).app == app) {
+                let network: &Network = session.network(apps.spec_of(session));
+                match groups.iter_mut().find(|(known, _)| std::ptr::eq(*known, network)) {
+                    Some((_, ids)) => ids.push(&session.id.0),
+                    None => groups.push((network, vec![&session.id.0])),
+                }
+            }
+            let lines = groups.iter().map(|(network, ids)| format!("{}: {:?}\n", ids.join(", "), network.patches));
+            lines.collect::<Vec<_>>().concat()
+        };
+        let restored = StateMachine::restore(&self.fixture.machine.snapshot()).expect("a valid snapshot");
+        let text = describe(&self.fixture.machine);
+        assert_eq!(describe(&restored), text);
+        text
     }
 }

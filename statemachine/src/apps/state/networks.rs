@@ -1,0 +1,44 @@
+//! Lets sessions with equal protocols share one in memory. A rollout gives many sessions the same protocol of their own, which is several
+//! times as large as the rest of a session.
+
+use std::cmp::Reverse;
+
+use rekindle_protocol::network::Network;
+use serde::Deserializer;
+
+use crate::apps::model::AppSession;
+use crate::ids::Generation;
+use crate::shared::{Shared, SharedMap};
+
+const CAPACITY: usize = 8;
+
+/// The protocols that sessions have got most recently, newest first. It has no influence on the state, so all values are equal.
+#[derive(Debug, Default)]
+pub(crate) struct RecentNetworks(Vec<Shared<Network>>);
+
+impl RecentNetworks {
+    /// Replaces the session's own protocol with an equal one that other sessions have.
+    pub(crate) fn share(&mut self, session: &mut AppSession) {
+        let Some(network) = &mut session.network else { return };
+        if let Some(at) = self.0.iter().position(|known| known == network) {
+            *network = self.0.remove(at);
+        }
+        self.0.truncate(CAPACITY - 1);
+        self.0.insert(0, network.clone());
+    }
+}
+
+impl PartialEq for RecentNetworks {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for RecentNetworks {}
+
+pub(super) fn read_sessions<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<SharedMap<Reverse<Generation>, Shared<AppSession>>, D::Error> {
+    let mut recent = RecentNetworks::default();
+    SharedMap::read(from, &mut |session: &mut Shared<AppSession>| recent.share(session.to_mut()))
+}
