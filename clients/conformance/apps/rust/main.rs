@@ -14,6 +14,7 @@ mod ledger;
 mod limits;
 mod links;
 mod outages;
+mod patches;
 mod roles;
 mod rollbacks;
 mod rust_only;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
 
 use crate::edition::Tested;
-use crate::{capacity, outages};
+use crate::{capacity, outages, patches};
 
 const GREET: Workflow<Person, String> = Workflow::new("rust.greet");
 const PAY: Workflow<u64, String> = Workflow::new("rust.pay");
@@ -42,6 +42,7 @@ pub(crate) fn main() -> Result<ExitCode> {
         match mode.as_str() {
             "capacity" => return Ok(capacity::app().run().await),
             "outages" => return Ok(outages::app()?.run().await),
+            "patches" => return Ok(patches::app().run().await),
             "run_session" => writeln!(std::io::stdout(), "{}", app.run_session(GREET, &Person::default()).await?)?,
             "drop" => {
                 let _serving = app.serve(ServeOptions::default().grace(Duration::MAX)).await?;

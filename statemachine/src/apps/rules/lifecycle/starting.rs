@@ -268,9 +268,8 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
     let spec = context.state.revision(*revision).and_then(|it| it.spec.workflow(&saved.workflow));
     let has_other_externals = |spec: &Arc<RevisionSpec>| {
         // A role that only a patch has may be missing from the session.
-        let counts = |name: &&String| {
-            !context.level.has(Feature::Moves) || saved.network.declared().contains(&name.as_str())
-        };
+        let counts =
+            |name: &&String| !context.level.has(Feature::Moves) || saved.network.declared().contains(&name.as_str());
         !spec.external_roles().iter().filter(counts).eq(saved.external.iter().filter(counts))
     };
     if spec.is_some_and(has_other_externals) {
