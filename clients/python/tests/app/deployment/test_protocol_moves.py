@@ -236,10 +236,12 @@ def test_a_patch_strands_no_session_and_the_check_names_those_that_need_it(clust
     assert set(stranded) == {id for id in ids if not is_early(id)}
     assert all("`editor`" in reason and "`ask" in reason for reason in stranded.values()), stranded
     [patch] = report["suggested_patches"]
-    assert patch.startswith("patch ") and CHANGE in " ".join(patch.split())
+    assert f"patch legal {{ {CHANGE} }}" in " ".join(patch.split())
 
-    # A checkpoint rules the patch out, and only `billing` comes before the first one.
-    is_patched = (lambda id: place_of(id) == "billing") if saves else is_early
+    def is_patched(id):
+        # A checkpoint rules the patch out, and the critics save one as they start.
+        return is_early(id) and not saves
+
     report = cluster.json("worker", service.write("patched"), "--check")
     assert report["compatible"] == len(ids) and without_patch(report) == {id for id in ids if not is_patched(id)}
     service.serve("patched")
@@ -307,6 +309,14 @@ def test_only_the_services_that_a_patch_affects_need_new_code(make_service):
     service.serve("patched", "legal")
     until(lambda: service.sessions_by_version() == {"patched": len(ids)})
     service.finish(ids, is_early)
+
+
+@pytest.mark.slow
+def test_a_service_whose_code_lacks_the_patch_has_to_be_redeployed(cluster, make_service):
+    service = make_service("unguarded")
+    service.serve("bare")
+    report = cluster.json("deploy", "--check", service.write("patched"))
+    assert (report["affected_roles"], report["unaffected_roles"]) == (["editor"], ["cashier", "critic", "legal"])
 
 
 def test_the_test_kit_runs_a_session_with_a_patch_off(tmp_path):
