@@ -117,6 +117,9 @@ def main() -> int:
     rollout = add_check("rollout", "waiting sessions move to a new attached worker, at two sizes")
     rollout.add_argument("--sessions", type=size, default=100_000, help="the larger size; the other is a tenth")
 
+    evolution = add_check("evolution", "a rollout that changes the protocol, against one that changes only the code")
+    evolution.add_argument("--sessions", type=size, default=100_000, help="waiting sessions")
+
     for check in (faults, pool, races, flow):
         check.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
     for check in (faults, pool, races, restart_all, flow, migration):

@@ -22,8 +22,8 @@ BASELINE_SECONDS = 5
 POLL_INTERVAL = 0.25
 
 
-async def attach(cluster: Cluster, release: str) -> subprocess.Popen[bytes]:
-    command = [sys.executable, "-m", "rekindle", "worker", f"programs.{APP}:app", "--version", release]
+async def attach(cluster: Cluster, release: str, app: str = APP) -> subprocess.Popen[bytes]:
+    command = [sys.executable, "-m", "rekindle", "worker", f"programs.{app}:app", "--version", release]
     worker = processes.spawn("workers", "worker", *command, env=cluster.servers.environment | {"RELEASE": release})
     await processes.until(lambda: f":{worker.pid} " in cluster.servers.cli("app", "workers").stdout, "the worker")
     return worker
@@ -45,9 +45,9 @@ async def median_latency(client: rekindle.AsyncClient, end: asyncio.Task[None]) 
     return 1000 * statistics.median(await asyncio.gather(*probes))
 
 
-async def until_at_most(cluster: Cluster, count: int) -> None:
+async def until_at_most(cluster: Cluster, count: int, app: str = APP) -> None:
     """Waits until so many sessions remain on earlier revisions."""
-    while await cluster.unfinished(APP, only_earlier=True) > count:
+    while await cluster.unfinished(app, only_earlier=True) > count:
         await asyncio.sleep(POLL_INTERVAL)
 
 
