@@ -20,6 +20,7 @@ use rekindle_deployment::{
 };
 use rekindle_deployment_core::{CrashAt, Setup};
 use rekindle_files::Links;
+use rekindle_net::encryption::{self, DataKey};
 use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
 use rekindle_net::server::incoming::{Connection, ConnectionLimits, incoming};
 use rekindle_net::server::request_limits::{Limits as Memory, RequestLimitLayer};
@@ -50,6 +51,8 @@ use crate::dispatch::{Engines, Uplink};
 use crate::error::{AgentError, StartError};
 use crate::link::{ClusterIdentity, Link, LinkSetup};
 
+/// How long a start waits for a blob store that does not answer.
+const REWRAP_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_QUEUE_CAPACITY: usize = 256;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -179,6 +182,7 @@ impl Agent {
         let (lock, records) = config.data_dir.as_deref().map(open_data_dir).transpose()?.unzip();
         let held = wait_for_leftovers(config.data_dir.as_deref()).await?;
         let blobs = config.blobs.as_deref().map(|url| open_blobs(url, config.data_dir.as_deref())).transpose()?;
+        apply_key(config.data_dir.as_deref(), blobs.as_ref()).await?;
         let (token, identity) = (token(config.data_dir.as_deref())?, identity(config.data_dir.as_deref())?);
         let connections = CancellationToken::new();
         let listener = listen(listener, config.connections, connections.clone()).map_err(StartError::Listen)?;
@@ -500,6 +504,20 @@ async fn serve(
     }
 }
 
+/// Checks the root key against the data directory, and completes a rotation there and in the blob store.
+async fn apply_key(data_dir: Option<&Path>, blobs: Option<&Blobs>) -> Result<(), StartError> {
+    let Some(folder) = data_dir else { return Ok(()) };
+    let refused = |error: io::Error| StartError::Key { folder: folder.to_owned(), reason: error.to_string() };
+    DataKey::of_file(&folder.join("messages.key")).map_err(refused)?;
+    if let Some(blobs) = blobs.filter(|_| encryption::is_enabled()) {
+        let rewrapped = tokio::time::timeout(REWRAP_TIMEOUT, blobs.rewrap_keys()).await;
+        if let Err(error) = rewrapped.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            tracing::warn!(%error, "cannot rewrap the blob store's keys; keep the earlier root keys until a restart can");
+        }
+    }
+    Ok(())
+}
+
 /// Opens the message store, if there is a data directory. A later failure of the store stops the agent.
 fn open_store(
     data_dir: Option<&Path>,
@@ -520,7 +538,11 @@ fn open_store(
 
 /// Opens the archive of worker logs.
 fn open_archive(data_dir: Option<&Path>, limits: &Limits) -> Result<(Archive, oneshot::Receiver<()>), StartError> {
-    let folder = data_dir.map(|folder| folder.join("logs"));
+    let mut folder = data_dir.map(|folder| folder.join("logs"));
+    // These files are plain text, so with encryption the logs stay in memory.
+    if let Some(folder) = folder.take_if(|_| encryption::is_enabled()).filter(|folder| folder.exists()) {
+        std::fs::remove_dir_all(&folder).map_err(|source| StartError::DataDir { folder: folder.clone(), source })?;
+    }
     let opened = Archive::start(folder.as_deref(), limits);
     opened.map_err(|source| StartError::DataDir { folder: folder.unwrap_or_default(), source })
 }

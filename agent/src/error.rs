@@ -34,6 +34,13 @@ pub enum StartError {
     /// The agent's token file cannot be used.
     #[error("{0}\nhint: remove the file to continue; the agent then waits for its previous lease to expire")]
     Token(SecretError),
+    /// The key of the data directory is missing or wrong.
+    #[error("cannot open the data directory `{}`: {reason}", .folder.display())]
+    Key {
+        folder: PathBuf,
+        /// Which key it needs.
+        reason: String,
+    },
     /// The message store cannot be opened.
     #[error(
         "cannot open the message store in `{}`: {reason}\n\

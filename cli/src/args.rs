@@ -5,6 +5,7 @@ mod agent;
 pub(crate) mod apps;
 mod cluster;
 mod debug;
+pub(crate) mod erase;
 mod limits;
 pub(crate) mod log_filter;
 pub(crate) mod mcp;
@@ -35,7 +36,9 @@ use rekindle_proto::convert::request::session_id;
 use self::settings::Setting;
 
 pub(crate) use self::agent::{Agent, AgentStart};
-pub(crate) use self::cluster::{Cluster, JoinFlags, Permission, Rebuild, RotateSecret, SnapshotCommand, TokenCommand};
+pub(crate) use self::cluster::{
+    Cluster, JoinFlags, KeyCommand, Permission, Rebuild, RotateSecret, SnapshotCommand, TokenCommand,
+};
 pub(crate) use self::debug::{Bundle, DebugCommand};
 pub(crate) use self::node::{Node, NodeJoin, NodeStart};
 pub(crate) use self::protocol::{
@@ -90,6 +93,12 @@ pub(crate) struct Global {
     /// token
     #[arg(long, global = true, env = variables::SECRET_FILE, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
+    /// File with the key that encrypts the data of nodes, agents, blob stores and backups; see `cluster key create`
+    #[arg(long, global = true, env = variables::KEY_FILE, value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// Shell command that prints what --key-file would hold; it runs at most once
+    #[arg(long, global = true, env = variables::KEY_COMMAND, hide_env_values = true, value_name = "COMMAND")]
+    pub(crate) key_command: Option<String>,
     #[command(flatten)]
     pub(crate) tls: TlsFlags,
     /// Colour in text output; `auto` checks for a terminal and respects `NO_COLOR`

@@ -71,6 +71,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     rekindle_agent::python::register_package(embedded::PYTHON_PACKAGE, embedded::PYTHON_PROJECT);
     rekindle_console::apps::describe::node::register_package(embedded::TYPESCRIPT_PACKAGE);
     global.resolve_https();
+    global.configure_encryption()?;
     let _embedded = commands::apps::shared::discovery::redirect(&mut global, &command)?;
     match command {
         Command::Worker(worker) => commands::apps::worker::run(&worker, &global, output),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use rekindle_console::exit;
 use rekindle_files::Links;
+use rekindle_net::encryption::{self, KeySource};
 use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure, variables};
 use rekindle_net::transport::{Dialer, TlsFiles, Transport};
 use rekindle_rpc::Client;
@@ -75,6 +76,17 @@ impl Global {
         }
     }
 
+    /// Turns encryption at rest on, if a key is named.
+    pub(crate) fn configure_encryption(&self) -> Result<()> {
+        match (&self.key_file, &self.key_command) {
+            (Some(_), Some(_)) => return Err(exit::usage("--key-file and --key-command exclude each other")),
+            (Some(file), None) => encryption::configure(KeySource::File(std::path::absolute(file)?)),
+            (None, Some(command)) => encryption::configure(KeySource::Command(command.clone())),
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
     /// Passes the endpoints and credentials to an SDK.
     pub(crate) fn export(&self, command: &mut std::process::Command) {
         let files = [
@@ -86,6 +98,7 @@ impl Global {
             (variables::TLS_KEY, &self.tls.tls_key),
         ];
         command.envs(files.iter().filter_map(|(name, file)| Some((name, file.as_ref()?))));
+        command.envs(encryption::variable());
         command.env("REKINDLE_ENDPOINTS", self.endpoints.join(","));
         command.env("REKINDLE_TIMEOUT", format!("{}ms", self.timeout.as_millis()));
     }

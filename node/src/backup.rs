@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use chrono::DateTime;
-use rekindle_files::Links;
+use rekindle_net::encryption::FileReader;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::command::Entry;
@@ -209,7 +209,7 @@ impl Restoration {
         let source = self.source.clone();
         self.write_after(endpoint, next, |disk| {
             let Some((path, checksum)) = source else { return Ok(()) };
-            let source = rekindle_files::open(&path, Links::Followed)?;
+            let source = FileReader::open(&path)?;
             if file::read(source, |page| disk.write(page, Durability::Buffered))?.checksum != checksum {
                 return Err(io::Error::other(format!("{} has changed during the restore", path.display())));
             }
@@ -292,7 +292,7 @@ fn read(path: &Path) -> Result<(Contents, StateMachine, blake3::Hash), BackupErr
         references.note(page);
         Ok(())
     };
-    let Verified { header, state, checksum, end } = rekindle_files::open(path, Links::Followed)
+    let Verified { header, state, checksum, end } = FileReader::open(path)
         .and_then(|source| file::read(source, note))
         .map_err(|error| BackupError::File { path: path.to_owned(), reason: error.to_string() })?;
     let mut contents = contents(header, &state, end);

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use rekindle_net::encryption::KeyError;
 use rekindle_rpc::ClientError;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
@@ -67,6 +68,14 @@ pub enum StartError {
         path: PathBuf,
         /// A description of the corruption.
         reason: String,
+    },
+    /// The key of the data directory is missing or wrong.
+    #[error("cannot open {}: {reason}", path.display())]
+    Key {
+        /// The data directory.
+        path: PathBuf,
+        /// Which key it needs.
+        reason: KeyError,
     },
     /// The data directory cannot be used.
     #[error("cannot use {}: {source}; check that it is writable and that the disk has free space", path.display())]
@@ -157,7 +166,7 @@ impl StartError {
     /// The exit status for this error, if it has a specific one.
     pub fn ending(&self) -> Option<ExitKind> {
         match self {
-            StartError::PeersChanged { .. } | StartError::Refused(_) => Some(ExitKind::NoPart),
+            StartError::PeersChanged { .. } | StartError::Refused(_) | StartError::Key { .. } => Some(ExitKind::NoPart),
             // Restarting does not help: the cluster has a voter at this address, or is at a feature level that this node lacks.
             StartError::Join { source: ClientError::Refused { reason, .. } }
                 if matches!(reason.as_str(), "ADDRESS_TAKEN" | "LEVEL") =>

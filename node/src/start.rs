@@ -339,6 +339,7 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
     if volume.free < limits.critical {
         reserve.release().map_err(io)?;
     }
+    data_dir::encrypt(folder, &config.cluster, config.id, limits)?;
     let disk = data_dir::open(folder, &config.cluster, config.id, limits)?;
     // From here on this node holds the directory's lock.
     if let Some(words) = reserve.take_exit_reason().map_err(io)? {

@@ -40,6 +40,8 @@ pub const HISTORY_FULL: &str = "HISTORY_FULL";
 pub const NO_BLOB_STORE: &str = "NO_BLOB_STORE";
 /// Reason: the blob store cannot take or return a large value.
 pub const VALUE_UNAVAILABLE: &str = "VALUE_UNAVAILABLE";
+/// Reason: only the session's tombstone is left.
+pub const SESSION_ERASED: &str = "SESSION_ERASED";
 /// The metadata key with the index of the log entry that produced a response.
 pub const REVISION: &str = "rekindle-revision";
 
@@ -239,6 +241,29 @@ impl From<RequestError> for Status {
         }
         Status::with_error_details(error.code(), error.message(), details)
     }
+}
+
+/// The same error for a token that cannot read values; `None` if its message can quote none.
+pub fn without_values(status: &Status) -> Option<Status> {
+    const HARMLESS: [&str; 10] = [
+        UNAUTHENTICATED,
+        FORBIDDEN,
+        NOT_LEADER,
+        RATE_LIMITED,
+        DISK_FULL,
+        SESSION_ERASED,
+        "UNKNOWN_SESSION",
+        "UNKNOWN_APP",
+        "SESSION_LIVES",
+        "NOT_PAUSED",
+    ];
+    let details = status.get_error_details();
+    let reason = details.error_info().map_or("an error", |info| info.reason.as_str()).to_owned();
+    if status.code() == Code::Ok || HARMLESS.contains(&reason.as_str()) {
+        return None;
+    }
+    let message = format!("{reason}: the details are hidden, because this token cannot read values");
+    Some(Status::with_error_details(status.code(), message, details))
 }
 
 /// The gRPC code and the reason of a committed refusal.

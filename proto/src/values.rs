@@ -32,6 +32,15 @@ pub enum ToStore {
     Sweep,
     /// Answers [`FromStore::Found`].
     Garbage(Vec<Name>),
+    /// From level 10 on: lists every blob, also the archives. The answer's body has one name per line.
+    List {
+        request: u64,
+    },
+    /// From level 10 on: like `Garbage`, but with an answer.
+    Delete {
+        request: u64,
+        names: Vec<Name>,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -220,6 +220,9 @@ impl Command {
             Command::PauseSession { .. } => Some(Feature::OperatorPause),
             Command::App(command) => Some(command.needs()),
             Command::SetClock { .. } => Some(Feature::RealTime),
+            Command::CreateToken { access, .. } if access.hides_values || access.expires_at_ms.is_some() => {
+                Some(Feature::RestrictedTokens)
+            }
             Command::CreateToken { access, .. } if access.only_serves => Some(Feature::ServingTokens),
             Command::CreateToken { access, .. } if access.worker.is_some() => Some(Feature::AttachedWorkers),
             Command::CreateToken { access, .. } if !access.apps.is_empty() => Some(Feature::Extensions),

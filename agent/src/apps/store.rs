@@ -71,6 +71,12 @@ impl Store {
             match message {
                 ToStore::Sweep => self.sweep.notify_one(),
                 ToStore::Garbage(names) => drop(jobs.spawn(async move { warn(blobs.delete_values(&names).await) })),
+                ToStore::List { request } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, list_all(&blobs).await).await;
+                })),
+                ToStore::Delete { request, names } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, blobs.erase_values(&names).await.map(|()| Payload::default())).await;
+                })),
                 ToStore::Save { request, name, content_type } => drop(jobs.spawn(async move {
                     answer(&outgoing, request, blobs.save_value(name, &Payload { content_type, data }).await).await;
                 })),
@@ -111,6 +117,16 @@ impl Store {
         }
         found
     }
+}
+
+/// The name of every blob, one per line. Unlike a sweep, this fails if a directory cannot be listed.
+async fn list_all(blobs: &Blobs) -> Result<Payload, String> {
+    let mut lines = String::new();
+    for directory in blobs.value_directories().await? {
+        let names = blobs.values_in(&directory).await?;
+        lines.extend(names.iter().map(|name| format!("{name}\n")));
+    }
+    Ok(Payload { content_type: "text/plain".to_owned(), data: lines.into() })
 }
 
 async fn report(outgoing: &Outgoing, found: &[Name]) {

@@ -1,6 +1,7 @@
 //! `rekindle cluster …`
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -76,6 +77,24 @@ pub(crate) enum Cluster {
     /// Manage the access tokens of clients
     #[command(subcommand)]
     Token(TokenCommand),
+    /// Manage the key of encryption at rest
+    #[command(subcommand)]
+    Key(KeyCommand),
+}
+
+/// `cluster key`
+#[derive(Subcommand, Debug)]
+pub(crate) enum KeyCommand {
+    /// Generate a key for --key-file
+    Create {
+        /// The file to create, readable only by its owner; it must not exist
+        file: PathBuf,
+    },
+    /// Add a new key to the file. Nodes and agents switch to it when they restart
+    Rotate {
+        /// The key file
+        file: PathBuf,
+    },
 }
 
 /// `cluster rotate-secret`
@@ -188,6 +207,12 @@ pub(crate) enum TokenCommand {
         /// Restrict a worker token to serving this role; may be repeated
         #[arg(long = "role", value_name = "ROLE", requires = "served", value_delimiter = ',')]
         roles: Vec<String>,
+        /// Show placeholders for values, labels, errors and logs, and refuse deployments and exports
+        #[arg(long, conflicts_with = "served")]
+        no_values: bool,
+        /// Make the token expire after this time, such as 8h
+        #[arg(long, value_name = "TIME", value_parser = rekindle_files::parse_duration)]
+        expires_in: Option<Duration>,
     },
     /// List tokens and their permissions
     List,

@@ -4,6 +4,7 @@ pub(crate) mod agent;
 mod checkpoints;
 mod config;
 pub(crate) mod health;
+mod keys;
 mod level;
 pub(crate) mod members;
 pub(crate) mod node;
@@ -41,6 +42,7 @@ pub(crate) fn run(cluster: &Cluster, global: &Global, output: &Output) -> Result
         Cluster::Secret { file } => secret(file, output),
         Cluster::RotateSecret(step) => rotation::run(step, global, output),
         Cluster::Rebuild(args) => rebuild::run(args, global, output),
+        Cluster::Key(command) => keys::run(command, output),
         Cluster::Token(command) => tokens::run(command, global, output),
     }
 }

@@ -116,6 +116,7 @@ impl fmt::Display for Fault {
 impl LocalSite {
     /// Starts the nodes and the agent, without waiting for a leader to be elected. Injected faults are reported on `told`.
     pub async fn start(config: SiteConfig, told: mpsc::UnboundedSender<Fault>) -> Result<Self> {
+        rekindle_net::encryption::load()?;
         std::fs::create_dir_all(&config.folder)
             .with_context(|| format!("cannot create the directory {}", config.folder.display()))?;
         let lock = lock(&config.folder)?;

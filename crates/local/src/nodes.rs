@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rekindle_files::Links;
 use rekindle_net::backoff::Backoff;
+use rekindle_net::encryption;
 use rekindle_net::secret::variables;
 use rekindle_os::extensions::executable;
 use rekindle_statemachine::ids::NodeId;
@@ -181,6 +182,7 @@ impl NodeLaunch {
             .arg(&self.folder)
             .args(self.secret_file.iter().flat_map(|file| [Path::new("--secret-file"), file.as_path()]))
             .args(&self.flags)
+            .envs(encryption::variable())
             .args(["--log", &self.filter, "--color", "never"])
             .stdin(Stdio::from(OwnedFd::from(listener)))
             .stdout(self.lifeline.0.try_clone()?)

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rekindle_files::Links;
+use rekindle_net::encryption;
 use rekindle_os::extensions::executable;
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +129,7 @@ impl SharedDirectory {
             .arg0("rekindle")
             .args(["embedded", "--server", "--color", "never", "--dir", "."])
             .current_dir(&self.root)
+            .envs(encryption::variable())
             .stdin(self.locked(RUNNING, File::lock)?)
             .stdout(Stdio::null())
             .stderr(log)

@@ -10,6 +10,7 @@
 
 mod copy;
 mod directory;
+mod encrypted;
 mod errors;
 mod hold;
 mod janitor;
@@ -69,6 +70,7 @@ struct Shared {
     cluster: OnceLock<String>,
     cleanup: CleanupQueue,
     transfers: Semaphore,
+    keys: encrypted::Keys,
 }
 
 #[derive(Debug)]
@@ -134,6 +136,7 @@ impl Blobs {
             cluster,
             cleanup,
             transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
+            keys: encrypted::Keys::default(),
         }))
     }
 
@@ -158,7 +161,7 @@ impl Blobs {
     ) -> Result<Blob, SaveError> {
         let failed = |error: io::Error| SaveError::Failed(format!("{}: {}", self.0.url, describe(&error)));
         let store = self.0.backend.id().await.map_err(failed)?;
-        let (mut from, content): (Reader, Content) = match source {
+        let (from, content): (Reader, Content) = match source {
             Source::Json(text) => (Box::new(io::Cursor::new(Arc::<[u8]>::from(Arc::clone(text)))), Content::Json),
             Source::File(path) => {
                 let refused = |error| SaveError::Refused(format!("the file {}: {error}", path.display()));
@@ -167,7 +170,7 @@ impl Blobs {
             }
         };
         let path = format!("{}/{name}", self.role_path(session, role));
-        match self.0.backend.write(&path, &mut from, limit).await {
+        match self.write(&path, from, limit).await {
             Ok(ContentDigest { bytes, hash }) => Ok(Blob { store, name, bytes, hash, content }),
             Err(CopyError::TooLong) => Err(SaveError::Refused(format!("a checkpoint of more than {limit} bytes"))),
             Err(CopyError::From(error)) => {
@@ -228,7 +231,7 @@ impl Blobs {
         let url = &self.0.url;
         let failed = |error: io::Error| FetchError::Failed(format!("{url}: {}", describe(&error)));
         let path = format!("{}/{}", self.role_path(session, role), blob.name);
-        let mut from = match self.0.backend.read(&path).await {
+        let mut from = match self.read(&path).await {
             Ok(from) => from,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(self.absent(blob, format!("{url}/{path} is missing")).await);

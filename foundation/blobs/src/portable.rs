@@ -1,15 +1,18 @@
 //! Blob store access for clients: exports states for a snapshot, and imports them for a session that starts from one.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use bytes::Bytes;
+use futures::stream;
 use rekindle_files::blocking;
+use rekindle_net::encryption::{FRAME_BYTES, FileReader};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 use rekindle_statemachine::saved::{Blob, SaveError, Source};
-use tokio::io::AsyncReadExt;
+use tokio_util::io::StreamReader;
 
 use super::copy::{ContentDigest, CopyError};
 use super::directory::Directory;
@@ -42,6 +45,15 @@ pub enum BlobError {
     /// The store or the file cannot be used.
     #[error("{0}")]
     Failed(String),
+}
+
+impl From<FetchError> for BlobError {
+    fn from(error: FetchError) -> Self {
+        match error {
+            FetchError::Lost(reason) => BlobError::Gone(reason),
+            FetchError::Elsewhere(reason) | FetchError::Failed(reason) => BlobError::Failed(reason),
+        }
+    }
 }
 
 impl BlobStore {
@@ -96,7 +108,7 @@ impl BlobStore {
     }
 
     /// Copies the blob's bytes from the file's current position to the path where the cluster expects the blob.
-    pub async fn put_from(&self, owner: &BlobOwner, blob: &Blob, file: std::fs::File) -> Result<(), BlobError> {
+    pub async fn put_from(&self, owner: &BlobOwner, blob: &Blob, file: FileReader) -> Result<(), BlobError> {
         self.id().await?;
         self.blobs.set_cluster(&owner.cluster);
         let path = format!("{}/{}", self.blobs.role_path(&owner.session, owner.role), blob.name);
@@ -104,14 +116,21 @@ impl BlobStore {
     }
 
     /// Like [`BlobStore::put_from`], for a large value of an app.
-    pub async fn put_value(&self, reference: &Reference, file: std::fs::File) -> Result<(), BlobError> {
+    pub async fn put_value(&self, reference: &Reference, file: FileReader) -> Result<(), BlobError> {
         self.id().await?;
         self.put(&path_of(reference), ContentDigest { bytes: reference.bytes, hash: reference.hash }, file).await
     }
 
-    async fn put(&self, path: &str, expected: ContentDigest, file: std::fs::File) -> Result<(), BlobError> {
-        let mut from: Reader = Box::new(tokio::fs::File::from_std(file).take(expected.bytes));
-        match self.blobs.0.backend.write(path, &mut from, expected.bytes).await {
+    async fn put(&self, path: &str, expected: ContentDigest, file: FileReader) -> Result<(), BlobError> {
+        let chunks = stream::try_unfold(file.take(expected.bytes), |mut file| {
+            blocking(move || {
+                let mut chunk = Vec::new();
+                file.by_ref().take(FRAME_BYTES as u64).read_to_end(&mut chunk)?;
+                Ok((!chunk.is_empty()).then(|| (Bytes::from(chunk), file)))
+            })
+        });
+        let from: Reader = Box::new(StreamReader::new(Box::pin(chunks)));
+        match self.blobs.write(path, from, expected.bytes).await {
             Ok(digest) if digest == expected => Ok(()),
             Ok(_) | Err(CopyError::TooLong) => Err(BlobError::Failed(format!("the copy of {path} is damaged"))),
             Err(CopyError::From(error) | CopyError::To(error)) => Err(self.failed(&error)),
@@ -130,22 +149,21 @@ impl BlobStore {
         let mut file =
             tokio::fs::File::from_std(blocking(move || rekindle_files::create_new(&new)).await.map_err(failed)?);
         self.blobs.set_cluster(&owner.cluster);
-        match self.blobs.fetch(&owner.session, owner.role, blob, &mut file).await {
-            Ok(()) => file.sync_all().await.map_err(failed),
-            Err(FetchError::Lost(reason)) => Err(BlobError::Gone(reason)),
-            Err(FetchError::Elsewhere(reason) | FetchError::Failed(reason)) => Err(BlobError::Failed(reason)),
-        }
+        self.blobs.fetch(&owner.session, owner.role, blob, &mut file).await?;
+        file.sync_all().await.map_err(failed)
     }
 
-    /// Copies a large value of an app to a file.
-    pub async fn export_value(&self, reference: &Reference, to: &Path) -> Result<(), BlobError> {
-        match self.blobs.read_value(reference).await {
-            Ok(data) => tokio::fs::write(to, data)
-                .await
-                .map_err(|error| BlobError::Failed(format!("{}: {error}", to.display()))),
-            Err(FetchError::Lost(reason)) => Err(BlobError::Gone(reason)),
-            Err(FetchError::Elsewhere(reason) | FetchError::Failed(reason)) => Err(BlobError::Failed(reason)),
-        }
+    /// Like [`BlobStore::export_blob`], but into memory.
+    pub async fn read_blob(&self, owner: &BlobOwner, blob: &Blob) -> Result<Vec<u8>, BlobError> {
+        let mut data = Vec::new();
+        self.blobs.set_cluster(&owner.cluster);
+        self.blobs.fetch(&owner.session, owner.role, blob, &mut data).await?;
+        Ok(data)
+    }
+
+    /// Reads a large value of an app.
+    pub async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, BlobError> {
+        Ok(self.blobs.read_value(reference).await?)
     }
 
     /// Copies a file to where the cluster expects this blob. Readers verify its hash.

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 
 use bytes::Bytes;
 use rekindle_net::backoff::Backoff;
+use rekindle_net::encryption;
 use rekindle_statemachine::apps::blobs::{Name, Reference};
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
@@ -47,12 +48,14 @@ impl Blobs {
     }
 
     async fn write_value(&self, path: &str, data: Bytes) -> Result<ContentDigest, CopyError> {
-        if let Backend::Directory(folder) = &self.0.backend {
+        if let Backend::Directory(folder) = &self.0.backend
+            && !encryption::is_enabled()
+        {
             return folder.write_all(path, data).await.map_err(CopyError::To);
         }
         self.0.backend.id().await.map_err(CopyError::To)?;
-        let mut from: Reader = Box::new(io::Cursor::new(data));
-        self.0.backend.write(path, &mut from, BLOB_BYTES as u64).await
+        let from: Reader = Box::new(io::Cursor::new(data));
+        self.write(path, from, BLOB_BYTES as u64).await
     }
 
     /// Reads a value and verifies it. Retries for a few seconds.
@@ -79,17 +82,20 @@ impl Blobs {
             _ => FetchError::Failed(format!("cannot read from the blob store {url}: {}", describe(&error))),
         };
         let length = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(BLOB_BYTES);
-        let read = if let Backend::Directory(folder) = &self.0.backend {
-            folder.read_all(&path, length).await.map_err(CopyError::From)
-        } else {
-            let (mut from, mut data) = (self.0.backend.read(&path).await.map_err(failed)?, Vec::with_capacity(length));
-            let copied = copy(&mut from, &mut data, length as u64).await;
-            copied.map(|digest| (data, digest))
-        };
-        match read {
-            Ok((data, digest)) if digest == (ContentDigest { bytes: reference.bytes, hash: reference.hash }) => {
-                Ok(data)
+        let expected = ContentDigest { bytes: reference.bytes, hash: reference.hash };
+        if let Backend::Directory(folder) = &self.0.backend
+            && !encryption::is_enabled()
+        {
+            // A blob that differs may be encrypted and not damaged.
+            let (data, digest) = folder.read_all(&path, length).await.map_err(failed)?;
+            if digest == expected {
+                return Ok(data);
             }
+        }
+        let (mut from, mut data) = (self.read(&path).await.map_err(failed)?, Vec::with_capacity(length));
+        let copied = copy(&mut from, &mut data, length as u64).await;
+        match copied {
+            Ok(digest) if digest == expected => Ok(data),
             Ok(_) | Err(CopyError::TooLong) => Err(FetchError::Lost(format!("the blob {url}/{path} is damaged"))),
             Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
         }
@@ -120,6 +126,18 @@ impl Blobs {
         if names.is_empty() || self.is_held().await {
             return Ok(());
         }
+        self.remove_values(names).await
+    }
+
+    /// Like [`Blobs::delete_values`], but fails if a backup holds the store.
+    pub async fn erase_values(&self, names: &[Name]) -> Result<(), String> {
+        if self.is_held().await {
+            return Err(format!("a backup is reading {}, or the store cannot be listed", self.url()));
+        }
+        self.remove_values(names).await
+    }
+
+    async fn remove_values(&self, names: &[Name]) -> Result<(), String> {
         for name in names {
             let path = format!("{}/{name}", root(self.cluster_path()));
             self.0.backend.remove(&path).await.map_err(|error| describe(&error))?;

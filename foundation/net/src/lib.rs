@@ -2,6 +2,7 @@
 //!
 //! * [`transport`]: connections, plain or over TLS.
 //! * [`secret`]: the cluster secret and client tokens.
+//! * [`encryption`]: root keys, and the encryption of stored data.
 //! * [`pki`]: the built-in certificate authority, and join tokens.
 //! * [`server`]: limits on connections and on partly received requests.
 //! * [`relaying`]: request metadata for calls that a node forwards to the leader.
@@ -11,6 +12,7 @@
 
 pub mod attachment;
 pub mod backoff;
+pub mod encryption;
 pub mod log_throttle;
 pub mod pki;
 pub mod relaying;

@@ -53,8 +53,12 @@ pub mod variables {
     pub const TLS_CERT: &str = "REKINDLE_TLS_CERT";
     /// The file with that certificate's private key.
     pub const TLS_KEY: &str = "REKINDLE_TLS_KEY";
+    /// The file with the root keys of encryption at rest.
+    pub const KEY_FILE: &str = "REKINDLE_KEY_FILE";
+    /// The command that prints those keys.
+    pub const KEY_COMMAND: &str = "REKINDLE_KEY_COMMAND";
     /// All of these variables.
-    pub const ALL: [&str; 6] = [SECRET_FILE, TOKEN_FILE, TLS_DIR, TLS_CA, TLS_CERT, TLS_KEY];
+    pub const ALL: [&str; 8] = [SECRET_FILE, TOKEN_FILE, TLS_DIR, TLS_CA, TLS_CERT, TLS_KEY, KEY_FILE, KEY_COMMAND];
 }
 
 /// A secret. If it was read from a file, it represents all the secrets that the file currently has. Cheap to clone.

@@ -17,6 +17,7 @@ mod attempts;
 mod changes;
 mod dial;
 mod discovery;
+mod erasure;
 mod error;
 mod lookup;
 mod members;

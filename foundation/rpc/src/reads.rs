@@ -85,7 +85,7 @@ impl Client {
 
     /// Streams a backup of the whole cluster state, as consecutive chunks of a file.
     pub async fn save_cluster(&self) -> Result<Streaming<v1::SavedPiece>, ClientError> {
-        let request = v1::SaveClusterRequest { streamed: true };
+        let request = v1::SaveClusterRequest { streamed: true, encrypts: rekindle_net::encryption::is_enabled() };
         self.read(false, request, rpc!(save_cluster)).await
     }
 

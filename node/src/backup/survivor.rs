@@ -5,19 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::{BATCH_BYTES, BackupError, Header, Restoration, Restored, contents};
+use super::{BackupError, Header, Restoration, Restored, contents};
 use crate::error::StartError;
 use crate::membership::participation;
 use crate::raft::store::replay::replay;
 use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
 use crate::storage::free_space::Limits;
-use crate::storage::{Disk, Durability, Op, data_dir};
+use crate::storage::{Disk, copy, data_dir};
 
 /// A stopped node. Its directory stays locked, so it cannot start meanwhile.
 pub struct Survivor {
@@ -73,23 +70,14 @@ impl Survivor {
     /// would give the old cluster a quorum again.
     pub fn rebuild(self, endpoint: &str) -> Result<Restored, BackupError> {
         let into = self.restoration.folder.clone();
-        let restored =
-            self.restoration.write_after(endpoint, |_| None, |disk| copy_history(self.disk.as_ref(), disk))?;
+        let end = on_disk(&[u8::MAX]);
+        let restored = self.restoration.write_after(
+            endpoint,
+            |_| None,
+            |disk| copy(self.disk.as_ref(), disk, TABLE, (PREFIX, &end[..])),
+        )?;
         data_dir::retire(&self.directory, &into)
             .map_err(|source| StartError::DataDir { path: self.directory, source })?;
         Ok(restored)
     }
-}
-
-fn copy_history(from: &dyn Disk, to: &dyn Disk) -> io::Result<()> {
-    let (mut batch, mut bytes, mut written) = (Vec::new(), 0, Ok(()));
-    from.scan(TABLE, PREFIX, &on_disk(&[u8::MAX]), &mut |key, value| {
-        batch.push(Op::Put { table: TABLE, key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) });
-        bytes += key.len() + value.len();
-        if bytes >= BATCH_BYTES {
-            (written, bytes) = (to.write(&std::mem::take(&mut batch), Durability::Buffered), 0);
-        }
-        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    written.and_then(|()| to.write(&batch, Durability::Buffered))
 }

@@ -41,6 +41,8 @@ pub(crate) struct PeerInfo {
     pub(crate) release: String,
     /// Unix time; `None` if the node did not report it.
     pub(crate) wall_clock_ms: Option<u64>,
+    /// The index of the last erasure whose values the node has removed from its files.
+    pub(crate) scrubbed: u64,
 }
 
 impl From<v1::Introduction> for PeerInfo {
@@ -60,6 +62,7 @@ impl From<v1::Introduction> for PeerInfo {
             highest_level: level_from_wire(wire.highest_level),
             release: wire.release,
             wall_clock_ms: wire.wall_clock_ms,
+            scrubbed: wire.scrubbed,
         }
     }
 }

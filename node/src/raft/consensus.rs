@@ -69,6 +69,7 @@ pub(crate) struct Consensus {
     leadership: watch::Receiver<Leadership>,
     /// Whether the disk is stalled.
     hangs: watch::Receiver<bool>,
+    scrubbed: watch::Receiver<u64>,
 }
 
 impl Consensus {
@@ -80,6 +81,11 @@ impl Consensus {
     /// The records of finished sessions.
     pub(crate) fn history(&self) -> &HistoryStore {
         &self.history
+    }
+
+    /// The index of the last erasure whose values this node has removed from its files.
+    pub(crate) fn scrubbed(&self) -> u64 {
+        *self.scrubbed.borrow()
     }
 
     /// Whether this node has ever stored a vote or an entry.

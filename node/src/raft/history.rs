@@ -7,6 +7,7 @@
 //!
 //! Keys that begin with 255 are derived by each node, and are never sent or saved: `255, 0` has the [`Marks`], `255, 1` the list of
 //! [`changes`], and `255, 2` the [`search_index`]. `255, 3` exists once that has the term for orphaned steps, which earlier releases lack.
+//! `255, 4` exists once its terms are hashed with the secret of an encrypted disk.
 
 pub(crate) mod catch_up;
 mod changes;
@@ -29,6 +30,7 @@ use rekindle_statemachine::ids::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use self::search_index::Terms;
 use super::store::log_store::corrupt;
 use crate::runtime::threads::run_blocking;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, Writes, covers, on_disk, op};
@@ -39,6 +41,7 @@ use crate::storage::{Disk, Durability, Op, Visit};
 const MARKS: Format = Format::disk("history's marks", 1);
 const MARKS_KEY: &[u8] = &[u8::MAX, 0];
 const ORPHANS_INDEXED_KEY: &[u8] = &[u8::MAX, 3];
+const KEYED_TERMS_KEY: &[u8] = &[u8::MAX, 4];
 /// Buffered changes are written once they have this size, and a page ends at about this size.
 const BATCH_BYTES: usize = 1 << 20;
 /// Sorts after every replicated key.
@@ -55,6 +58,7 @@ pub(crate) struct HistoryStore {
     progress: Arc<Mutex<Progress>>,
     /// Whether the search index has every summary on disk.
     is_indexed: Arc<AtomicBool>,
+    terms: Terms,
 }
 
 #[derive(Default)]
@@ -83,6 +87,15 @@ impl Marks {
 
 impl HistoryStore {
     pub(super) fn open(disk: Arc<dyn Disk>, writer: Writer, replica: Arc<Replica>) -> io::Result<Self> {
+        let hash_key = disk.hash_key();
+        if hash_key.is_some() && disk.get(TABLE, &on_disk(KEYED_TERMS_KEY))?.is_none() {
+            // Labels can be guessed from an index that was written before the disk was encrypted.
+            let (from, to) = (on_disk(&search_index::INDEX), on_disk(KEYED_TERMS_KEY));
+            disk.write(&[Op::DeleteRange { table: TABLE, from, to }], Durability::Synced)?;
+            if run_blocking(|| disk.scrub())? {
+                disk.write(&[op(KEYED_TERMS_KEY, Some(Bytes::new()))], Durability::Synced)?;
+            }
+        }
         let stored = disk.get(TABLE, &on_disk(MARKS_KEY))?;
         let mut marks: Option<Marks> = stored.map(|bytes| MARKS.decode(&bytes).map_err(corrupt)).transpose()?;
         if let Some(marks) = &mut marks
@@ -92,7 +105,7 @@ impl HistoryStore {
         }
         let is_indexed = Arc::new(AtomicBool::new(marks.as_ref().is_some_and(|it| it.unindexed_from.is_none())));
         let progress = Arc::new(Mutex::new(Progress { marks, ..Progress::default() }));
-        Ok(HistoryStore { disk, writer, replica, progress, is_indexed })
+        Ok(HistoryStore { disk, writer, replica, progress, is_indexed, terms: Terms(hash_key) })
     }
 
     fn buffer(&self) -> &HistoryBuffer {
@@ -144,7 +157,7 @@ impl HistoryStore {
         run_blocking(|| {
             let mut ops = writes.ops();
             if progress.marks.is_some() {
-                ops.extend(search_index::updates(writes, |key| self.get_on_disk(key))?);
+                ops.extend(self.terms.updates(writes, |key| self.get_on_disk(key))?);
             }
             Ok(ops)
         })

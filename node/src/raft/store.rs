@@ -5,6 +5,7 @@ pub(super) mod level_check;
 pub(super) mod log_store;
 pub(crate) mod replay;
 pub(crate) mod restore;
+pub(super) mod scrubber;
 pub(super) mod snapshot_receiver;
 pub(super) mod snapshots;
 pub(super) mod state_store;

@@ -4,7 +4,8 @@
 //! * no request is served without the required permission; a test checks every RPC;
 //! * a token is checked against the current state, so revoking it also ends open streams;
 //! * every requested change is written to the audit log, regardless of the caller;
-//! * a caller that may only read gets no callback's URL.
+//! * a caller that may only read gets no callback's URL;
+//! * a token that cannot read values gets only what [`hiding`] lists.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -27,6 +28,7 @@ use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Request};
 
 use super::audit::AuditEntry;
+use super::hiding;
 use super::redaction::Redactor;
 use super::replies::{Obligation, ObligationSlot};
 use crate::admission::rate_limit::RateLimiter;
@@ -135,6 +137,11 @@ fn deployed(request: Option<&v1::DeployRequest>) -> Resource<'static> {
     Resource::Other(manifest.map(|manifest| manifest.name).unwrap_or_default().into())
 }
 
+fn erased(request: &v1::EraseSessionsRequest) -> Resource<'static> {
+    let ids: Vec<&str> = request.sessions.iter().map(|session| session.id.as_str()).collect();
+    Resource::Other(ids.join(", ").into())
+}
+
 fn numbered(node: u64) -> Resource<'static> {
     Resource::Other(node.to_string().into())
 }
@@ -199,6 +206,8 @@ asked! {
     Admin MoveNodeRequest Some("change a node's address"), |asked| numbered(asked.node);
     Admin TransferLeaderRequest Some("transfer leadership"), |asked| numbered(asked.node);
     Admin RaiseLevelRequest Some("raise the feature level"), |_asked| named("cluster");
+    Admin EraseSessionsRequest Some("erase sessions"), |asked| erased(asked);
+    Admin ConfirmErasureRequest None, |_asked| named("cluster");
     Admin SaveClusterRequest Some("back up the cluster"), |_asked| named("cluster");
 }
 
@@ -267,6 +276,9 @@ impl Admission {
                 if let Resource::Session(id) = asked.resource() { Some(SessionId(id.to_owned())) } else { None };
             slot.set(Obligation::Redact(Redactor { replica: Arc::clone(&self.replica), session }));
         }
+        if caller.access()?.hides_values && !hiding::allows(slot.hide_values()) {
+            caller.require_values()?;
+        }
         caller.check_permission(asked)?;
         Ok(caller)
     }
@@ -285,7 +297,14 @@ impl Admission {
     fn access_of(&self, name: &TokenName, digest: &TokenDigest) -> Option<Access> {
         let state = self.replica.state();
         let token = state.token(name).filter(|token| same(&token.digest.0, &digest.0));
-        token.map(|token| token.access.clone())
+        let now_ms = || self.replica.clock().now().0;
+        token.filter(|token| !token.access.has_expired(now_ms)).map(|token| token.access.clone())
+    }
+
+    /// The error for a token that grants nothing.
+    fn refusal_of(&self, name: &TokenName, digest: &TokenDigest) -> RequestError {
+        let is_known = self.replica.state().token(name).is_some_and(|token| same(&token.digest.0, &digest.0));
+        unauthenticated(if is_known { "a token that has expired" } else { UNKNOWN_TOKEN })
     }
 
     /// Whether the session exists and lies outside the apps that `access` is limited to.
@@ -362,15 +381,10 @@ impl Caller {
     /// The caller's current permissions.
     pub(crate) fn access(&self) -> Result<Access, RequestError> {
         match &self.who {
-            Principal::Anonymous | Principal::SecretHolder => Ok(Access {
-                permission: Permission::Admin,
-                sessions: String::new(),
-                apps: String::new(),
-                worker: None,
-                only_serves: false,
-            }),
+            Principal::Anonymous | Principal::SecretHolder => Ok(Access::unlimited(Permission::Admin)),
             Principal::Bearer(name, digest) => {
-                let access = self.admission.access_of(name, digest).ok_or_else(|| unauthenticated(UNKNOWN_TOKEN))?;
+                let access =
+                    self.admission.access_of(name, digest).ok_or_else(|| self.admission.refusal_of(name, digest))?;
                 if self.is_uncertified && access.worker.is_none() {
                     return Err(unauthenticated(NO_CERTIFICATE));
                 }
@@ -484,6 +498,15 @@ impl Caller {
     pub(crate) fn check_app_access(&self, app: &str) -> Result<(), RequestError> {
         let access = self.access()?;
         self.require(&access, access.manages(app), app)
+    }
+
+    /// Fails if the caller's token cannot read values.
+    pub(crate) fn require_values(&self) -> Result<(), RequestError> {
+        if !self.access()?.hides_values {
+            return Ok(());
+        }
+        let message = format!("{self} cannot read values, and this call could reveal them\n{HINT}");
+        Err(RequestError::Forbidden { message })
     }
 
     /// Fails if the caller has a worker token.

@@ -14,6 +14,7 @@ use rekindle_statemachine::ids::{AgentId, Generation, NodeId, SessionId};
 use rekindle_statemachine::session::Session;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::apps::erasure;
 use super::apps::sessions::relocation::NamedRole;
 use super::cluster::agents::exit::before_uncordon;
 use super::cluster::{ClusterService, accepted, backup, status, stopping, tokens};
@@ -37,6 +38,7 @@ impl v1::cluster_server::Cluster for ClusterService {
     async fn execute(&self, request: Request<Streaming<v1::CommandRequest>>) -> Answer<Self::ExecuteStream> {
         let caller = self.admission.look(&request)?;
         let caller = caller.known().await?;
+        caller.require_values()?;
         self.consensus.leading()?;
         let service = Arc::new(self.clone());
         // A disconnect ends the stream in the same way as a normal close.
@@ -346,6 +348,16 @@ impl v1::cluster_server::Cluster for ClusterService {
 
     async fn save_cluster(&self, request: Request<v1::SaveClusterRequest>) -> Answer<Self::SaveClusterStream> {
         backup::save(self, request).await
+    }
+
+    async fn erase_sessions(&self, request: Request<v1::EraseSessionsRequest>) -> Answer<v1::EraseSessionsReply> {
+        let (_, request) = self.admission.admit(request).await?;
+        Ok(Response::new(erasure::erase(self, request).await?))
+    }
+
+    async fn confirm_erasure(&self, request: Request<v1::ConfirmErasureRequest>) -> Answer<v1::ConfirmErasureReply> {
+        let (_, request) = self.admission.admit(request).await?;
+        Ok(Response::new(erasure::confirm(self, request).await?))
     }
 }
 

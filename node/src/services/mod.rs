@@ -10,6 +10,7 @@ mod changes;
 pub(crate) mod cluster;
 mod deployment;
 mod dispatch;
+mod hiding;
 mod redaction;
 pub(crate) mod reflection;
 pub(crate) mod relay;

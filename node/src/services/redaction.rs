@@ -30,7 +30,7 @@ const SEMICOLONS: [&[u8]; 4] = [b";", b"%3b", b"%253b", b"%25253b"];
 /// The longest session id after three rounds of percent-encoding.
 const MAX_ENCODED_ID_BYTES: usize = 7 * ID_BYTES;
 
-static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::read);
+pub(super) static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::read);
 
 pub(super) struct Redactor {
     pub(super) replica: Arc<Replica>,
@@ -126,10 +126,10 @@ fn begins_with(text: &[u8], part: &[u8]) -> bool {
 }
 
 #[derive(Default)]
-struct Schema {
+pub(super) struct Schema {
     /// The name of each method's reply type, by the method's path.
-    replies: HashMap<String, String>,
-    messages: HashMap<String, DescriptorProto>,
+    pub(super) replies: HashMap<String, String>,
+    pub(super) messages: HashMap<String, DescriptorProto>,
 }
 
 impl Schema {

@@ -1,6 +1,7 @@
 //! Applies to each reply what the admission of its request has decided, so that no handler can omit it.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
@@ -9,10 +10,11 @@ use http_body_util::BodyExt;
 use tonic::Code;
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::{Request, Response, Uri};
 use tonic::server::NamedService;
 
 use super::audit::AuditEntry;
+use super::hiding;
 use super::redaction::Redactor;
 
 pub(super) enum Obligation {
@@ -22,16 +24,42 @@ pub(super) enum Obligation {
 
 /// The extension of a request in which its admission leaves the obligation.
 #[derive(Clone, Default)]
-pub(super) struct ObligationSlot(Arc<Mutex<Option<Obligation>>>);
+pub(super) struct ObligationSlot(Arc<Slot>);
+
+#[derive(Default)]
+struct Slot {
+    /// Names the method.
+    uri: Uri,
+    obligation: Mutex<Option<Obligation>>,
+    hides_values: AtomicBool,
+}
 
 impl ObligationSlot {
     pub(super) fn set(&self, obligation: Obligation) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(obligation);
+        *self.0.obligation.lock().unwrap_or_else(PoisonError::into_inner) = Some(obligation);
     }
 
     pub(super) fn take(&self) -> Option<Obligation> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.obligation.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
+
+    /// Hides the values in the reply. Returns the method's path, which is `/` unless [`Reviewed`] has made this slot.
+    pub(super) fn hide_values(&self) -> &str {
+        self.0.hides_values.store(true, Ordering::Release);
+        self.0.uri.path()
+    }
+}
+
+fn with_values_hidden(mut response: Response<Body>, uri: Uri) -> Response<Body> {
+    hiding::hide_error(response.headers_mut());
+    response.map(|body| {
+        Body::new(body.map_frame(move |mut frame| {
+            if let Some(trailers) = frame.trailers_mut() {
+                hiding::hide_error(trailers);
+            }
+            frame.map_data(|chunk| hiding::hide_replies(uri.path(), &chunk))
+        }))
+    })
 }
 
 /// Wraps a generated server directly, whose chunks of a body consist of whole messages.
@@ -52,11 +80,15 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let (slot, uri) = (ObligationSlot::default(), request.uri().clone());
+        let uri = request.uri().clone();
+        let slot = ObligationSlot(Arc::new(Slot { uri: uri.clone(), ..Slot::default() }));
         request.extensions_mut().insert(slot.clone());
         let response = self.0.call(request);
         Box::pin(async move {
-            let response = response.await?;
+            let mut response = response.await?;
+            if slot.0.hides_values.load(Ordering::Acquire) {
+                response = with_values_hidden(response, uri.clone());
+            }
             match slot.take() {
                 None => Ok(response),
                 Some(Obligation::Audit(entry)) => {

@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{ConnectionId, Service};
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
 use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent};
+use rekindle_statemachine::apps::events::Kind;
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::apps::revision::RevisionSpec;
@@ -134,6 +135,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl AppHub {
     /// Delivers an entry's effects. Called under the state lock, so that readers never see a finished session without its history records.
     pub(super) fn deliver(&self, index: u64, apps: &Apps, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
+        // An erasure or a resolution replaces the summary of a session that was counted when it ended.
+        let mut has_ended = false;
         for effect in effects {
             match effect {
                 AppEffect::Direct { host, session } => {
@@ -152,10 +155,11 @@ impl AppHub {
                         self.wake((session, Interest::Halt));
                     }
                 }
-                AppEffect::Measured { .. } | AppEffect::Event(_) => {}
+                AppEffect::Event(event) => has_ended |= matches!(event.kind, Kind::Ended { .. }),
+                AppEffect::Measured { .. } => {}
                 AppEffect::History(write) => {
                     match &write {
-                        HistoryWrite::Put { key, value } if history::summary_generation(key).is_some() => {
+                        HistoryWrite::Put { key, value } if has_ended && history::summary_generation(key).is_some() => {
                             history::decode(value).iter().for_each(&finished);
                         }
                         HistoryWrite::Delete { .. } => self.stores.deletions.send_replace(()),

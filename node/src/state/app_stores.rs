@@ -24,13 +24,15 @@ pub(crate) struct Stores {
     pub(crate) transfers: Semaphore,
     /// Changes when history or a revision is deleted.
     pub(crate) deletions: watch::Sender<()>,
+    /// Excludes archiving and erasure from each other. It is deliberately held across `.await`.
+    pub(crate) archiving: tokio::sync::Mutex<()>,
     uploads: Mutex<BTreeMap<Name, Instant>>,
 }
 
 impl Default for Stores {
     fn default() -> Self {
-        let (links, deletions, uploads) = Default::default();
-        Stores { links, transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS), deletions, uploads }
+        let (links, deletions, archiving, uploads) = Default::default();
+        Stores { links, transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS), deletions, archiving, uploads }
     }
 }
 

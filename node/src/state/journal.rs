@@ -8,10 +8,11 @@
 //! Invariant: a window holds every event of its kind of every entry after `complete_after`.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rekindle_statemachine::apps::events::AppEvent;
+use rekindle_statemachine::apps::events::{AppEvent, Kind};
+use rekindle_statemachine::apps::model::Tombstone;
 use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::limits::PROTOCOLS;
 
@@ -97,6 +98,19 @@ impl Journal {
         }
     }
 
+    /// Removes the texts from the events of these sessions.
+    pub(crate) fn erase(&mut self, sessions: &[Tombstone]) {
+        let erased: BTreeSet<_> = sessions.iter().map(|session| session.generation).collect();
+        for (_, event) in self.apps.events.iter_mut().filter(|(_, event)| erased.contains(&event.generation)) {
+            match &mut Arc::make_mut(event).kind {
+                Kind::Recovery { cause: text, .. }
+                | Kind::Paused { reason: text }
+                | Kind::Ended { reason: text, .. } => text.clear(),
+                Kind::Started | Kind::Running(_) | Kind::Waiting | Kind::Continued => {}
+            }
+        }
+    }
+
     /// The next batch of events after the entry at `index`.
     pub(crate) fn after(&self, index: u64, with_apps: bool) -> Result<Vec<IndexedEvent>, Compacted> {
         let apps = Some(&self.apps).filter(|_| with_apps);
@@ -116,7 +130,6 @@ impl Journal {
 
 #[cfg(test)]
 mod tests {
-    use rekindle_statemachine::apps::events::Kind;
     use rekindle_statemachine::ids::{Generation, SessionId};
 
     use super::*;

@@ -361,6 +361,14 @@ impl Disk for MeasuredDisk {
         self.disk.reclaim(table, from, to)
     }
 
+    fn scrub(&self) -> io::Result<bool> {
+        self.disk.scrub()
+    }
+
+    fn hash_key(&self) -> Option<[u8; 32]> {
+        self.disk.hash_key()
+    }
+
     fn compress(&self, table: Table) -> io::Result<()> {
         self.disk.compress(table)
     }

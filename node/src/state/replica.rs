@@ -43,6 +43,8 @@ pub(crate) struct Replica {
     journal: watch::Sender<Journal>,
     /// Whether sessions wait for [`CatchUp`](rekindle_statemachine::command::Command::CatchUp).
     behind: watch::Sender<bool>,
+    /// The index of the last erasure.
+    erased: watch::Sender<u64>,
     clock: Arc<dyn Clock>,
     time: ClusterTime,
     /// A copy of the state's, so that a reader of the state can ask for the time.
@@ -64,6 +66,7 @@ impl Replica {
             applied,
             journal: watch::Sender::new(Journal::beginning_after(0)),
             behind,
+            erased: watch::Sender::new(0),
             app_clock: Mutex::default(),
             clock_check: ClockCheck::new(Arc::clone(&clock)),
             clock,
@@ -149,6 +152,15 @@ impl Replica {
         self.behind.subscribe()
     }
 
+    /// Subscribes to the index of the last erasure.
+    pub(crate) fn erased(&self) -> watch::Receiver<u64> {
+        self.erased.subscribe()
+    }
+
+    fn follow_erasure(&self, state: &StateMachine) {
+        self.erased.send_replace(state.apps().history().last_erasure());
+    }
+
     fn set_behind(&self, behind: bool) {
         self.behind.send_if_modified(|known| std::mem::replace(known, behind) != behind);
     }
@@ -184,6 +196,10 @@ impl Replica {
         if !applied.emitted.is_empty() || !app_events.is_empty() {
             self.metrics.emitted(&applied.emitted);
             self.journal.send_modify(|journal| journal.note(index, applied.emitted, app_events));
+        }
+        if let Command::App(AppCommand::Erase(erasure)) = &entry.command {
+            self.journal.send_modify(|journal| journal.erase(&erasure.sessions));
+            self.follow_erasure(&state);
         }
         self.follow_time(&state);
         self.set_behind(state.is_behind());
@@ -226,6 +242,7 @@ impl Replica {
             current.note_nodes(endpoints.keys().copied());
             self.keep_nodes(Nodes { at: named_at, endpoints, last: current.last_node() });
             self.follow_time(&current);
+            self.follow_erasure(&current);
             self.set_behind(current.is_behind());
             let journal = self.journal.send_replace(Journal::beginning_after(index));
             self.applied.send_replace(index);

@@ -2,6 +2,9 @@
 //!
 //! The `IDENTITY` file names the cluster and node, and is written last when a directory is first used. A directory with
 //! it must have an intact database; one without it holds nothing that was ever acknowledged.
+//!
+//! In an encrypted directory, that file begins with the wrapped data key, and the database has another name. Replacing the file thus
+//! switches to the encrypted database, or to another root key, in one step.
 
 use std::io;
 use std::path::Path;
@@ -9,17 +12,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_files::Links;
+use rekindle_net::encryption::{self, DataKey, KeyError};
 use rekindle_statemachine::ids::NodeId;
 
 use crate::error::StartError;
+use crate::storage::encrypted::EncryptedDisk;
 use crate::storage::free_space::Limits;
 use crate::storage::rocks::{Create, OpenError, RocksDisk};
-use crate::storage::{Disk, Durability, Op, Table, removal};
+use crate::storage::{Disk, Durability, Op, Table, copy, removal};
 
 const IDENTITY: &str = "IDENTITY";
 /// The size limit of the identity file, many times its real size.
 const IDENTITY_BYTES: u64 = 4 << 10;
 const DATABASE: &str = "db";
+const ENCRYPTED_DATABASE: &str = "encrypted-db";
+/// Begins the line with the wrapped data key.
+const KEY_PREFIX: &str = "encrypted ";
 /// No node starts in a directory that has this file.
 const RETIRED: &str = "RETIRED";
 const FORMAT: &str = "rekindle data 1";
@@ -27,7 +35,7 @@ const FORMAT: &str = "rekindle data 1";
 /// The cluster name and node id that a directory belongs to; `None` if it was never used.
 pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartError> {
     let Some(text) = read(folder)? else { return Ok(None) };
-    match parse(&text).and_then(|(cluster, node)| Some((cluster.to_owned(), NodeId(node.parse().ok()?)))) {
+    match parse(split_key(&text).1).and_then(|(cluster, node)| Some((cluster.to_owned(), NodeId(node.parse().ok()?)))) {
         Some(known) => Ok(Some(known)),
         None => Err(unreadable(folder)),
     }
@@ -35,7 +43,7 @@ pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartErro
 
 /// Creates the directory with access for this user only, before anything is written to it.
 pub(crate) fn claim(folder: &Path) -> io::Result<()> {
-    rekindle_files::ensure_private_dir(folder, &[IDENTITY, DATABASE], Links::Followed)
+    rekindle_files::ensure_private_dir(folder, &[IDENTITY, DATABASE, ENCRYPTED_DATABASE], Links::Followed)
 }
 
 /// Opens the database in a data directory, or creates one if the directory was never used.
@@ -47,20 +55,92 @@ pub(crate) fn open(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> 
     }
     let own = text(cluster, id);
     let known = read(folder)?;
-    if let Some(known) = &known {
-        check(folder, known, &own)?;
-    }
-    let create = if known.is_some() { Create::Never } else { Create::IfMissing };
-    let database = folder.join(DATABASE);
-    let disk = RocksDisk::open(&database, create, limits).map_err(|error| refused(folder, error))?;
-    if known.is_none() {
-        if !is_empty(&disk).map_err(io)? {
-            let reason = format!("`{IDENTITY}` is missing, but the database is in use");
-            return Err(StartError::Corrupt { path: folder.to_owned(), reason });
+    let Some(known) = known else { return create(folder, &own, limits) };
+    let (wrapped, known) = split_key(&known);
+    check(folder, known, &own)?;
+    let key = wrapped.map(|key| DataKey::open(key.as_bytes())).transpose().map_err(|error| key_error(folder, error))?;
+    let disk = open_database(folder, key.as_ref(), Create::Never, limits)?;
+    if let Some(key) = &key {
+        if wrapped != Some(key.wrapped.as_str()) {
+            write_identity(folder, &own, Some(key)).map_err(io)?;
         }
-        write_identity(folder, &own).map_err(io)?;
+        remove_database(folder, DATABASE).map_err(io)?;
     }
-    Ok(Arc::new(disk))
+    Ok(disk)
+}
+
+/// Begins to use a directory that has no identity file.
+fn create(folder: &Path, own: &str, limits: Limits) -> Result<Arc<dyn Disk>, StartError> {
+    let io = |source| StartError::DataDir { path: folder.to_owned(), source };
+    let key = DataKey::create().map_err(|error| key_error(folder, error))?;
+    let (wanted, other) = if key.is_some() { (ENCRYPTED_DATABASE, DATABASE) } else { (DATABASE, ENCRYPTED_DATABASE) };
+    let open_empty = |name: &str| -> Result<RocksDisk, StartError> {
+        let disk =
+            RocksDisk::open(&folder.join(name), Create::IfMissing, limits).map_err(|error| refused(folder, error))?;
+        if is_empty(&disk).map_err(io)? {
+            return Ok(disk);
+        }
+        let reason = format!("`{IDENTITY}` is missing, but the database is in use");
+        Err(StartError::Corrupt { path: folder.to_owned(), reason })
+    };
+    if folder.join(other).try_exists().map_err(io)? {
+        open_empty(other)?;
+    }
+    let disk = open_empty(wanted)?;
+    write_identity(folder, own, key.as_ref()).map_err(io)?;
+    Ok(with_key(disk, key.as_ref()))
+}
+
+/// Encrypts a directory that was used without a key, if this process has one. [`open`] then removes the plain database.
+pub(crate) fn encrypt(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> Result<(), StartError> {
+    let io = |source| StartError::DataDir { path: folder.to_owned(), source };
+    let own = text(cluster, id);
+    if !encryption::is_enabled() || read(folder)?.as_ref() != Some(&own) {
+        return Ok(());
+    }
+    let key = DataKey::create().map_err(|error| key_error(folder, error))?;
+    let plain = open(folder, cluster, id, limits)?;
+    // Another process may have encrypted it before this one had the lock.
+    if read(folder)?.as_ref() != Some(&own) {
+        return Ok(());
+    }
+    tracing::info!("encrypting the data directory");
+    remove_database(folder, ENCRYPTED_DATABASE).map_err(io)?;
+    let encrypted = open_database(folder, key.as_ref(), Create::IfMissing, limits)?;
+    for table in Table::ALL {
+        copy(plain.as_ref(), encrypted.as_ref(), table, (&b""[..], &[u8::MAX][..])).map_err(io)?;
+    }
+    encrypted.write(&[], Durability::Synced).map_err(io)?;
+    write_identity(folder, &own, key.as_ref()).map_err(io)
+}
+
+fn open_database(
+    folder: &Path,
+    key: Option<&DataKey>,
+    create: Create,
+    limits: Limits,
+) -> Result<Arc<dyn Disk>, StartError> {
+    let path = folder.join(if key.is_some() { ENCRYPTED_DATABASE } else { DATABASE });
+    let disk = RocksDisk::open(&path, create, limits).map_err(|error| refused(folder, error))?;
+    Ok(with_key(disk, key))
+}
+
+fn with_key(disk: RocksDisk, key: Option<&DataKey>) -> Arc<dyn Disk> {
+    let disk: Arc<dyn Disk> = Arc::new(disk);
+    let Some(key) = key else { return disk };
+    Arc::new(EncryptedDisk { disk, cipher: key.cipher.clone() })
+}
+
+/// Removes a database and its sync mark, if they exist.
+fn remove_database(folder: &Path, name: &str) -> io::Result<()> {
+    let path = folder.join(name);
+    for removed in [std::fs::remove_file(path.with_extension("synced")), std::fs::remove_dir_all(&path)] {
+        match removed {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// Creates a node's data directory. `write` may write to the disk directly; the operations that it returns are then
@@ -74,21 +154,21 @@ pub(crate) fn fill(
     write: impl FnOnce(&dyn Disk) -> io::Result<Vec<Op>>,
 ) -> Result<(), StartError> {
     let io = |source| StartError::DataDir { path: folder.to_owned(), source };
-    let database = folder.join(DATABASE);
     check_unused(folder)?;
+    let key = DataKey::create().map_err(|error| key_error(folder, error))?;
     claim(folder).map_err(io)?;
     let limits = Limits::of(rekindle_files::volume(folder).map_err(io)?.total, None);
-    let disk = RocksDisk::open(&database, Create::IfMissing, limits).map_err(|error| refused(folder, error))?;
+    let disk = open_database(folder, key.as_ref(), Create::IfMissing, limits)?;
     // This marker makes the database non-empty, so no node adopts it while the identity file is missing.
     let begun = Bytes::from_static(b"unfinished");
     let end = Bytes::from_static(b"unfinished\0");
     disk.write(&[Op::Put { table: Table::Meta, key: begun.clone(), value: Bytes::new() }], Durability::Synced)
         .map_err(io)?;
     let whole = Op::DeleteRange { table: Table::Meta, from: begun, to: end };
-    let last = write(&disk).map_err(io)?.into_iter().chain([whole]).collect::<Vec<_>>();
+    let last = write(disk.as_ref()).map_err(io)?.into_iter().chain([whole]).collect::<Vec<_>>();
     disk.write(&last, Durability::Synced).map_err(io)?;
     drop(disk);
-    write_identity(folder, &text(cluster, id)).map_err(io)
+    write_identity(folder, &text(cluster, id), key.as_ref()).map_err(io)
 }
 
 /// Keeps nodes from starting in a directory whose state continues in `successor`.
@@ -102,7 +182,7 @@ pub(crate) fn retire(folder: &Path, successor: &Path) -> io::Result<()> {
 pub(crate) fn check_unused(folder: &Path) -> Result<(), StartError> {
     let has =
         |name| folder.join(name).try_exists().map_err(|source| StartError::DataDir { path: folder.to_owned(), source });
-    if has(IDENTITY)? || has(DATABASE)? {
+    if has(IDENTITY)? || has(DATABASE)? || has(ENCRYPTED_DATABASE)? {
         return Err(StartError::InUse { path: folder.to_owned() });
     }
     Ok(())
@@ -125,6 +205,16 @@ fn read(folder: &Path) -> Result<Option<String>, StartError> {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(String::new())),
         Err(source) => Err(StartError::DataDir { path: folder.to_owned(), source }),
     }
+}
+
+/// Splits the identity file into its wrapped key, if it has one, and the rest.
+fn split_key(text: &str) -> (Option<&str>, &str) {
+    let parts = text.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split_once('\n'));
+    parts.map_or((None, text), |(key, rest)| (Some(key), rest))
+}
+
+fn key_error(folder: &Path, reason: KeyError) -> StartError {
+    StartError::Key { path: folder.to_owned(), reason }
 }
 
 fn text(cluster: &str, id: NodeId) -> String {
@@ -170,8 +260,9 @@ fn is_empty(disk: &dyn Disk) -> io::Result<bool> {
 }
 
 /// Writes the identity file atomically and durably.
-fn write_identity(folder: &Path, own: &str) -> io::Result<()> {
-    rekindle_files::replace(&folder.join(IDENTITY), own.as_bytes())
+fn write_identity(folder: &Path, own: &str, key: Option<&DataKey>) -> io::Result<()> {
+    let first_line = key.map(|key| format!("{KEY_PREFIX}{}\n", key.wrapped)).unwrap_or_default();
+    rekindle_files::replace(&folder.join(IDENTITY), (first_line + own).as_bytes())
 }
 
 /// Completes when the data directory has been deleted. Open files can still be written and synced after that, but are

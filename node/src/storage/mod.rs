@@ -10,6 +10,7 @@
 
 pub(crate) mod corruption;
 pub(crate) mod data_dir;
+mod encrypted;
 pub(crate) mod free_space;
 mod removal;
 pub(crate) mod reserve;
@@ -89,6 +90,16 @@ pub trait Disk: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Rewrites the files, and returns whether none is left that may hold a value which was deleted or replaced before the call.
+    fn scrub(&self) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    /// For a disk that encrypts its values: the secret with which anything that a key reveals must be hashed.
+    fn hash_key(&self) -> Option<[u8; 32]> {
+        None
+    }
+
     /// Compresses the files that are written for this table from now on. Releases before feature level 6 cannot read those.
     fn compress(&self, _table: Table) -> io::Result<()> {
         Ok(())
@@ -118,6 +129,21 @@ pub trait Disk: Send + Sync + 'static {
 
     /// The pair with the greatest key.
     fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>>;
+}
+
+/// Copies the pairs with keys in `from..to`, without a sync.
+pub(crate) fn copy(source: &dyn Disk, target: &dyn Disk, table: Table, (from, to): (&[u8], &[u8])) -> io::Result<()> {
+    const BATCH_BYTES: usize = 4 << 20;
+    let (mut batch, mut bytes, mut written) = (Vec::new(), 0, Ok(()));
+    source.scan(table, from, to, &mut |key, value| {
+        batch.push(Op::Put { table, key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) });
+        bytes += key.len() + value.len();
+        if bytes >= BATCH_BYTES {
+            (written, bytes) = (target.write(&std::mem::take(&mut batch), Durability::Buffered), 0);
+        }
+        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    written.and_then(|()| target.write(&batch, Durability::Buffered))
 }
 
 /// A table as it was when [`Disk::freeze`] was called.

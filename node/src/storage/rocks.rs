@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rekindle_files::open_despite_torn_log;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode, LogLevel, Options, ReadOptions, Snapshot,
-    SstFileWriter, WriteBatch, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
+    CompactOptions, DB, DBCompressionType, DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode,
+    LogLevel, Options, ReadOptions, Snapshot, SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use super::free_space::Limits;
@@ -32,6 +32,9 @@ const MANIFEST_BYTES: usize = 1 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// The minimum interval between forced flushes of the write buffers, each of which costs a few syncs.
 const MIN_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a reader may keep a file that a compaction has replaced.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(5);
+const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The size of the block cache that all tables share. The kernel caches the files too.
 const CACHE_BYTES: usize = 16 << 20;
 const HISTORY_BUFFER_BYTES: u64 = 16 << 20;
@@ -87,7 +90,7 @@ impl FrozenTable for (OwnedSnapshot, Table) {
 }
 
 impl Table {
-    const ALL: [Table; 3] = [Table::Meta, Table::Log, Table::Snapshot];
+    pub(super) const ALL: [Table; 3] = [Table::Meta, Table::Log, Table::Snapshot];
 
     fn name(self) -> &'static str {
         match self {
@@ -167,6 +170,18 @@ impl RocksDisk {
             pairs.next();
         }
         pairs.status().map_err(io_error)
+    }
+
+    /// The database's files with this extension that are not empty.
+    fn files(&self, extension: &str) -> io::Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(self.db.path())? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|its| its == extension) && path.metadata().is_ok_and(|it| it.len() > 0) {
+                files.push(path);
+            }
+        }
+        Ok(files)
     }
 
     fn family(&self, table: Table) -> io::Result<&ColumnFamily> {
@@ -290,6 +305,30 @@ impl Disk for RocksDisk {
             }
         }
         self.empty_buffers()
+    }
+
+    /// A compaction reports no error, so this checks that every earlier file is gone.
+    fn scrub(&self) -> io::Result<bool> {
+        // A compaction keeps what a backup in progress can read.
+        if self.db.property_int_value("rocksdb.num-snapshots").map_err(io_error)? != Some(0) {
+            return Ok(false);
+        }
+        let mut earlier = self.files("log")?;
+        Table::ALL.into_iter().try_for_each(|table| self.db.flush_cf(self.family(table)?).map_err(io_error))?;
+        earlier.extend(self.files("sst")?);
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        for table in Table::ALL {
+            self.db.compact_range_cf_opt(self.family(table)?, None::<&[u8]>, None::<&[u8]>, &options);
+        }
+        let begun = Instant::now();
+        while earlier.iter().any(|file| file.exists()) {
+            if begun.elapsed() > DELETION_TIMEOUT {
+                return Ok(false);
+            }
+            std::thread::sleep(DELETION_POLL_INTERVAL);
+        }
+        File::open(self.db.path())?.sync_all().map(|()| true)
     }
 
     fn compress(&self, table: Table) -> io::Result<()> {

@@ -22,6 +22,8 @@ pub fn create_token(request: &v1::CreateTokenRequest) -> Result<Command, Request
         apps: request.apps.clone(),
         worker,
         only_serves,
+        hides_values: request.hides_values,
+        expires_at_ms: Some(request.expires_at_ms).filter(|ms| *ms > 0),
     };
     Ok(Command::CreateToken { token: TokenName(request.name.clone()), digest, access })
 }
@@ -46,5 +48,7 @@ pub fn token(name: &TokenName, token: &Token) -> v1::Token {
         apps: token.access.apps.clone(),
         worker: worker_scope(&token.access),
         created_at_ms: token.created.0,
+        hides_values: token.access.hides_values,
+        expires_at_ms: token.access.expires_at_ms.unwrap_or(0),
     }
 }

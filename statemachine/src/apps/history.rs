@@ -4,6 +4,7 @@
 //! is in the store, and each entry carries the [`Lookups`] that it needs, so the state does not grow with the history.
 
 mod archive;
+mod erasure;
 mod lookups;
 mod memory_index;
 mod records;
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use self::archive::{Draft, Page, Segment};
+pub use self::erasure::ERASED_LABEL;
 pub use self::lookups::{Lookups, Query, Store};
 use self::memory_index::MemoryIndex;
 use self::records::{EXPIRY_BATCH_SIZE, archived_details, encode, expiry_key, id_key};
@@ -155,6 +157,10 @@ impl History {
         (summary, old_bytes): (&Summary, u64),
         effects: &mut Vec<AppEffect>,
     ) {
+        // The summary was read before the erasure.
+        if finished.kind.is_erased() {
+            return;
+        }
         let value = encode(summary);
         let bytes = finished.bytes.saturating_sub(old_bytes) + value.len() as u64;
         self.bytes = self.bytes.saturating_sub(finished.bytes) + bytes;
@@ -258,11 +264,20 @@ impl History {
 
     /// Skips the sessions that have gone or moved since their records were read, and all of them if the lookups are outdated.
     pub(crate) fn archive(&mut self, archive: &Archive, effects: &mut Vec<AppEffect>) {
+        self.move_to_segment(archive, false, effects);
+    }
+
+    /// With `from_segment`, it moves the sessions that are archived instead of those that are not.
+    fn move_to_segment(&mut self, archive: &Archive, from_segment: bool, effects: &mut Vec<AppEffect>) {
         let stub = archived_details(&archive.segment);
         for moved in &archive.sessions {
             let finished = self.stored.as_ref().and_then(|index| index.get(&moved.hash));
             let Some(finished) = finished.filter(|it| it.generation == moved.generation) else { continue };
-            let Kind::App { app, spilled } = finished.kind else { continue };
+            let ((Kind::App { app, spilled }, false) | (Kind::Archived { app, spilled }, true)) =
+                (finished.kind, from_segment)
+            else {
+                continue;
+            };
             let bytes = finished.bytes.saturating_sub(moved.bytes) + stub.len() as u64;
             self.bytes = self.bytes.saturating_sub(finished.bytes) + bytes;
             // A reader that misses the journals must find the reference, so it is written first.

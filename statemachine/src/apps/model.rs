@@ -20,8 +20,8 @@ pub use self::blobs::{ARCHIVE_PERIOD_SECONDS, Lifetime, Name, REFERENCE, Referen
 pub use self::clock::AppClock;
 pub(crate) use self::command::Moved;
 pub use self::command::{
-    Action, Adoption, AppCommand, Archive, Move, Place, Places, Rebind, RelocationRequest, Resolve, Restore,
-    RewindRequest, ScheduleAction, ScheduleControl, SignalRequest, Start, StartChild, Tick,
+    Action, Adoption, AppCommand, Archive, Erasure, Move, Place, Places, Rebind, RelocationRequest, Resolve, Restore,
+    RewindRequest, ScheduleAction, ScheduleControl, SignalRequest, Start, StartChild, Tick, Tombstone,
 };
 pub use self::effect::{AppEffect, AppEvent, HistoryWrite, Measurement};
 pub(crate) use self::interactions::children::{Child, Parent};

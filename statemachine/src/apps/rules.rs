@@ -70,6 +70,9 @@ impl ApplyContext<'_> {
                 self.state.history.archive(archive, self.effects);
                 Ok(AppReply::Done)
             }
+            AppCommand::Erase(erasure) => {
+                self.state.history.erase(erasure, self.entry, self.effects).map(|()| AppReply::Done)
+            }
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);
                 Ok(AppReply::Done)

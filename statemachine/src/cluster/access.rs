@@ -27,6 +27,10 @@ pub struct Access {
     pub worker: Option<BTreeSet<String>>,
     /// This worker token only attaches workers. It can neither read nor change a session as a client.
     pub only_serves: bool,
+    /// The client sees no value of a session, and cannot run code of its own.
+    pub hides_values: bool,
+    /// When the token stops working, in milliseconds of Unix time.
+    pub expires_at_ms: Option<u64>,
 }
 
 /// A one-way digest of a token.
@@ -34,6 +38,24 @@ pub struct Access {
 pub struct TokenDigest(pub [u8; 32]);
 
 impl Access {
+    /// This permission for all sessions and apps.
+    pub fn unlimited(permission: Permission) -> Self {
+        Access {
+            permission,
+            sessions: String::new(),
+            apps: String::new(),
+            worker: None,
+            only_serves: false,
+            hides_values: false,
+            expires_at_ms: None,
+        }
+    }
+
+    /// `now_ms` is called only if the token can expire.
+    pub fn has_expired(&self, now_ms: impl FnOnce() -> u64) -> bool {
+        self.expires_at_ms.is_some_and(|expiry| expiry <= now_ms())
+    }
+
     pub fn is_limited(&self) -> bool {
         !self.sessions.is_empty() || !self.apps.is_empty()
     }
@@ -57,6 +79,7 @@ impl Access {
     pub fn may_serve(&self, app: &str, roles: &BTreeSet<String>) -> bool {
         let covers = |own: &BTreeSet<String>| own.is_empty() || (!roles.is_empty() && roles.is_subset(own));
         self.permission >= Permission::Operate
+            && !self.hides_values
             && self.sessions.is_empty()
             && self.manages(app)
             && self.worker.as_ref().is_none_or(covers)

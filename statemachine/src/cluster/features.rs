@@ -109,6 +109,10 @@ pub enum Feature {
     Moves,
     /// A repair keeps the calls past its line, and an operator can mark listed steps as resolved.
     Corrections,
+    /// A finished session can be replaced by a tombstone.
+    Erasure,
+    /// A token can expire, or be unable to read values.
+    RestrictedTokens,
 }
 
 impl Feature {
@@ -142,6 +146,8 @@ impl Feature {
             Feature::Grants | Feature::Bindings | Feature::Matching | Feature::ServingTokens => Level(8),
             Feature::Stops | Feature::Operations | Feature::Repairs => Level(9),
             Feature::UnnamedSchedules
+            | Feature::Erasure
+            | Feature::RestrictedTokens
             | Feature::Deadlines
             | Feature::Links
             | Feature::SharedRecoveries

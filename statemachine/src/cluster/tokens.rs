@@ -47,6 +47,9 @@ pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Res
     if token.access.permission == Permission::Admin && token.access.is_limited() {
         return Err(Rejection::Invalid(InvalidReason::LimitedAdmin));
     }
+    if token.access.hides_values && (token.access.permission == Permission::Admin || token.access.worker.is_some()) {
+        return Err(Rejection::invalid("an admin or a worker can read values: use the permission `read` or `operate`"));
+    }
     if let Some(roles) = &token.access.worker {
         if apps.is_empty() || !sessions.is_empty() || token.access.permission != Permission::Operate {
             return Err(Rejection::invalid("a worker token names one app, and has no other limit or permission"));

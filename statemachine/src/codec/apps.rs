@@ -140,6 +140,7 @@ impl AppCommand {
             AppCommand::Deploy(spec) if spec.has_patches() => Some(Feature::Moves),
             AppCommand::Move(_) => Some(Feature::Moves),
             AppCommand::Resolve(_) => Some(Feature::Corrections),
+            AppCommand::Erase(_) => Some(Feature::Erasure),
             AppCommand::Rewind(request) if request.rewind.uses_corrections() => Some(Feature::Corrections),
             AppCommand::Report(report) => report.records.iter().find_map(|record| match record {
                 Record::Event { event, .. } if event.uses_exact_replay() => Some(Feature::ExactReplay),

@@ -2,11 +2,13 @@
 //!
 //! `RocksDB`, as the nodes use it: a torn end of its log, as a crash leaves it, is accepted, any other damage refused.
 
+use std::borrow::Cow;
 use std::path::Path;
 
 use rand::random_range;
 use rekindle_deployment_core::store::{Change, StoredSession, events};
 use rekindle_files::open_despite_torn_log;
+use rekindle_net::encryption::{Cipher, DataKey};
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::ids::{SessionKey, StoreId};
@@ -16,7 +18,7 @@ use rocksdb::{
 };
 
 use super::floors::Floors;
-use super::keys::{self, Head, IDENTITY_KEY, RecordKind};
+use super::keys::{self, CIPHER_KEY, Head, IDENTITY_KEY, RecordKind};
 
 /// Size of the memtable. Little of its data is read again, and most is soon deleted.
 const WRITE_BUFFER_BYTES: usize = 32 << 20;
@@ -34,6 +36,7 @@ const MAX_SINGLE_DELETES: u64 = 4_096;
 pub(crate) struct Disk {
     db: DB,
     id: StoreId,
+    cipher: Option<Cipher>,
 }
 
 /// Key and value.
@@ -44,6 +47,7 @@ type Record = (Box<[u8]>, Box<[u8]>);
 pub(crate) struct Batch {
     writes: WriteBatch,
     floors: Floors,
+    cipher: Option<Cipher>,
 }
 
 impl Disk {
@@ -75,7 +79,40 @@ impl Disk {
             write(&db, batch)?;
             id
         };
-        Ok(Disk { db, id })
+        let cipher = DataKey::of_file(&folder.with_extension("key")).map_err(|error| error.to_string())?;
+        let disk = Disk { db, id, cipher };
+        disk.encrypt_earlier_records()?;
+        Ok(disk)
+    }
+
+    /// Encrypts, in one write, the records from before the agent had a key.
+    fn encrypt_earlier_records(&self) -> Result<(), String> {
+        let used = self.db.get(CIPHER_KEY).map_err(|error| error.to_string())?;
+        let cipher = match (&self.cipher, used) {
+            (None, None) => return Ok(()),
+            (Some(cipher), None) => cipher,
+            (Some(cipher), Some(used)) if used == cipher.id().as_bytes() => return Ok(()),
+            (_, Some(_)) => return Err("the file with its data key is lost".to_owned()),
+        };
+        let mut batch = WriteBatch::default();
+        for record in self.db.iterator(IteratorMode::From(&[1], Order::Forward)) {
+            let (key, value) = record.map_err(|error| error.to_string())?;
+            batch.put(&key, cipher.encrypt(&key, &[&value[..]]));
+        }
+        batch.put(CIPHER_KEY, cipher.id());
+        write(&self.db, batch)?;
+        self.compact();
+        Ok(())
+    }
+
+    fn decrypt<'a>(&self, key: &[u8], value: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
+        let Some(cipher) = &self.cipher else { return Ok(Cow::Borrowed(value)) };
+        cipher.decrypt(key, value).map(Cow::Owned).map_err(|error| error.to_string())
+    }
+
+    /// An empty batch for this disk.
+    pub(crate) fn batch(&self) -> Batch {
+        Batch { cipher: self.cipher.clone(), ..Batch::default() }
     }
 
     /// Which store it is.
@@ -114,8 +151,9 @@ impl Disk {
 
     /// `None` if only messages are kept of the role.
     fn reached_by(&self, session: &SessionKey, role: RoleId) -> Result<Option<RoleProgress>, String> {
-        let head = self.db.get(keys::key(session, role, RecordKind::Head, 0)).map_err(|error| error.to_string())?;
-        let Some(head) = head else { return Ok(None) };
+        let key = keys::key(session, role, RecordKind::Head, 0);
+        let Some(head) = self.db.get(&key).map_err(|error| error.to_string())? else { return Ok(None) };
+        let head = self.decrypt(&key, &head)?;
         let Head { incarnation, base } = keys::decode(&head).ok_or("a record of a role cannot be read")?;
         let (first, last) = [0, u64::MAX].map(|index| keys::key(session, role, RecordKind::Event, index)).into();
         let event = self.first(&last, Order::Reverse)?.filter(|(key, _)| **key >= *first);
@@ -147,7 +185,7 @@ impl Disk {
         let mut kept = StoredSession::default();
         for record in self.db.iterator_opt(IteratorMode::From(&prefix, Order::Forward), options) {
             let (key, value) = record.map_err(|error| error.to_string())?;
-            read(&mut kept, &key[prefix.len()..], &value)
+            read(&mut kept, &key[prefix.len()..], &self.decrypt(&key, &value)?)
                 .ok_or_else(|| format!("a record of session `{}` cannot be read", session.0))?;
         }
         Ok(kept)
@@ -252,12 +290,19 @@ impl Batch {
     }
 
     fn head(&mut self, session: &SessionKey, role: RoleId, head: &Head) {
-        self.writes.put(keys::key(session, role, RecordKind::Head, 0), keys::encode(head));
+        self.store(&keys::key(session, role, RecordKind::Head, 0), &keys::encode(head));
+    }
+
+    fn store(&mut self, key: &[u8], value: &[u8]) {
+        match &self.cipher {
+            Some(cipher) => self.writes.put(key, cipher.encrypt(key, &[value])),
+            None => self.writes.put(key, value),
+        }
     }
 
     fn put(&mut self, session: &SessionKey, role: RoleId, subject: RecordKind, index: u64, value: &[u8]) {
         self.floors.written(&keys::key(session, role, subject, 0), index);
-        self.writes.put(keys::key(session, role, subject, index), value);
+        self.store(&keys::key(session, role, subject, index), value);
     }
 
     fn delete_up_to(&mut self, session: &SessionKey, role: RoleId, subject: RecordKind, last: u64) {

@@ -1,7 +1,7 @@
 //! Keys and values on disk.
 //!
 //! A key is: length of the session's name, name, generation, role, kind, peer, index; numbers big-endian. So all that is kept
-//! of a session, of a role, and of a channel lies together, in order. The one key without a name is the store's identity.
+//! of a session, of a role, and of a channel lies together, in order. The keys without a name describe the store.
 
 use rekindle_deployment_core::Message;
 use rekindle_deployment_core::store::Event;
@@ -13,6 +13,9 @@ use serde_json::value::RawValue;
 
 /// The key of the store's identity.
 pub(super) const IDENTITY_KEY: &[u8] = &[0];
+
+/// The id of the data key, if the records of sessions are encrypted.
+pub(super) const CIPHER_KEY: &[u8] = &[0, 0];
 
 /// After the keys of every session: no name is that long.
 pub(super) const END_KEY: &[u8] = &[u8::MAX; 2];

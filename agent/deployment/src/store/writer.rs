@@ -137,7 +137,7 @@ impl Store {
 fn run(disk: &mut Disk, space_monitor: &SpaceMonitor, queue: &Receiver<Job>) -> Result<(), String> {
     // Changes for which there is no room.
     let mut waiting = Vec::new();
-    let batch = &mut Batch::default();
+    let batch = &mut disk.batch();
     loop {
         let first =
             if waiting.is_empty() { queue.recv().map_err(Into::into) } else { queue.recv_timeout(POLL_INTERVAL) };
@@ -203,7 +203,7 @@ fn execute(disk: &mut Disk, batch: &mut Batch, jobs: impl Iterator<Item = Job>) 
             }
             Job::StartOver { reply } => {
                 flush(disk, batch, &mut done)?;
-                *batch = Batch::default();
+                *batch = disk.batch();
                 // As above.
                 let _ = reply.send(disk.start_over()?);
             }

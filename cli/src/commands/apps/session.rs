@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk;
 mod deletion;
+mod erase;
 mod export;
 mod feeds;
 pub(crate) mod list;
@@ -158,6 +159,7 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
                 let request = rewind::request(session.as_deref().unwrap_or_default(), point, bulk.dry_run);
                 rewind::run(&client, rewind::with_repair(request, repair)?, output).await?;
             }
+            AppSession::Erase(args) => return erase::run(&client, args, output).await,
             AppSession::Repair(args) => return repair::run(&client, args, output).await,
             AppSession::Resolve { session, step, reason } => {
                 repair::resolve(&client, session, step.as_deref(), reason, output).await?;

@@ -188,6 +188,7 @@ fn mark_lost(agent: &str, force: bool, global: &Global, output: &Output) -> Resu
 }
 
 fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
+    rekindle_net::encryption::load()?;
     let listener = rekindle_net::server::bind(start.listen, "")?;
     rekindle_os::priority::raise_session();
     let mut config = AgentConfig::new(AgentId(start.name), global.endpoints.clone(), workers::keeper());

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use blake3::Hasher;
 use futures::future::join_all;
 use rekindle_agent::{BlobError, BlobOwner, BlobStore};
 use rekindle_console::terminal::stderr_log::say;
-use rekindle_files::Links;
+use rekindle_net::encryption::{self, FileReader};
 use rekindle_node::backup::{CHECKPOINTS, Contents, StoredBlob};
 use rekindle_statemachine::ids::{Generation, SessionId};
 
@@ -85,10 +85,13 @@ impl Stores {
             let directory = tempfile::tempdir_in(scratch)?;
             let copy = directory.path().join("checkpoint");
             match self.fetch(&contents.identity, stored, &copy).await {
-                Ok(url) => {
+                Ok((url, data)) => {
                     file.write_all(&u16::try_from(url.len())?.to_le_bytes())?;
                     file.write_all(url.as_bytes())?;
-                    io::copy(&mut File::open(copy)?, &mut file)?;
+                    match data {
+                        Some(data) => file.write_all(&data)?,
+                        None => _ = io::copy(&mut File::open(copy)?, &mut file)?,
+                    }
                 }
                 Err(reason) => {
                     file.write_all(&[0; 2])?;
@@ -101,17 +104,24 @@ impl Stores {
         Ok(missing)
     }
 
-    /// Copies a blob from the store that has it, and returns that store's URL.
-    async fn fetch(&self, identity: &str, stored: &StoredBlob, to: &Path) -> Result<&str, Missing> {
+    /// Reads a blob from the store that has it. Returns that store's URL, and the data unless it is in the file `to`.
+    async fn fetch(&self, identity: &str, stored: &StoredBlob, to: &Path) -> Result<(&str, Option<Vec<u8>>), Missing> {
         let (mut reasons, mut is_gone) = (self.unusable.clone(), false);
         for (url, store) in &self.open {
             let copied = match stored {
-                StoredBlob::Checkpoint { session, role, blob } => {
-                    store.export_blob(&owner(identity, session, *role), blob, to).await
+                // The file would not be encrypted.
+                StoredBlob::Checkpoint { session, role, blob } if encryption::is_enabled() => {
+                    store.read_blob(&owner(identity, session, *role), blob).await.map(Some)
                 }
-                StoredBlob::Value(reference) => store.export_value(reference, to).await,
+                StoredBlob::Checkpoint { session, role, blob } => {
+                    store.export_blob(&owner(identity, session, *role), blob, to).await.map(|()| None)
+                }
+                StoredBlob::Value(reference) => store.read_value(reference).await.map(Some),
             };
-            let Err(error) = copied else { return Ok(url) };
+            let error = match copied {
+                Ok(data) => return Ok((url.as_str(), data)),
+                Err(error) => error,
+            };
             drop(std::fs::remove_file(to));
             is_gone |= matches!(error, BlobError::Gone(_));
             reasons.push(error.to_string());
@@ -143,13 +153,13 @@ pub(super) fn verify<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Incl
 
 fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
     const TRUNCATED: &str = "it is truncated: its checkpoints are incomplete";
-    let mut file = rekindle_files::open(path, Links::Followed)?;
-    let mut included = Vec::new();
-    if file.metadata()?.len() == contents.state_end {
+    let mut file = FileReader::open(path)?;
+    file.skip_to(contents.state_end)?;
+    let (mut file, mut included) = (BufReader::new(file), Vec::new());
+    if file.fill_buf()?.is_empty() {
         return Ok(included);
     }
-    file.seek(SeekFrom::Start(contents.state_end))?;
-    let mut file = Hashed::new(BufReader::new(file));
+    let mut file = Hashed::new(file);
     file.read_exact(&mut [0; CHECKPOINTS.len()]).context(TRUNCATED)?;
     for stored in &contents.blobs {
         let mut length = [0; 2];
@@ -173,9 +183,10 @@ fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
 /// Writes checkpoints for the cluster with this identity to the store at `url`.
 pub(super) async fn restore(path: &Path, included: &[&Included<'_>], identity: &str, url: &str) -> Result<()> {
     let store = BlobStore::create(url)?;
+    let mut reader = FileReader::open(path)?;
     for Included { stored, offset, .. } in included {
-        let mut file = rekindle_files::open(path, Links::Followed)?;
-        file.seek(SeekFrom::Start(*offset))?;
+        reader.skip_to(*offset)?;
+        let file = reader.clone();
         match stored {
             StoredBlob::Checkpoint { session, role, blob } => {
                 store.put_from(&owner(identity, session, *role), blob, file).await?;

@@ -76,6 +76,7 @@ fn check(start: &NodeStart) -> Result<()> {
 
 fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
     check(start)?;
+    rekindle_net::encryption::load()?;
     descriptors::raise();
     rekindle_os::priority::raise_session();
     let listener = match start.embedded_in {

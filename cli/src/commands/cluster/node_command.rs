@@ -43,7 +43,7 @@ fn listen_address(endpoint: &str) -> SocketAddr {
     })
 }
 
-/// The node's flags for the secret and TLS, derived from the client's and from the layout that `tls create` writes.
+/// The node's flags for the secret, the key and TLS, derived from the client's and from the layout that `tls create` writes.
 fn security(listen: SocketAddr, global: &Global) -> String {
     let tls = &global.tls;
     let client_dir = tls.tls_dir.as_deref().or(tls.tls_cert.as_deref().and_then(Path::parent)).map(absolute);
@@ -55,7 +55,11 @@ fn security(listen: SocketAddr, global: &Global) -> String {
         .or_else(|| beside("secret").filter(|_| global.token_file.is_some()));
     // A client with a token may not have the secret, and then only the operator knows where it is.
     let secret = secret.or_else(|| global.token_file.as_ref().map(|_| "CLUSTER_SECRET_FILE".into()));
-    let mut flags = vec![("secret-file", secret.clone())];
+    let mut flags = vec![
+        ("secret-file", secret.clone()),
+        ("key-file", global.key_file.as_deref().map(absolute)),
+        ("key-command", global.key_command.as_ref().map(PathBuf::from)),
+    ];
     // The certificate for clients is not valid for a server.
     match beside("node").filter(|directory| directory.join("cert.pem").exists()) {
         Some(directory) => flags.push(("tls-dir", Some(directory))),

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rekindle_console::exit;
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
+use rekindle_net::encryption::FileWriter;
 use rekindle_node::backup::Survivor;
 use rekindle_rpc::{Client, normalise};
 use tokio::net::TcpStream;
@@ -106,7 +107,8 @@ async fn copy_checkpoints(survivor: &Survivor, args: &Rebuild) -> Result<(Vec<St
     let scratch: &Path = &args.from;
     let file =
         tempfile::NamedTempFile::new_in(scratch).with_context(|| format!("cannot write to {}", scratch.display()))?;
-    for missing in Stores::open(args.blobs.iter().cloned().collect()).append(&cluster.from, &file, scratch).await? {
+    let stores = Stores::open(args.blobs.iter().cloned().collect());
+    for missing in stores.append(&cluster.from, FileWriter::new(&file)?, scratch).await? {
         ensure!(
             missing.is_gone,
             "{}\nhint: correct --blobs, or leave it out and copy the checkpoints yourself",

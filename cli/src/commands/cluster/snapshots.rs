@@ -12,6 +12,7 @@ use rekindle_console::terminal::output::{Output, shell_word};
 use rekindle_console::terminal::stderr_log;
 use rekindle_files::AtomicFile;
 use rekindle_net::backoff::Backoff;
+use rekindle_net::encryption::FileWriter;
 use rekindle_node::backup::{self, Contents, Restoration, Restored, StoredBlob};
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, normalise};
@@ -91,10 +92,10 @@ fn report(file: &Path, contents: &Contents, missing: usize, output: &Output) -> 
 async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Global) -> Result<(Contents, usize)> {
     let client = client(global)?;
     // Without large checkpoints no store is contacted. With them, the state is read again once the stores are held.
-    let mut draft = AtomicFile::begin(file).with_context(|| write_error(file))?;
+    let mut draft = begin(file)?;
     let contents = download(&client, &mut draft, file, global).await?;
     if contents.blobs.is_empty() {
-        draft.finish().with_context(|| write_error(file))?;
+        draft.into_inner().finish().with_context(|| write_error(file))?;
         return Ok((contents, 0));
     }
     drop(draft);
@@ -102,7 +103,7 @@ async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Gl
     let mut urls: BTreeSet<String> = blobs.iter().cloned().collect();
     let (mut attempt, mut backoff) = (1, Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF));
     loop {
-        let mut draft = AtomicFile::begin(file).with_context(|| write_error(file))?;
+        let mut draft = begin(file)?;
         if blobs.is_empty() {
             let agents = client.get_status(v1::GetStatusRequest::default()).await?.agents;
             urls.extend(agents.into_iter().map(|agent| agent.blobs).filter(|url| !url.is_empty()));
@@ -130,12 +131,21 @@ async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Gl
         for Missing { message, .. } in &missing {
             stderr_log::say(&format!("warning: {message}"));
         }
-        draft.finish().with_context(|| write_error(file))?;
+        draft.into_inner().finish().with_context(|| write_error(file))?;
         return Ok((contents, missing.len()));
     }
 }
 
-async fn download(client: &Client, draft: &mut AtomicFile, file: &Path, global: &Global) -> Result<Contents> {
+fn begin(file: &Path) -> Result<FileWriter<AtomicFile>> {
+    AtomicFile::begin(file).and_then(FileWriter::new).with_context(|| write_error(file))
+}
+
+async fn download(
+    client: &Client,
+    draft: &mut FileWriter<AtomicFile>,
+    file: &Path,
+    global: &Global,
+) -> Result<Contents> {
     let mut pieces = client.save_cluster().await?;
     loop {
         let next = timeout(global.timeout, pieces.message()).await;
@@ -145,7 +155,7 @@ async fn download(client: &Client, draft: &mut AtomicFile, file: &Path, global: 
         let Some(piece) = next? else { break };
         draft.write_all(&piece.data).with_context(|| write_error(file))?;
     }
-    Ok(backup::verify(draft.path())?)
+    Ok(backup::verify(draft.inner().path())?)
 }
 
 fn write_error(file: &Path) -> String {

@@ -21,7 +21,8 @@ use crate::commands::{block_on, client};
 
 pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {
-        TokenCommand::Create { name, file, right, sessions, apps, serve, worker, roles } => {
+        TokenCommand::Create { name, file, right, sessions, apps, serve, worker, roles, no_values, expires_in } => {
+            let expiry = expires_in.map(|after| UNIX_EPOCH.elapsed().unwrap_or_default().saturating_add(after));
             let worker = serve.as_ref().or(worker.as_ref());
             let access = access::Access {
                 permission: if worker.is_some() { access::Permission::Operate } else { (*right).into() },
@@ -29,6 +30,8 @@ pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> R
                 apps: worker.unwrap_or(apps).clone(),
                 worker: worker.map(|_| roles.iter().cloned().collect()),
                 only_serves: serve.is_some(),
+                hides_values: *no_values,
+                expires_at_ms: expiry.map(|at| u64::try_from(at.as_millis()).unwrap_or(u64::MAX)),
             };
             create(name, file, &access, global, output)
         }
@@ -60,6 +63,7 @@ struct Created<'a> {
 fn create(name: &str, file: &Path, access: &access::Access, global: &Global, output: &Output) -> Result<ExitCode> {
     let (right, sessions, apps) = (access.permission, access.sessions.as_str(), access.apps.as_str());
     let worker = worker_scope(access);
+    let (hides_values, expires_at_ms) = (access.hides_values, access.expires_at_ms.unwrap_or(0));
     let connection = client(global)?;
     let token = Token::generate(TokenName(name.to_owned()));
     // Write the file first: a registered token that was never saved would be useless.
@@ -71,6 +75,8 @@ fn create(name: &str, file: &Path, access: &access::Access, global: &Global, out
         sessions: sessions.to_owned(),
         apps: apps.to_owned(),
         worker: worker.clone(),
+        hides_values,
+        expires_at_ms,
         ..Default::default()
     };
     let made = block_on(async { Ok(connection.create_token(request).await) })?;
@@ -81,13 +87,21 @@ fn create(name: &str, file: &Path, access: &access::Access, global: &Global, out
         }
         return Err(error.into());
     }
-    // A leader of an earlier release ignores the prefix.
-    let lacks_prefix = |token: &v1::Token| token.name == name && (token.apps != apps || token.worker != worker);
-    if !apps.is_empty() && block_on(async { Ok(client(global)?.list_tokens().await?) })?.iter().any(lacks_prefix) {
+    // A leader of an earlier release ignores these limits.
+    let is_restricted = hides_values || expires_at_ms > 0;
+    let lacks_limit = |token: &v1::Token| {
+        let has_same_scope = token.apps == apps && token.worker == worker;
+        token.name == name
+            && !(has_same_scope && token.hides_values == hides_values && token.expires_at_ms == expires_at_ms)
+    };
+    if (is_restricted || !apps.is_empty())
+        && block_on(async { Ok(client(global)?.list_tokens().await?) })?.iter().any(lacks_limit)
+    {
         fs::remove_file(file)?;
         let request = v1::RevokeTokenRequest { name: name.to_owned(), ..Default::default() };
         block_on(async { Ok(client(global)?.revoke_token(request).await?) })?;
         let flag = worker.map_or("--apps", |scope| if scope.only_serves { "--serve" } else { "--worker" });
+        let flag = if is_restricted { "--no-values and --expires-in" } else { flag };
         bail!("the cluster's release does not support {flag}\nhint: upgrade its nodes first");
     }
     let made =
@@ -109,13 +123,17 @@ struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
     worker_roles: Option<Vec<String>>,
     only_serves: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    hides_values: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at_ms: Option<u64>,
 }
 
 impl TryFrom<v1::Token> for Row {
     type Error = EnumError;
 
     fn try_from(token: v1::Token) -> Result<Self, EnumError> {
-        let v1::Token { name, right, sessions, apps, created_at_ms, worker } = token;
+        let v1::Token { name, right, sessions, apps, created_at_ms, worker, hides_values, expires_at_ms } = token;
         let only_serves = worker.as_ref().is_some_and(|scope| scope.only_serves);
         let worker_roles = worker.map(|scope| scope.roles);
         Ok(Row {
@@ -126,6 +144,8 @@ impl TryFrom<v1::Token> for Row {
             created_at_ms,
             worker_roles,
             only_serves,
+            hides_values,
+            expires_at_ms: Some(expires_at_ms).filter(|ms| *ms > 0),
         })
     }
 }
@@ -147,7 +167,9 @@ fn list(global: &Global, output: &Output) -> Result<ExitCode> {
                 Some(roles) if roles.is_empty() => (kind, token.apps.clone()),
                 Some(roles) => (kind, format!("{} ({})", token.apps, roles.join(", "))),
             };
-            vec![token.token.clone(), right.to_owned(), scope(&token.sessions), apps, age(token.created_at_ms)]
+            let right = format!("{right}{}", if token.hides_values { ", no values" } else { "" });
+            let age = age(token.created_at_ms) + &token.expires_at_ms.map(expiry).unwrap_or_default();
+            vec![token.token.clone(), right, scope(&token.sessions), apps, age]
         });
         tabulate(&["TOKEN", "RIGHT", "SESSIONS", "APPS", "AGE"], rows)
     })?;
@@ -155,7 +177,16 @@ fn list(global: &Global, output: &Output) -> Result<ExitCode> {
 }
 
 fn age(created_at_ms: u64) -> String {
-    match (UNIX_EPOCH + Duration::from_millis(created_at_ms)).elapsed().unwrap_or_default().as_secs() / 60 {
+    rounded((UNIX_EPOCH + Duration::from_millis(created_at_ms)).elapsed().unwrap_or_default())
+}
+
+fn expiry(at_ms: u64) -> String {
+    let left = Duration::from_millis(at_ms).checked_sub(UNIX_EPOCH.elapsed().unwrap_or_default());
+    left.map_or_else(|| ", expired".to_owned(), |left| format!(", expires in {}", rounded(left)))
+}
+
+fn rounded(time: Duration) -> String {
+    match time.as_secs() / 60 {
         minutes @ ..120 => format!("{minutes} min"),
         minutes @ 120..2_880 => format!("{} hours", minutes / 60),
         minutes => format!("{} days", minutes / 1_440),

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::payload::JSON;
+use rekindle_statemachine::apps::payload::{HIDDEN, HIDDEN_TEXT, JSON};
 use rekindle_statemachine::printable::printable;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -20,6 +20,9 @@ impl Value {
         let Some(payload) = payload.filter(|payload| !payload.content_type.is_empty()) else {
             return Value { json: Box::default(), content_type: None };
         };
+        if payload.content_type == HIDDEN {
+            return Value { json: to_raw_value(HIDDEN_TEXT).unwrap_or_default(), content_type: None };
+        }
         let parsed = (payload.content_type == JSON).then(|| serde_json::from_slice::<&RawValue>(&payload.data).ok());
         match parsed.flatten().and_then(|json| RawValue::from_string(compact(json.get())).ok()) {
             Some(json) => Value { json, content_type: None },

@@ -30,6 +30,7 @@ fn empty(node: u64) -> PeerInfo {
         highest_level: Level::HIGHEST,
         release: String::new(),
         wall_clock_ms: None,
+        scrubbed: 0,
     }
 }
 

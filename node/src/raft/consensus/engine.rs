@@ -36,6 +36,7 @@ use crate::raft::service::{RaftService, TargetCheck};
 use crate::raft::store::compaction::{Compactor, purge};
 use crate::raft::store::level_check::SupportedLevel;
 use crate::raft::store::log_store::LogStore;
+use crate::raft::store::scrubber::Scrubber;
 use crate::raft::store::snapshot_receiver::{Received, SnapshotReceiver};
 use crate::raft::store::snapshots::Snapshots;
 use crate::raft::store::state_store::StateStore;
@@ -52,7 +53,7 @@ pub(crate) struct Engine {
     pub(crate) service: InterceptedService<RaftServer<RaftService>, TargetCheck>,
     /// Completes with the cause when the node cannot continue.
     pub(crate) failure: JoinHandle<FailureCause>,
-    tasks: [JoinHandle<()>; 8],
+    tasks: [JoinHandle<()>; 9],
 }
 
 /// Recovers the log and state from disk. Participation and bootstrap are decided elsewhere. `clients` is the runtime
@@ -68,7 +69,7 @@ pub(crate) async fn start(
 ) -> Result<Engine, Box<dyn Error + Send + Sync>> {
     let log = LogStore::open(Arc::clone(&disk), writer.clone())?;
     let history = HistoryStore::open(Arc::clone(&disk), writer.clone(), Arc::clone(&replica))?;
-    let snapshots = Snapshots::new(disk, writer.clone());
+    let snapshots = Snapshots::new(Arc::clone(&disk), writer.clone());
     let reachability = Reachability::default();
     let directory = Directory::new(Arc::clone(&environment.connector), config.timings.connect_timeout());
     let peer_reports = PeerReports::default();
@@ -91,8 +92,14 @@ pub(crate) async fn start(
     let supported = SupportedLevel(config.highest_level);
     let compactor = Compactor::new(config.compaction, Box::new(has_free_space));
     let purgeable = compactor.purgeable();
-    let state =
-        StateStore::new(Arc::clone(&replica), snapshots, history.clone(), received.clone(), supported, compactor);
+    let state = StateStore::new(
+        Arc::clone(&replica),
+        snapshots.clone(),
+        history.clone(),
+        received.clone(),
+        supported,
+        compactor,
+    );
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state).await?;
     let own = target_name(&config.cluster, config.id.0)?;
     let space = log.space();
@@ -132,6 +139,15 @@ pub(crate) async fn start(
         (leadership.clone(), hangs.clone()),
         config.timings,
     ));
+    let (scrubbed_tx, scrubbed) = watch::channel(0);
+    let scrubber = Scrubber {
+        raft: raft.clone(),
+        disk,
+        writer: writer.clone(),
+        snapshots,
+        erased: replica.erased(),
+        scrubbed: scrubbed_tx,
+    };
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));
     let peers = Arc::new(config.peers);
     let fair_queue = FairQueue::new();
@@ -141,7 +157,8 @@ pub(crate) async fn start(
     // It fails only if the disk does, which stops the node.
     let indexing = clients.spawn(history.clone().complete_index().map(drop));
     let (confirming, committing) = (clients.spawn(confirming), clients.spawn(committing));
-    let tasks = [follow, heartbeat, election_timer, directory, purging, indexing, confirming, committing];
+    let scrubbing = clients.spawn(scrubber.run());
+    let tasks = [follow, heartbeat, election_timer, directory, purging, indexing, confirming, committing, scrubbing];
     let consensus = Consensus {
         id: config.id,
         raft,
@@ -158,6 +175,7 @@ pub(crate) async fn start(
         groups,
         leadership,
         hangs,
+        scrubbed,
     };
     Ok(Engine { consensus, service, failure, tasks })
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::history::{self, SUMMARIES_END, summary_generation, summary_key};
+use rekindle_statemachine::apps::history::{self, ERASED_LABEL, SUMMARIES_END, summary_generation, summary_key};
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 
@@ -18,7 +18,7 @@ use super::{HistoryStore, key_after};
 use crate::state::history_buffer::{Writes, op};
 use crate::storage::Op;
 
-const INDEX: [u8; 2] = [u8::MAX, 2];
+pub(super) const INDEX: [u8; 2] = [u8::MAX, 2];
 /// The number of a term's keys that a search reads at once.
 const READ_AHEAD: usize = 256;
 /// The number of earlier summaries that are indexed in one write. Flushes wait for it.
@@ -28,53 +28,71 @@ const BACKFILL_BATCH_SIZE: usize = 2_048;
 struct Term(Vec<u8>);
 
 impl Term {
-    fn new(parts: &[&[u8]]) -> Self {
-        let mut hasher = blake3::Hasher::new();
+    fn key(&self, summary_key: &[u8]) -> Vec<u8> {
+        [&self.0, summary_key].concat()
+    }
+}
+
+/// Hashes terms, with the disk's secret if it has one.
+#[derive(Clone)]
+pub(super) struct Terms(pub(super) Option<[u8; 32]>);
+
+impl Terms {
+    fn term(&self, parts: &[&[u8]]) -> Term {
+        let mut hasher = self.0.as_ref().map_or_else(blake3::Hasher::new, blake3::Hasher::new_keyed);
         for part in parts {
             hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
         }
         Term([&INDEX[..], &hasher.finalize().as_bytes()[..8]].concat())
     }
 
-    fn status(status: v1::AppStatus) -> Self {
-        Term::new(&[b"status", &i32::from(status).to_le_bytes()])
+    fn status(&self, status: v1::AppStatus) -> Term {
+        self.term(&[b"status", &i32::from(status).to_le_bytes()])
     }
 
-    fn app(name: &str) -> Self {
-        Term::new(&[b"app", name.as_bytes()])
+    fn app(&self, name: &str) -> Term {
+        self.term(&[b"app", name.as_bytes()])
     }
 
-    fn orphaned() -> Self {
-        Term::new(&[b"orphaned"])
+    fn orphaned(&self) -> Term {
+        self.term(&[b"orphaned"])
     }
 
-    fn label((key, value): (&String, &String)) -> Self {
-        Term::new(&[b"label", key.as_bytes(), value.as_bytes()])
+    fn label(&self, (key, value): (&String, &String)) -> Term {
+        self.term(&[b"label", key.as_bytes(), value.as_bytes()])
     }
 
-    fn key(&self, summary_key: &[u8]) -> Vec<u8> {
-        [&self.0, summary_key].concat()
+    /// The index keys of a stored summary. One that cannot be decoded has none; reading it reports the error.
+    fn keys(&self, key: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
+        history::decode::<Summary>(value).map(|summary| self.keys_of(key, &summary)).unwrap_or_default()
     }
-}
 
-/// The index keys of a stored summary. One that cannot be decoded has none; reading it reports the error.
-fn keys(key: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
-    let Ok(summary) = history::decode::<Summary>(value) else { return Vec::new() };
-    let terms = [Term::status(convert::status(summary.status)), Term::app(&summary.app)];
-    // A resolution must leave the keys as they are, or the deletion of the summary would miss one.
-    let orphaned = (summary.orphans > 0 || !summary.resolutions.is_empty()).then(Term::orphaned);
-    terms.into_iter().chain(orphaned).chain(summary.labels.iter().map(Term::label)).map(|term| term.key(key)).collect()
-}
-
-/// The changes to the index that go with `writes`. `stored` reads a key from the disk as it is before them.
-pub(super) fn updates(writes: &Writes, stored: impl Fn(&[u8]) -> io::Result<Option<Bytes>>) -> io::Result<Vec<Op>> {
-    let mut ops = Vec::new();
-    for (key, value) in writes.records.range(..SUMMARIES_END.to_vec()) {
-        let summary = if value.is_some() { value.clone() } else { stored(key)? };
-        let keys = summary.iter().flat_map(|summary| keys(key, summary));
-        ops.extend(keys.map(|key| op(&key, value.as_ref().map(|_| Bytes::new()))));
+    fn keys_of(&self, key: &[u8], summary: &Summary) -> Vec<Vec<u8>> {
+        let terms = [self.status(convert::status(summary.status)), self.app(&summary.app)];
+        // A resolution must leave the keys as they are, or the deletion of the summary would miss one.
+        let orphaned = (summary.orphans > 0 || !summary.resolutions.is_empty()).then(|| self.orphaned());
+        let labels = summary.labels.iter().map(|label| self.label(label));
+        terms.into_iter().chain(orphaned).chain(labels).map(|term| term.key(key)).collect()
     }
-    Ok(ops)
+
+    /// The changes to the index that go with `writes`. `stored` reads a key from the disk as it is before them.
+    pub(super) fn updates(
+        &self,
+        writes: &Writes,
+        stored: impl Fn(&[u8]) -> io::Result<Option<Bytes>>,
+    ) -> io::Result<Vec<Op>> {
+        let mut ops = Vec::new();
+        for (key, value) in writes.records.range(..SUMMARIES_END.to_vec()) {
+            let summary = value.as_ref().and_then(|value| history::decode::<Summary>(value).ok());
+            if value.is_none() || summary.as_ref().is_some_and(|it| it.labels.contains_key(ERASED_LABEL)) {
+                let earlier = stored(key)?.map(|earlier| self.keys(key, &earlier)).unwrap_or_default();
+                ops.extend(earlier.iter().map(|key| op(key, None)));
+            }
+            let keys = summary.map(|summary| self.keys_of(key, &summary)).unwrap_or_default();
+            ops.extend(keys.iter().map(|key| op(key, Some(Bytes::new()))));
+        }
+        Ok(ops)
+    }
 }
 
 /// The sessions of one term, newest first.
@@ -127,15 +145,15 @@ impl Candidates<'_> {
 impl HistoryStore {
     /// `None` if the request has no indexed filter, or the index is incomplete.
     pub(crate) fn candidates(&self, request: &v1::AppListRequest) -> Option<Candidates<'_>> {
-        let app = (!request.app.is_empty()).then(|| Term::app(&request.app));
+        let app = (!request.app.is_empty()).then(|| self.terms.app(&request.app));
         let single = request
             .labels
             .iter()
-            .map(Term::label)
+            .map(|label| self.terms.label(label))
             .chain(app)
-            .chain(request.orphaned.then(Term::orphaned))
+            .chain(request.orphaned.then(|| self.terms.orphaned()))
             .map(|term| vec![Postings::new(term)]);
-        let statuses: Vec<_> = request.status().map(Term::status).map(Postings::new).collect();
+        let statuses: Vec<_> = request.status().map(|status| self.terms.status(status)).map(Postings::new).collect();
         let clauses: Vec<_> = single.chain([statuses]).filter(|clause| !clause.is_empty()).collect();
         (!clauses.is_empty() && self.is_indexed.load(Ordering::Acquire)).then(|| {
             let buffered = self.buffer().range(&[], &SUMMARIES_END).records;
@@ -151,7 +169,7 @@ impl HistoryStore {
     pub(super) fn index_batch(&self, from: Option<&[u8]>) -> io::Result<(Vec<Op>, Option<Vec<u8>>)> {
         let Some(from) = from else { return Ok((Vec::new(), None)) };
         let summaries = self.scan_under(&Writes::default(), from, &SUMMARIES_END, BACKFILL_BATCH_SIZE)?;
-        let keys = summaries.iter().flat_map(|(key, value)| keys(key, value));
+        let keys = summaries.iter().flat_map(|(key, value)| self.terms.keys(key, value));
         Ok((keys.map(|key| op(&key, Some(Bytes::new()))).collect(), key_after(&summaries)))
     }
 }

@@ -105,7 +105,12 @@ impl Compactor {
         let is_early = self.replay.bytes / EXPANSION_FACTOR < size && self.replay.takes < replay;
         // When disk space is low, do not let the log grow.
         let may_wait = is_early && (self.has_free_space)(size.saturating_mul(2 * EXPANSION_FACTOR));
-        !may_wait && (self.has_free_space)(size.saturating_mul(2))
+        !may_wait && self.has_space_for(size)
+    }
+
+    /// Whether a snapshot of about `size` bytes fits on the disk.
+    pub(crate) fn has_space_for(&self, size: u64) -> bool {
+        (self.has_free_space)(size.saturating_mul(2))
     }
 
     /// Records the start of a snapshot up to `index`. The previous one had `size` bytes.

@@ -443,6 +443,11 @@ pub(crate) fn committed(disk: &dyn Disk) -> io::Result<Option<LogId>> {
     mark(disk, COMMITTED_KEY)
 }
 
+/// The last entry that is purged on disk.
+pub(super) fn purged(disk: &dyn Disk) -> io::Result<Option<LogId>> {
+    mark(disk, PURGED_KEY)
+}
+
 /// Visits the entries of a stopped node from an index on, until the first error.
 pub(crate) fn for_each(
     disk: &dyn Disk,

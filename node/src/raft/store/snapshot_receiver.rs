@@ -2,18 +2,20 @@
 //!
 //! Invariants
 //! * one transfer runs at a time, with a deadline, and may not exceed its announced size;
-//! * data goes to an unnamed file, which disappears however the process ends, and is loaded only when complete;
+//! * data goes to an unnamed file, which disappears however the process ends, and is loaded only when complete; an encrypted node
+//!   keeps it in memory instead;
 //! * an interrupted transfer is kept until the next one, which may resume it;
 //! * a snapshot is returned only if it matches its header and decodes.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rekindle_net::encryption;
 use rekindle_proto::v1::SnapshotChunk;
 use rekindle_statemachine::StateMachine;
 use serde::{Deserialize, Serialize};
@@ -97,8 +99,48 @@ pub(crate) struct SnapshotReceiver {
 #[derive(Clone)]
 struct Partial {
     checksum: [u8; 32],
-    file: Arc<File>,
+    file: Arc<Spool>,
     bytes: u64,
+}
+
+/// The data that has arrived.
+enum Spool {
+    File(File),
+    Memory(Mutex<Vec<u8>>),
+}
+
+impl Spool {
+    fn create(folder: &Path) -> io::Result<Self> {
+        if encryption::is_enabled() {
+            Ok(Spool::Memory(Mutex::default()))
+        } else {
+            tempfile::tempfile_in(folder).map(Spool::File)
+        }
+    }
+
+    /// `at` is not beyond the end.
+    fn write_all_at(&self, data: &[u8], at: u64) -> io::Result<()> {
+        match self {
+            Spool::File(file) => file.write_all_at(data, at),
+            Spool::Memory(held) => {
+                let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
+                held.truncate(usize::try_from(at).unwrap_or(usize::MAX));
+                held.extend_from_slice(data);
+                Ok(())
+            }
+        }
+    }
+
+    fn take_all(&self) -> io::Result<Vec<u8>> {
+        match self {
+            Spool::File(file) => {
+                let (mut file, mut data): (&File, Vec<u8>) = (file, Vec::new());
+                file.read_to_end(&mut data)?;
+                Ok(data)
+            }
+            Spool::Memory(held) => Ok(std::mem::take(&mut *held.lock().unwrap_or_else(PoisonError::into_inner))),
+        }
+    }
 }
 
 /// A snapshot that is ready to install. No other can be received until this is dropped.
@@ -190,7 +232,7 @@ impl SnapshotReceiver {
         header: &Header,
         first: SnapshotChunk,
         mut chunks: Streaming<SnapshotChunk>,
-    ) -> Result<Arc<File>, Status> {
+    ) -> Result<Arc<Spool>, Status> {
         let mut partial = self.begin(header, first.offset).await?;
         let mut chunk = Some(first.data);
         while let Some(data) = chunk {
@@ -225,7 +267,7 @@ impl SnapshotReceiver {
             return Ok(Partial { bytes: offset, ..before });
         }
         let folder = self.folder.clone();
-        let file = offload(move || tempfile::tempfile_in(folder)).await.map_err(|error| task_failed(&error))?;
+        let file = offload(move || Spool::create(&folder)).await.map_err(|error| task_failed(&error))?;
         let file = Arc::new(file.map_err(|error| storage_error(&error))?);
         tokio::spawn(expire(Arc::downgrade(&self.partial), Arc::downgrade(&file)));
         Ok(Partial { checksum: header.checksum, file, bytes: 0 })
@@ -233,7 +275,7 @@ impl SnapshotReceiver {
 }
 
 /// Deletes a partial snapshot whose transfer is never resumed.
-async fn expire(partial: Weak<Mutex<Option<Partial>>>, file: Weak<File>) {
+async fn expire(partial: Weak<Mutex<Option<Partial>>>, file: Weak<Spool>) {
     let mut seen = 0;
     loop {
         tokio::time::sleep(PARTIAL_IDLE_TIMEOUT).await;
@@ -251,9 +293,8 @@ async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotCh
 }
 
 /// Reads a whole file back and decodes it.
-fn check(header: &Header, mut file: &File, supported: SupportedLevel) -> Result<(Bytes, StateMachine), Status> {
-    let mut data = Vec::new();
-    file.read_to_end(&mut data).map_err(|error| storage_error(&error))?;
+fn check(header: &Header, file: &Spool, supported: SupportedLevel) -> Result<(Bytes, StateMachine), Status> {
+    let data = file.take_all().map_err(|error| storage_error(&error))?;
     if blake3::hash(&data) != header.checksum {
         return Err(header_mismatch());
     }

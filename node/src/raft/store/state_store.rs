@@ -71,6 +71,17 @@ impl StateStore {
         corrupt(error)
     }
 
+    /// Whether the stored snapshot may hold erased values, and the disk has space for a new one.
+    fn must_replace_snapshot(&self) -> bool {
+        let erased = self.replica.state().apps().history().last_erasure();
+        if erased == 0 {
+            return false;
+        }
+        let last = self.snapshots.current().ok().flatten().and_then(|snapshot| snapshot.meta.last_log_id);
+        last.is_none_or(|last| last.index < erased)
+            && self.snapshots.size().is_ok_and(|size| self.compactor.has_space_for(size))
+    }
+
     /// Fails only for another release's format. Skipping the entry would make this replica diverge.
     fn decoded(&self, command: &LogCommand) -> io::Result<Entry> {
         if let Some(entry) = command.take_decoded() {
@@ -130,7 +141,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<PendingSnapshot> {
         // A failure to read the size stops the node.
-        let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok());
+        let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok()) || self.must_replace_snapshot();
         if is_wanted { Some(self.get_snapshot_builder().await) } else { None }
     }
 

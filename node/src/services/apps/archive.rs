@@ -13,6 +13,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::history::{self, Draft, Page, Segment};
+use rekindle_statemachine::apps::model::Archive;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{EntryTime, Generation};
@@ -68,6 +69,7 @@ async fn archive_page(
     if !cluster.replica.state().apps().history().is_indexed_in_store() {
         return Ok(None);
     }
+    let _archiving = cluster.replica.apps().stores.archiving.lock().await;
     let cutoff = EntryTime(cluster.replica.now().0.saturating_sub(age.as_millis().try_into().unwrap_or(u64::MAX)));
     let (store, (from, to), begun) = (cluster.consensus.history().clone(), Page::keys(first), Instant::now());
     let read = move || Page::read(&store.scan(&from, &to, RECORDS_PER_PAGE)?, cutoff, |key| store.get(key));
@@ -76,19 +78,19 @@ async fn archive_page(
         *skipping += begun.elapsed();
     }
     for draft in drafts {
-        upload(cluster, draft).await?;
+        let command = AppCommand::Archive(Box::new(upload(cluster, draft).await?));
+        cluster.consensus.propose(None, Command::App(command)).await?;
     }
     Ok(next)
 }
 
-/// A segment needs no protection from garbage collection, which leaves it alone until its sessions have expired.
-async fn upload(cluster: &ClusterService, draft: Draft) -> Result<(), RequestError> {
+/// Garbage collection leaves a segment alone until its sessions have expired. An erasure does not, so the caller must hold `archiving`.
+pub(super) async fn upload(cluster: &ClusterService, draft: Draft) -> Result<Archive, RequestError> {
     let name = draft.name(rand::random());
     let (data, draft) = offload(move || (compress(&draft.segment), draft)).await.map_err(unreadable)?;
     let payload = Payload { content_type: "application/gzip".to_owned(), data: data.map_err(unreadable)?.into() };
     let segment = values::save_shared(cluster, name, &payload).await?;
-    let command = Command::App(AppCommand::Archive(Box::new(draft.into_command(segment))));
-    cluster.consensus.propose(None, command).await.map(drop)
+    Ok(draft.into_command(segment))
 }
 
 /// Fetches a segment through an agent.

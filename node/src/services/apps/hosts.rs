@@ -180,7 +180,7 @@ impl AgentStream {
 
     fn admit(&self, id: ConnectionId, claim: WorkerClaim) -> ToAgent {
         let AppHostsService { replica, cluster, .. } = &self.service;
-        let admitted = claims::admit(&replica.state(), claim);
+        let admitted = claims::admit(&replica.state(), claim, replica.clock().now().0);
         replica.apps().set_worker(&self.mailbox, id, admitted.clone().ok());
         let lease_ms = cluster.worker_lease().as_millis().try_into().unwrap_or(u64::MAX);
         ToAgent::Worker(
@@ -194,8 +194,8 @@ impl AgentStream {
         let replica = &self.service.replica;
         let workers = self.mailbox.connections().workers().clone();
         for (id, worker) in workers {
-            let verdict =
-                claims::authorize(&replica.state(), &worker.bearer, &worker.service.app, &worker.service.roles);
+            let served = (worker.service.app.as_str(), &worker.service.roles);
+            let verdict = claims::authorize(&replica.state(), &worker.bearer, served, replica.clock().now().0);
             if let Err(refusal) = verdict {
                 replica.apps().set_worker(&self.mailbox, id, None);
                 self.send(&[ToAgent::Worker(id, Err(refusal))]).await?;

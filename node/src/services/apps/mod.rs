@@ -3,6 +3,7 @@
 mod archive;
 mod batch;
 pub(crate) mod directives;
+pub(crate) mod erasure;
 pub(crate) mod hosts;
 pub(crate) mod revisions;
 mod schedule_control;
@@ -265,7 +266,7 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn batch(&self, request: Request<Streaming<v1::AppCalls>>) -> Answer<Self::BatchStream> {
         let caller = self.cluster.admission.look(&request)?;
-        caller.known().await?;
+        caller.known().await?.require_values()?;
         self.cluster.consensus.leading()?;
         Ok(Response::new(batch::serve(self.clone(), request)))
     }

@@ -59,7 +59,9 @@ impl StoreStream {
                 (FromStore::Done { request, outcome }, data) => {
                     self.link.answer(request, outcome.map(|content_type| Payload { content_type, data }));
                 }
-                (FromStore::Found(names), _) => self.send(ToStore::Garbage(self.garbage(names).await?)).await?,
+                (FromStore::Found(names), _) => {
+                    self.send(ToStore::Garbage(garbage(&self.consensus, &self.replica, names).await?)).await?;
+                }
             }
         }
     }
@@ -75,12 +77,13 @@ impl StoreStream {
     async fn send(&self, message: ToStore) -> Option<()> {
         self.link.outgoing.send((message, Bytes::new())).await.ok()
     }
+}
 
-    async fn garbage(&self, mut found: Vec<Name>) -> Option<Vec<Name>> {
-        // Check the protection before reading the state: once an upload's protection ends, its reference is in the state.
-        found.retain(|name| !self.replica.apps().stores.is_protected(name));
-        self.consensus.read_barrier().await.ok()?;
-        let (apps, history) = (self.replica.state().apps().clone(), self.consensus.history().clone());
-        offload(move || apps.garbage(found, |key| history.get(key))).await.ok()
-    }
+/// The blobs in `found` that no entry refers to or will refer to. `None` if this node does not lead.
+pub(super) async fn garbage(consensus: &Consensus, replica: &Replica, mut found: Vec<Name>) -> Option<Vec<Name>> {
+    // Check the protection before reading the state: once an upload's protection ends, its reference is in the state.
+    found.retain(|name| !replica.apps().stores.is_protected(name));
+    consensus.read_barrier().await.ok()?;
+    let (apps, history) = (replica.state().apps().clone(), consensus.history().clone());
+    offload(move || apps.garbage(found, |key| history.get(key))).await.ok()
 }

@@ -141,7 +141,7 @@ pub(super) async fn load(cluster: &ClusterService, reference: &Reference) -> Res
     transfer(cluster, &links(cluster).await?, load, &Bytes::new()).await
 }
 
-async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>>, RequestError> {
+pub(super) async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>>, RequestError> {
     let mut links = cluster.replica.apps().stores.links.subscribe();
     let connected = async { links.wait_for(|links| !links.is_empty()).await.map(|links| links.clone()).ok() };
     timeout(CONNECT_TIMEOUT, connected).await.ok().flatten().ok_or_else(|| RequestError::Overloaded {
@@ -150,7 +150,7 @@ async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>>, RequestE
 }
 
 /// Whether agents are connected, and none of them has a store.
-fn lacks_store(cluster: &ClusterService) -> bool {
+pub(super) fn lacks_store(cluster: &ClusterService) -> bool {
     let hosts = cluster.replica.apps().hosts();
     !hosts.is_empty()
         && hosts
@@ -160,7 +160,7 @@ fn lacks_store(cluster: &ClusterService) -> bool {
 }
 
 /// Tries one agent after the other, because an agent may have lost its access to the store.
-async fn transfer(
+pub(super) async fn transfer(
     cluster: &ClusterService,
     links: &[Arc<StoreLink>],
     message: impl Fn(u64) -> ToStore,

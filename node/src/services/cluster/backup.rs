@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
+use rekindle_net::encryption;
+use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -22,7 +24,11 @@ pub(crate) async fn save(
     service: &ClusterService,
     request: Request<v1::SaveClusterRequest>,
 ) -> Result<Response<Pieces>, Status> {
-    let (_, v1::SaveClusterRequest { streamed }) = service.admission.admit(request).await?;
+    let (_, v1::SaveClusterRequest { streamed, encrypts }) = service.admission.admit(request).await?;
+    if encryption::is_enabled() && !encrypts {
+        let message = "the cluster is encrypted, and this backup would not be\nhint: pass --key-file or --key-command";
+        return Err(RequestError::Unfit { reason: "NO_KEY", message: message.to_owned() }.into());
+    }
     service.before_reading(false).await?;
     let pieces = pieces(service, if streamed { LOOKAHEAD_BYTES } else { LEGACY_LOOKAHEAD_BYTES })?;
     Ok(Response::new(pieces.take_until(service.stop.clone().cancelled_owned()).boxed()))

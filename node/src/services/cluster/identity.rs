@@ -87,6 +87,7 @@ impl IdentityService {
             level: self.replica.state().level().0,
             highest_level: self.highest_level.0,
             wall_clock_ms: Some(self.replica.clock().now().0),
+            scrubbed: self.consensus.scrubbed(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
         })
     }

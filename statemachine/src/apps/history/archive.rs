@@ -7,7 +7,7 @@
 //! * a session is archived at most once, so a command that was made from outdated records has no effect;
 //! * a segment's name holds the second by which all of its sessions expire, so it is garbage once the history has none that early.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -53,12 +53,32 @@ pub struct Draft {
 }
 
 impl Draft {
-    fn add(&mut self, finished: &Finished, records: Records) {
+    /// `stored_bytes` is the size of what the segment's reference replaces.
+    fn add(&mut self, finished: &Finished, records: Records, stored_bytes: usize) {
         let Finished { hash, generation, expires_second, .. } = *finished;
-        let journals = records.journals.as_ref().map_or(0, |it| journals_key(generation).len() + it.len());
-        self.sessions.push(Moved { hash, generation, bytes: (records.details.len() + journals) as u64 });
+        self.sessions.push(Moved { hash, generation, bytes: stored_bytes as u64 });
         self.segment.0.insert(generation, records);
         self.expires_second = self.expires_second.max(expires_second);
+    }
+
+    /// The sessions of a stored segment that still refer to it and are not `erased`, if there are any. `get` reads the history store.
+    pub fn remainder<V: AsRef<[u8]>, E>(
+        segment: Segment,
+        reference: &Reference,
+        erased: &BTreeSet<Generation>,
+        get: impl Fn(&[u8]) -> Result<Option<V>, E>,
+    ) -> Result<Option<Draft>, E> {
+        let mut draft = Draft::default();
+        for (session, records) in segment.0.into_iter().filter(|(session, _)| !erased.contains(session)) {
+            let stub = get(&details_key(session))?;
+            let Some(stub) = stub.filter(|it| segment_of(it.as_ref()).as_ref() == Some(reference)) else { continue };
+            let summary = get(&summary_key(session))?;
+            let Some(summary) = summary.and_then(|it| decode::<Summary>(it.as_ref()).ok()) else { continue };
+            let finished = get(&finished_key(&summary.id))?.and_then(|it| decode::<Finished>(it.as_ref()).ok());
+            let Some(finished) = finished.filter(|it| it.generation == session) else { continue };
+            draft.add(&finished, records, stub.as_ref().len());
+        }
+        Ok((!draft.sessions.is_empty()).then_some(draft))
     }
 
     /// The name under which the segment must be uploaded.
@@ -120,7 +140,8 @@ impl Page {
                 continue;
             }
             let draft = drafts.entry(finished.expires_second / ARCHIVE_PERIOD_SECONDS).or_default();
-            draft.add(&finished, Records { details: details.to_vec(), journals });
+            let bytes = details.len() + journals.as_ref().map_or(0, |it| journals_key(session).len() + it.len());
+            draft.add(&finished, Records { details: details.to_vec(), journals }, bytes);
         }
         Ok(Page { drafts: drafts.into_values().collect(), next })
     }

@@ -58,6 +58,7 @@ impl Finished {
             Kind::App { spilled: true, .. } | Kind::Archived { spilled: true, .. } => {
                 vec![summary(), delete_details(self.generation)]
             }
+            Kind::Erased { .. } => vec![summary()],
             Kind::App { .. } | Kind::Archived { .. } => {
                 let others = [details_key, journals_key].map(|key| HistoryWrite::Delete { key: key(self.generation) });
                 [summary()].into_iter().chain(others).collect()
@@ -85,11 +86,17 @@ pub enum Kind {
     Deployment { outcome: u8 },
     /// Like `App`, with its details and journals in the blob store.
     Archived { app: [u8; 4], spilled: bool },
+    /// A [tombstone](super::erasure), from level 10 on.
+    Erased { app: [u8; 4] },
 }
 
 impl Kind {
     pub fn is_of_app(self) -> bool {
-        matches!(self, Kind::App { .. } | Kind::Archived { .. })
+        matches!(self, Kind::App { .. } | Kind::Archived { .. } | Kind::Erased { .. })
+    }
+
+    pub fn is_erased(self) -> bool {
+        matches!(self, Kind::Erased { .. })
     }
 }
 

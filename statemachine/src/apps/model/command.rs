@@ -95,6 +95,8 @@ pub enum AppCommand {
     Move(Box<Move>),
     /// From clients, once the leader has found the steps.
     Resolve(#[serde(with = "crate::encoding::named")] Box<Resolve>),
+    /// From the leader, once it has read the sessions' summaries.
+    Erase(Box<Erasure>),
 }
 
 impl AppCommand {
@@ -125,6 +127,7 @@ impl AppCommand {
             | AppCommand::DeleteApp { .. }
             | AppCommand::Expire
             | AppCommand::Archive(_)
+            | AppCommand::Erase(_)
             | AppCommand::Promote(_)
             | AppCommand::Adopt(_)
             | AppCommand::Rebind(_)
@@ -217,6 +220,28 @@ impl Archive {
     pub(crate) fn ids(&self) -> impl Iterator<Item = IdHash> {
         self.sessions.iter().map(|moved| moved.hash)
     }
+}
+
+/// Replaces finished sessions by tombstones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erasure {
+    pub sessions: Vec<Tombstone>,
+    /// If they are archived: the other sessions of their segment, and the new segment that has only those.
+    pub others: Option<Archive>,
+}
+
+impl Erasure {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = IdHash> {
+        self.sessions.iter().map(|session| session.hash).chain(self.others.iter().flat_map(Archive::ids))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    pub(crate) hash: IdHash,
+    pub generation: Generation,
+    /// The summary that remains, as the history stores it.
+    pub(crate) summary: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,10 @@ use super::limits;
 use crate::reply::Refusal;
 
 pub const JSON: &str = "application/json";
+/// The content type of the placeholder that a token without access to values gets for a payload.
+pub const HIDDEN: &str = "application/vnd.rekindle.hidden";
+/// The placeholder that it gets for a text.
+pub const HIDDEN_TEXT: &str = "[hidden]";
 
 /// A value of an application. The default is "no value".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

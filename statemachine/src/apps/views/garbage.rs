@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use crate::apps::history::{journals_key, summary_key, values};
+use crate::apps::history::{details_key, journals_key, summary_key, values};
 use crate::apps::model::{AppSession, Code, Lifetime, Name, Reference};
 use crate::apps::state::Apps;
 use crate::ids::Generation;
@@ -55,10 +55,16 @@ impl Apps {
         let mut own: Option<(Generation, Option<BTreeSet<Name>>)> = None;
         found.sort_unstable();
         found.retain(|name| match *name {
-            Name::Uploaded { id, .. } => !self.history.has_hash(&id, is_stored) && !is_code(name) && !is_used(name),
+            Name::Uploaded { id, .. } => {
+                let is_kept = self.history.has_hash(&id, is_stored)
+                    && !self.history.is_erased(&id, |key| get(key).ok().flatten());
+                !is_kept && !is_code(name) && !is_used(name)
+            }
             Name::Archived { expires_second, .. } => !self.history.may_have_until(expires_second),
             Name::Reported { session, lifetime: Lifetime::History, .. } => {
-                self.session(session).is_none() && !is_stored(&summary_key(session)) && !is_used(name)
+                // A tombstone has only a summary.
+                let is_finished = || is_stored(&summary_key(session)) && is_stored(&details_key(session));
+                self.session(session).is_none() && !is_finished() && !is_used(name)
             }
             Name::Reported { session, epoch, sequence, .. } => {
                 let is_applied = self.session(session).is_none_or(|session| {

@@ -27,11 +27,15 @@ impl Apps {
             _ => None,
         };
         let child_ids = child.iter().flat_map(|(parent, id)| parent.possible_child_ids(id)).map(|it| id_hash(&it));
-        let archived = if let Some(AppCommand::Archive(archive)) = command { Some(archive.ids()) } else { None };
+        let listed: Vec<_> = match command {
+            Some(AppCommand::Archive(archive)) => archive.ids().collect(),
+            Some(AppCommand::Erase(erasure)) => erasure.ids().collect(),
+            _ => Vec::new(),
+        };
         let query = Query {
             sequence: index.sequence(),
             lag_ms: self.history.lag_ms(),
-            ids: id.map(id_hash).into_iter().chain(child_ids).chain(archived.into_iter().flatten()).collect(),
+            ids: id.map(id_hash).into_iter().chain(child_ids).chain(listed).collect(),
             expiries_from_second: index.first_expiry_second().filter(|_| matches!(command, Some(AppCommand::Expire))),
         };
         (query.reads() > 0 || index.has_changes()).then_some(query)

@@ -261,7 +261,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => number().prop_map(|ttl_ms| Command::SetLease { ttl_ms }),
         1 => (token(), prop_oneof![Just(Permission::Read), Just(Permission::Admin)], prop_oneof![Just(""), Just("s")]).prop_map(
             |(token, right, sessions)| {
-                let access = Access { permission: right, sessions: sessions.to_owned(), apps: String::new(), worker: None, only_serves: false };
+                let access = Access { sessions: sessions.to_owned(), ..Access::unlimited(right) };
                 Command::CreateToken { token, digest: TokenDigest([7; 32]), access }
             }),
         1 => token().prop_map(|token| Command::RevokeToken { token }),

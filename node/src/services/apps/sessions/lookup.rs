@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rekindle_proto::convert::{apps as convert, timeline};
-use rekindle_proto::status::RequestError;
+use rekindle_proto::status::{RequestError, SESSION_ERASED};
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Refusal;
@@ -94,8 +94,14 @@ pub(crate) async fn find(
         Located::Unfinished(session, revision) => return Ok(Found::Unfinished(session, revision)),
         Located::Finished(generation) => generation,
     };
-    let summary = read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id))?;
-    let stored = stored_details(cluster, generation)?.ok_or_else(|| unknown(id))?;
+    let summary: Summary = read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id))?;
+    let Some(stored) = stored_details(cluster, generation)? else {
+        if !summary.labels.contains_key(history::ERASED_LABEL) {
+            return Err(unknown(id));
+        }
+        let message = format!("session `{id}` has finished, and its values were erased");
+        return Err(RequestError::Unfit { reason: SESSION_ERASED, message });
+    };
     let details = match history::segment_of(&stored) {
         Some(segment) => archive::load(cluster, &segment).await?.details(generation),
         None => history::decode(&stored).map(Some),

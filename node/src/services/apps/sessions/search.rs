@@ -19,6 +19,7 @@ use crate::raft::history::search_index::Candidates;
 use crate::services::apps::workers::status;
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
+use crate::services::hiding;
 
 const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1_000;
@@ -36,6 +37,9 @@ pub(crate) async fn sessions(
         "" => u64::MAX,
         token => token.parse().map_err(|_| RequestError::invalid("the page token is not from an earlier page"))?,
     });
+    if access.hides_values {
+        hiding::check_search(request.labels.keys())?;
+    }
     request.search.make_ascii_lowercase();
     let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
     let (apps, store) = (cluster.replica.state().apps().clone(), cluster.consensus.history().clone());
@@ -60,13 +64,7 @@ pub(crate) async fn sessions(
 pub(crate) fn open_steps_by_app(apps: &Apps, store: &HistoryStore) -> io::Result<BTreeMap<String, u64>> {
     let request = v1::AppListRequest { orphaned: true, ..Default::default() };
     let (apps, workflow) = (apps.clone(), String::new());
-    let access = Access {
-        permission: Permission::Read,
-        sessions: String::new(),
-        apps: String::new(),
-        worker: None,
-        only_serves: false,
-    };
+    let access = Access::unlimited(Permission::Read);
     let search = Search { apps, access, request, workflow, limit: MAX_PAGE, stranded: None };
     let newest = Generation(u64::MAX);
     let mut counts = BTreeMap::new();

@@ -47,8 +47,8 @@ pub(crate) fn granted(state: &StateMachine, service: &Service) -> Service {
     Service { rank: rollout.map_or(0, |rollout| rollout.rank(&service.version, &service.roles)), ..service.clone() }
 }
 
-pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim) -> Result<Worker, WorkerRefusal> {
-    authorize(state, &claim.bearer, &claim.app, &claim.roles)?;
+pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim, now_ms: u64) -> Result<Worker, WorkerRefusal> {
+    authorize(state, &claim.bearer, (claim.app.as_str(), &claim.roles), now_ms)?;
     let is_worker_token = |name| state.token(name).is_some_and(|token| token.access.worker.is_some());
     if claim.is_uncertified && !matches!(&claim.bearer, Bearer::Token(name, _) if is_worker_token(name)) {
         return Err(WorkerRefusal::Unauthenticated(
@@ -78,12 +78,15 @@ pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim) -> Result<Worker, 
 pub(crate) fn authorize(
     state: &StateMachine,
     bearer: &Bearer,
-    app: &str,
-    roles: &BTreeSet<String>,
+    (app, roles): (&str, &BTreeSet<String>),
+    now_ms: u64,
 ) -> Result<(), WorkerRefusal> {
     let Bearer::Token(name, digest) = bearer else { return Ok(()) };
     let Some(token) = state.token(name).filter(|token| same(&token.digest.0, &digest.0)) else {
         return Err(WorkerRefusal::Unauthenticated("the worker's token is not known, or was revoked".to_owned()));
     };
+    if token.access.has_expired(|| now_ms) {
+        return Err(WorkerRefusal::Unauthenticated("the worker's token has expired".to_owned()));
+    }
     serving_refusal(&token.access, app, roles).map_or(Ok(()), |message| Err(WorkerRefusal::Forbidden(message)))
 }

@@ -209,7 +209,7 @@ fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool>
     }
     let finished = context.state.history.in_state(id).filter(|_| !Mutant::IdRunsTwice.is_injected());
     match finished.map(|finished| finished.kind) {
-        Some(Kind::App { app, .. } | Kind::Archived { app, .. }) => Some(app == app_hash(name)),
+        Some(Kind::App { app, .. } | Kind::Archived { app, .. } | Kind::Erased { app }) => Some(app == app_hash(name)),
         Some(Kind::Deployment { .. }) => Some(false),
         None => (context.is_reserved)(id).then_some(false),
     }

@@ -110,13 +110,8 @@ impl Script {
                     "admin" => Permission::Admin,
                     other => panic!("no right `{other}`"),
                 };
-                let access = Access {
-                    permission: right,
-                    sessions: arguments.word("sessions").unwrap_or_default(),
-                    apps: String::new(),
-                    worker: None,
-                    only_serves: false,
-                };
+                let sessions = arguments.word("sessions").unwrap_or_default();
+                let access = Access { sessions, ..Access::unlimited(right) };
                 let token = TokenName(arguments.word("name").expect("name="));
                 Command::CreateToken { token, digest: TokenDigest([7; 32]), access }
             }

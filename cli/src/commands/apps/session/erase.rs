@@ -1,0 +1,185 @@
+//! `rekindle session erase`
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_proto::v1;
+use rekindle_proto::v1::found_session::Kind;
+use rekindle_rpc::{Client, ClientError};
+use serde::{Deserialize, Serialize};
+
+use super::deletion::{self, RELATIVE_LABELS};
+use super::list;
+use crate::args::apps::SessionFilter;
+use crate::args::erase::EraseArgs;
+use crate::commands::apps::text;
+
+const SESSIONS_PER_REQUEST: usize = 128;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_RECEIPT_BYTES: u64 = 1 << 30;
+/// The unfinished sessions that the refusal names.
+const NAMED: usize = 5;
+const ALWAYS_OUT_OF_REACH: [&str; 4] = [
+    "backups, session snapshots and exports, and sessions that were started from those",
+    "traces, the output of workers, and the sessions' ids wherever they are logged",
+    "the disks of removed nodes, snapshots of disks, and the blob store's older versions and directories of earlier clusters",
+    "your own database, and whatever else the steps wrote to",
+];
+
+#[derive(Default, Serialize, Deserialize)]
+struct Receipt {
+    sessions: BTreeSet<Erased>,
+    dry_run: bool,
+    /// Whether every node and the blob store have removed the values.
+    confirmed: bool,
+    unconfirmed: Vec<String>,
+    out_of_reach: BTreeSet<String>,
+}
+
+/// The start time tells a session from a later one with its id.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Erased {
+    session: String,
+    started_at_ms: u64,
+}
+
+pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> Result<ExitCode> {
+    let earlier = args.receipt.as_deref().filter(|file| file.exists()).map(Receipt::read).transpose()?;
+    let mut receipt = Receipt { dry_run: args.dry_run, confirmed: false, ..earlier.unwrap_or_default() };
+    let roots = select(client, args, &receipt).await?;
+    let mut levels = deletion::descendants(client, &roots, &RELATIVE_LABELS).await?;
+    levels.retain(|level| !level.is_empty());
+    levels.insert(0, roots);
+    let sessions = levels.concat();
+    refuse_unfinished(&sessions)?;
+    deletion::warn_of_orphans(sessions.iter());
+    receipt.add(&sessions);
+    if !args.dry_run {
+        // A tombstone has lost its labels, so a repeated command could not list it.
+        receipt.write(args.receipt.as_deref())?;
+        // Descendants go first, so that a repeated command still finds the rest through their ancestors.
+        for level in levels.iter().rev() {
+            for start in (0..level.len().max(1)).step_by(SESSIONS_PER_REQUEST) {
+                let batch = level.iter().skip(start).take(SESSIONS_PER_REQUEST);
+                let batch: Vec<_> =
+                    batch.map(|it| v1::ErasedSession { id: it.id.clone(), started_ms: it.started_ms }).collect();
+                for path in client.erase_sessions(batch).await?.foreign_blobs {
+                    receipt.out_of_reach.insert(format!("{path} in the blob store, which an earlier cluster wrote"));
+                }
+            }
+        }
+        receipt.unconfirmed = await_confirmation(client, args.wait).await?;
+        receipt.confirmed = receipt.unconfirmed.is_empty();
+        receipt.write(args.receipt.as_deref())?;
+    }
+    output.value(&receipt, Receipt::text)?;
+    Ok(if receipt.confirmed || receipt.dry_run { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The sessions that the arguments name, and those of the receipt that is continued.
+async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Result<Vec<v1::AppSession>> {
+    let mut sessions = Vec::new();
+    if !args.label.is_empty() {
+        let filter = SessionFilter { label: args.label.clone(), ..SessionFilter::default() };
+        sessions = list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions;
+    }
+    for id in &args.sessions {
+        let Some(Kind::App(session)) = client.find_session(id, false).await?.kind else {
+            bail!("session `{}` is of a deployment file, and only the sessions of apps can be erased", shown(id));
+        };
+        sessions.push(*session);
+    }
+    let listed = args.from.as_deref().map(Receipt::read).transpose()?.unwrap_or_default().sessions;
+    for Erased { session, started_at_ms } in listed.union(&continued.sessions) {
+        let found = match client.find_session(session, false).await {
+            // It has expired, or it started after the backup.
+            Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => continue,
+            found => found?.kind,
+        };
+        if let Some(Kind::App(session)) = found
+            && session.started_ms == *started_at_ms
+        {
+            sessions.push(*session);
+        }
+    }
+    Ok(sessions)
+}
+
+fn refuse_unfinished(sessions: &[v1::AppSession]) -> Result<()> {
+    let ids: Vec<&str> = sessions.iter().filter(|it| it.finished_ms == 0).map(|it| it.id.as_str()).collect();
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let (count, names) = (text::sessions(ids.len() as u64), shown(&ids[..ids.len().min(NAMED)].join(", ")));
+    bail!(
+        "nothing was erased, because {count} may still need compensations: {names}\n\
+         hint: wait until they have finished, or end them with `rekindle session cancel` or `terminate`"
+    )
+}
+
+/// Returns who has not confirmed within `wait`.
+async fn await_confirmation(client: &Client, wait: Duration) -> Result<Vec<String>> {
+    let (started, mut must_sweep) = (Instant::now(), true);
+    loop {
+        let v1::ConfirmErasureReply { pending_nodes, blob_problem } = client.confirm_erasure(must_sweep).await?;
+        must_sweep = !blob_problem.is_empty();
+        let mut pending: Vec<String> =
+            pending_nodes.iter().map(|node| format!("node {node}, which finishes by itself while it runs")).collect();
+        pending.extend(
+            must_sweep.then(|| format!("the blob store, for which you must repeat the command: {blob_problem}")),
+        );
+        if pending.is_empty() || started.elapsed() >= wait {
+            return Ok(pending);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Receipt {
+    fn read(file: &Path) -> Result<Self> {
+        let name = file.display();
+        let text =
+            rekindle_files::read_document(file, MAX_RECEIPT_BYTES).with_context(|| format!("cannot read {name}"))?;
+        serde_json::from_str(&text).with_context(|| format!("{name} is not a receipt of `session erase`"))
+    }
+
+    fn write(&self, file: Option<&Path>) -> Result<()> {
+        let Some(file) = file else { return Ok(()) };
+        rekindle_files::replace(file, &serde_json::to_vec_pretty(self)?)
+            .with_context(|| format!("cannot write {}", file.display()))
+    }
+
+    fn add(&mut self, sessions: &[v1::AppSession]) {
+        self.sessions.extend(sessions.iter().map(|it| Erased { session: it.id.clone(), started_at_ms: it.started_ms }));
+        let ids: BTreeSet<&str> = self.sessions.iter().map(|it| it.session.as_str()).collect();
+        for session in sessions {
+            let sources = RELATIVE_LABELS.iter().filter_map(|label| session.labels.get(*label));
+            for source in sources.filter(|source| !ids.contains(source.as_str())) {
+                self.out_of_reach.insert(format!("session {source}, which shares values with {}", session.id));
+            }
+        }
+        self.out_of_reach.extend(ALWAYS_OUT_OF_REACH.map(str::to_owned));
+    }
+
+    fn text(&self) -> String {
+        let verb = match (self.dry_run, self.confirmed) {
+            (true, _) => "would erase",
+            (false, true) => "erased",
+            (false, false) => "began to erase",
+        };
+        let mut lines = vec![format!("{verb} {}", text::sessions(self.sessions.len() as u64))];
+        let item = |text: &String| format!("  {}", shown(text));
+        lines.extend(self.sessions.iter().map(|it| item(&it.session)));
+        if !self.dry_run && !self.confirmed {
+            lines.push("not confirmed by:".to_owned());
+            lines.extend(self.unconfirmed.iter().map(item));
+        }
+        lines.push("out of reach:".to_owned());
+        lines.extend(self.out_of_reach.iter().map(item));
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,99 @@
+//! Removes erased values from this node's files.
+//!
+//! An erasure only deletes records. Their values stay in the log, in the last snapshot and in the database's older files, so each node takes
+//! a snapshot, purges its log and rewrites its database.
+//!
+//! Invariant: the stored mark advances only after all of that, so a node that was killed or absent repeats or begins it when it starts.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::log_store::{self, corrupt};
+use super::snapshots::Snapshots;
+use crate::raft::types::Raft;
+use crate::runtime::threads::offload;
+use crate::storage::free_space::Space;
+use crate::storage::writer::Writer;
+use crate::storage::{Disk, Op, Table};
+
+const SCRUBBED_KEY: &[u8] = b"scrubbed";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+pub(crate) struct Scrubber {
+    pub(crate) raft: Raft,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) writer: Writer,
+    pub(crate) snapshots: Snapshots,
+    /// The index of the last erasure that was applied.
+    pub(crate) erased: watch::Receiver<u64>,
+    /// The index of the last erasure of which this node's files hold nothing.
+    pub(crate) scrubbed: watch::Sender<u64>,
+}
+
+impl Scrubber {
+    pub(crate) async fn run(mut self) {
+        loop {
+            let done = *self.scrubbed.borrow();
+            let Ok(index) = self.erased.wait_for(|index| *index > done).await.map(|index| *index) else { return };
+            match self.scrub(index).await {
+                Ok(true) => _ = self.scrubbed.send_replace(index),
+                Ok(false) => sleep(RETRY_DELAY).await,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot remove erased values from the disk; will retry");
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    /// Returns whether the files hold nothing that the entries up to `index` have erased.
+    async fn scrub(&self, index: u64) -> io::Result<bool> {
+        let stored = self.disk.get(Table::Meta, SCRUBBED_KEY)?.unwrap_or_else(|| vec![0; 8]);
+        let done = u64::from_be_bytes(stored.as_slice().try_into().map_err(corrupt)?);
+        if done >= index {
+            return Ok(true);
+        }
+        while !self.has_snapshot_of(index)? {
+            self.raft.trigger().snapshot().await.map_err(|fatal| io::Error::other(fatal.to_string()))?;
+            sleep(POLL_INTERVAL).await;
+        }
+        while log_store::purged(self.disk.as_ref())?.is_none_or(|last| last.index < index) {
+            self.raft.trigger().purge_log(index).await.map_err(|fatal| io::Error::other(fatal.to_string()))?;
+            sleep(POLL_INTERVAL).await;
+        }
+        let has_space = *self.writer.space().borrow() == Space::Enough;
+        if !has_space {
+            return Err(io::Error::other("the disk is nearly full"));
+        }
+        // The database replaces its write-ahead log only if it has something to flush.
+        self.mark(done).await?;
+        // Hold a writer handle: shutdown waits for all of them before it treats the database as closed.
+        let held = (Arc::clone(&self.disk), self.writer.clone());
+        let rewrite = move || {
+            let outcome = held.0.scrub();
+            drop(held);
+            outcome
+        };
+        let is_clean = offload(rewrite).await.map_err(io::Error::other)??;
+        if is_clean {
+            self.mark(index).await?;
+        }
+        Ok(is_clean)
+    }
+
+    fn has_snapshot_of(&self, index: u64) -> io::Result<bool> {
+        let last = self.snapshots.current()?.and_then(|snapshot| snapshot.meta.last_log_id);
+        Ok(last.is_some_and(|last| last.index >= index))
+    }
+
+    async fn mark(&self, index: u64) -> io::Result<()> {
+        let (key, value) = (Bytes::from_static(SCRUBBED_KEY), Bytes::copy_from_slice(&index.to_be_bytes()));
+        self.writer.commit(vec![Op::Put { table: Table::Meta, key, value }]).await
+    }
+}

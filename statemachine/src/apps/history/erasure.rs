@@ -1,0 +1,75 @@
+//! Replaces finished sessions by tombstones.
+//!
+//! A tombstone is a session's index entry and a summary without its values. It expires when the session would have, so that a retried start
+//! does not run again. Removing the values from files is left to each node, and to the blob store's garbage collection.
+
+use std::collections::BTreeMap;
+
+use super::History;
+use super::records::{Finished, Kind, decode, encode, id_key, summary_key};
+use super::summary::Summary;
+use crate::apps::model::{AppEffect, Erasure, Flow, HistoryWrite, IdHash, Tombstone};
+use crate::reply::Refusal;
+
+/// The only label of a tombstone.
+pub const ERASED_LABEL: &str = "erased";
+
+impl Summary {
+    /// What remains of this finished session.
+    pub fn tombstone(&self, finished: &Finished) -> Tombstone {
+        let summary = Summary {
+            id: self.id.clone(),
+            generation: self.generation,
+            app: self.app.clone(),
+            revision: self.revision,
+            status: self.status,
+            reason: "erased".to_owned(),
+            started: self.started,
+            finished: self.finished,
+            labels: BTreeMap::from([(ERASED_LABEL.to_owned(), "true".to_owned())]),
+            agent: None,
+            workflow: self.workflow.clone(),
+            flow: Flow::default(),
+            orphans: 0,
+            resolutions: Vec::new(),
+        };
+        Tombstone { hash: finished.hash, generation: finished.generation, summary: encode(&summary) }
+    }
+}
+
+impl History {
+    /// The index of the last entry that erased sessions, or 0.
+    pub fn last_erasure(&self) -> u64 {
+        self.stored.as_ref().map_or(0, |index| index.last_erasure)
+    }
+
+    /// Whether the id with this hash belongs to a tombstone. `get` reads the store.
+    pub(crate) fn is_erased<V: AsRef<[u8]>>(&self, hash: &IdHash, get: impl FnOnce(&[u8]) -> Option<V>) -> bool {
+        let finished = self.by_hash(hash).or_else(|| decode::<Finished>(get(&id_key(hash))?.as_ref()).ok());
+        finished.is_some_and(|finished| finished.kind.is_erased())
+    }
+
+    /// Skips the sessions that have gone since the leader read them.
+    pub(crate) fn erase(&mut self, erasure: &Erasure, entry: u64, effects: &mut Vec<AppEffect>) -> Result<(), Refusal> {
+        let index = self.stored.as_mut().filter(|index| erasure.ids().all(|hash| index.knows(&hash)));
+        index.ok_or(Refusal::StaleLookup)?.last_erasure = entry;
+        for Tombstone { hash, generation, summary } in &erasure.sessions {
+            let Some(finished) = self.by_hash(hash).filter(|it| it.generation == *generation) else { continue };
+            let (Kind::App { app, .. } | Kind::Archived { app, .. }) = finished.kind else { continue };
+            let key = summary_key(*generation);
+            let bytes = (key.len() + summary.len()) as u64;
+            let put = HistoryWrite::Put { key, value: summary.clone() };
+            effects.extend(finished.deletions().into_iter().chain([put]).map(AppEffect::History));
+            self.bytes = self.bytes.saturating_sub(finished.bytes) + bytes;
+            self.memory.remove(hash);
+            self.index(Finished { bytes, kind: Kind::Erased { app }, ..finished }, effects);
+            if let Some(index) = &mut self.stored {
+                index.borrowed_blobs.remove(generation);
+            }
+        }
+        if let Some(others) = &erasure.others {
+            self.move_to_segment(others, true, effects);
+        }
+        Ok(())
+    }
+}
