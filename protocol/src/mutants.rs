@@ -178,6 +178,8 @@ pub enum Mutant {
     RepairIgnoresNewOrder,
     /// In a repair, a new read runs while later effects stand.
     RepairReadsEarly,
+    /// A signal to another session is delivered again if its step runs again.
+    PostDeliveredAgain,
     /// A repair gives up an irreversible effect without a pause.
     RepairNeverPauses,
     /// A repair keeps an answer without an operator's decision.

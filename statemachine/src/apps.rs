@@ -7,7 +7,8 @@
 //! Each layer imports only those before it: [`model`], [`history`], `state`, `rules`, `views`. Other crates use the re-exports below.
 //!
 //! Invariants
-//! * an entry changes at most one session, apart from its parent and children, its successors in queues, and expiring history;
+//! * an entry changes at most one session, apart from its parent and children, the receivers of its posts, its successors in queues, and
+//!   expiring history;
 //! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
 //! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
 
@@ -17,7 +18,7 @@ pub(crate) mod rules;
 pub(crate) mod state;
 pub(crate) mod views;
 
-pub use self::model::interactions::{expectations, grants, inbox, resolutions};
+pub use self::model::interactions::{expectations, grants, inbox, posts, resolutions};
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload};

@@ -125,7 +125,9 @@ impl Mask {
             }
             let invalid = |_| "was stopped because it sent a secret in a place where it cannot be masked".to_owned();
             let mut header = serde_json::to_value(&frame.header).map_err(invalid)?;
-            if let Some((body, variable)) = self.data(&frame.body, header["content_type"] == JSON) {
+            let is_json =
+                header["content_type"] == JSON || frame.header.post().is_some_and(|it| it.content_type == JSON);
+            if let Some((body, variable)) = self.data(&frame.body, is_json) {
                 frame.body = body.into();
                 frames.extend(describe(&frame.header).map(|what| {
                     let text = format!("secret `{variable}` was replaced by asterisks in {what}; read it from the environment where it is needed");
@@ -190,6 +192,7 @@ impl Mask {
 fn describe(header: &FromWorker) -> Option<&'static str> {
     match header {
         FromWorker::Complete { outcome: Verdict::Ok, .. } | FromWorker::Late(_) => Some("the result of a step"),
+        _ if header.post().is_some() => Some("a signal"),
         FromWorker::Complete { .. } | FromWorker::Step { .. } => None,
         FromWorker::Send { .. } => Some("a message"),
         FromWorker::Checkpoint { .. } => Some("a checkpoint"),

@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::from_worker::{CallInfo, FromWorker, LinkRequest, Take, credit_cost};
+pub use self::from_worker::{CallInfo, FromWorker, LinkRequest, PostInfo, Take, credit_cost};
 pub use self::start::{Borrowed, FamilyInfo, ForkInfo, LedgerInfo, Restart, RestartKind, Settle, Trace, Undo};
 pub use self::to_worker::{Firing, ToWorker};
 

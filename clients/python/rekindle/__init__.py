@@ -67,7 +67,7 @@ from .signals import Callback, Request
 from .steps import step
 from .worker.replay.checkpoints.progress import NO_STATE
 from .worker.scope import current
-from .worker.steps import idempotency_key, remaining_time, step_attempt, step_cancelled
+from .worker.steps import heartbeat, idempotency_key, last_heartbeat, remaining_time, step_attempt, step_cancelled
 from .workflows import Protocol
 
 __version__ = "0.7.0"
@@ -177,7 +177,9 @@ __all__ = [
     "UsageError",
     "connection_state",
     "current",
+    "heartbeat",
     "idempotency_key",
+    "last_heartbeat",
     "read_csv",
     "register_codec",
     "remaining_time",

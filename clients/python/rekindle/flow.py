@@ -19,6 +19,10 @@ UNTRACKED = "__rekindle_untracked__"
 """Marks a step that promises not to change its arguments."""
 VARIES = "__rekindle_varies__"
 """Names the arguments of a step that may differ in a replay."""
+POST = "__rekindle_post__"
+"""Passes the `Post` of a step that the cluster performs."""
+HEARTBEAT_TIMEOUT = "__rekindle_heartbeat_timeout__"
+"""Passes that option of `rekindle.step`."""
 DECORATED = "__rekindle_limit__"
 """The keyword by which `rekindle.step` passes its `limit` and `limit_key`, apart from the function's own arguments."""
 
@@ -81,10 +85,19 @@ def _names_limit(declared: Mapping[str, object], function: Callable[..., Any], k
     name = kwargs.get("limit")
     if not isinstance(name, str):
         return False
-    if name in declared:
-        return True
+    return name in declared or _refuses(function, "limit")
+
+
+def take_heartbeat_timeout(function: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
+    """Removes that option from `kwargs`. A function that accepts the keyword keeps getting it."""
+    if "heartbeat_timeout" in kwargs and HEARTBEAT_TIMEOUT not in kwargs and _refuses(function, "heartbeat_timeout"):
+        return kwargs.pop("heartbeat_timeout")
+    return kwargs.pop(HEARTBEAT_TIMEOUT, None)
+
+
+def _refuses(function: Callable[..., Any], keyword: str) -> bool:
     try:
-        inspect.signature(function).bind_partial(limit=name)
+        inspect.signature(function).bind_partial(**{keyword: None})
     except TypeError:
         return True
     except ValueError:

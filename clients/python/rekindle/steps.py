@@ -43,6 +43,7 @@ def step(
     name: str | None = None,
     retry: Retry | int | None = None,
     timeout: Duration | None = None,
+    heartbeat_timeout: Duration | None = None,
     idempotent: bool = False,
     readonly: bool = False,
     track_arguments: bool = True,
@@ -62,8 +63,8 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     Args:
         function: A coroutine function, or a function, which runs in a thread.
         name: Identifies the step in the journal. Default: the function's name.
-        options: `retry`, `timeout`, `idempotent`, `unknown`, `compensate`, `compensate_with`, `limit` and `limit_key`,
-            as for `Context.step`.
+        options: `retry`, `timeout`, `idempotent`, `unknown`, `compensate`, `compensate_with`, `limit`, `limit_key`
+            and `heartbeat_timeout`, as for `Context.step`.
             `readonly=True` declares that the function has no effect, like a query or a model call.
             It implies `idempotent`, and a rollback may drop the step without a report.
             `track_arguments=False` promises that it does not change its arguments, which saves comparing large ones.
@@ -78,15 +79,18 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
         raise UsageError(f"`limit` must name a limit that `app.limit` declares, but is {limit[0]!r}")
     is_tracked = options.pop("track_arguments", True)
     varies = options.pop("varies", ())
+    heartbeat_timeout = options.pop("heartbeat_timeout", None)
     readonly = options.pop("readonly", False)
     if not isinstance(readonly, bool):
         raise UsageError(f"`readonly` must be True or False, but is {readonly!r}")
     if readonly and options.get("compensate") is not None:
         raise UsageError("a step with `readonly=True` has no effect to compensate: remove `readonly` or `compensate`")
     if unknown := [option for option in options if option not in known]:
-        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies"])
+        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies", "heartbeat_timeout"])
         raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
     options[flow.DECORATED] = limit
+    if heartbeat_timeout is not None:
+        options[flow.HEARTBEAT_TIMEOUT] = heartbeat_timeout
     if readonly:
         options[flow.READONLY] = True
     if not is_tracked:

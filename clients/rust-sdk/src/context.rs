@@ -4,6 +4,7 @@ mod address;
 mod cleanup;
 mod conversation;
 mod family;
+mod posts;
 mod signals;
 mod source;
 #[cfg(test)]
@@ -41,6 +42,9 @@ use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, millise
 use crate::step::Step;
 
 const PATCH_NAME_BYTES: usize = 200;
+const MAX_CHECKPOINT_DELAYS: u64 = 10;
+const DELAY_WARNING: &str = "`checkpoint` saves nothing while a child or a wait for a signal is pending, so the journal grows: \
+    `detach` children, and let them signal their results";
 const AMBIGUOUS_DRAW_WARNING: &str = "the restored role drew a UUID or random number on its way back to its checkpoint, from a line \
     that also draws in its loop, so that value differs from the first run; draw after the checkpoint, or mark the function that draws \
     with `#[track_caller]`";
@@ -489,7 +493,14 @@ impl Context {
             let precaution = own.choices.pass(own.requests.progress.calls(), own.saved_bytes);
             own.checkpoint_due |= precaution == Precaution::Send;
             own.held_checkpoint = None;
-            if !own.can_checkpoint() {
+            let is_possible = own.can_checkpoint();
+            let is_delayed =
+                !is_possible && own.checkpoint_due && (own.children.is_awaited() || own.inbox.is_awaited());
+            own.checkpoint_delays = if is_delayed { own.checkpoint_delays + 1 } else { 0 };
+            if own.checkpoint_delays == MAX_CHECKPOINT_DELAYS {
+                self.instance.warn_once(own, DELAY_WARNING);
+            }
+            if !is_possible {
                 own.choices.omission = Some("a call or a callback was pending");
                 return Ok(());
             }

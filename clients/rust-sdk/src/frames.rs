@@ -8,8 +8,8 @@ mod start;
 mod to_agent;
 
 pub(crate) use self::calls::{
-    CallInfo, Cause, Concurrency, Facts, Flow, KEY_BYTES, LateSuccess, LedgerCall, Lookup, Outcome, RequestSignature,
-    StepLimit, Take,
+    CallInfo, Cause, Concurrency, Facts, Flow, KEY_BYTES, LateSuccess, LedgerCall, Lookup, Outcome, PostInfo,
+    RequestSignature, StepLimit, Take,
 };
 pub(crate) use self::codec::{BUFFER_BYTES, read, read_as, write};
 pub(crate) use self::from_agent::{

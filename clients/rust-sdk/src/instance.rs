@@ -20,6 +20,7 @@ pub(crate) mod matching;
 pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod prologue;
+mod pulse;
 mod requests;
 pub(crate) mod shared;
 pub(crate) mod steps;
@@ -115,6 +116,8 @@ pub(crate) struct State {
     /// The time in the `start` frame.
     started_ms: u64,
     pub(crate) checkpoint_due: bool,
+    /// How often in a row a child or a wait has prevented it.
+    pub(crate) checkpoint_delays: u64,
     pub(crate) unsent_checkpoint: Option<Unsent>,
     /// The last checkpoint, if it was not due.
     pub(crate) held_checkpoint: Option<Unsent>,
@@ -165,6 +168,7 @@ impl Instance {
             started_ms: now_ms,
             // In a test, roles save at every opportunity.
             checkpoint_due: registry.mocks.is_some(),
+            checkpoint_delays: 0,
             unsent_checkpoint: None,
             held_checkpoint: None,
             choices: Choices::default(),

@@ -11,6 +11,7 @@ mod edition;
 mod error;
 mod frames;
 mod grants;
+mod heartbeat;
 mod host;
 mod instance;
 // Both Rust libraries reject the same values, and neither depends on the other: the file is a symbolic link.
@@ -20,6 +21,7 @@ mod limit;
 mod logging;
 mod panics;
 mod payload;
+mod post;
 mod retry;
 mod role;
 mod schedule;
@@ -37,6 +39,7 @@ pub use context::{Callback, CallbackRequest, Context, Family, Request, Signal, W
 pub use declared::StepDef;
 pub use error::{BoxError, CommandFailed, Error, ErrorKind, Result};
 pub use frames::Restart;
+pub use heartbeat::{Heartbeat, heartbeat};
 pub use instance::cancellation::Cancellation;
 pub use instance::mailbox::Message;
 pub use limit::Limit;

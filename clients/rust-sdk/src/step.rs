@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::error::{BoxError, Error, ErrorKind, Result, find, shortened};
-use crate::frames::{KEY_BYTES, RequestSignature, StepLimit};
+use crate::frames::{KEY_BYTES, PostInfo, RequestSignature, StepLimit};
 use crate::instance::cancellation::Cancellation;
 use crate::instance::compensations::Undo;
 use crate::instance::functions::{Function, action, identity};
@@ -82,6 +82,18 @@ impl<T> Step<T> {
     pub(crate) fn declared(mut self, path: &'static str) -> Self {
         self.signature.code = path;
         Step { is_declared: true, ..self }
+    }
+
+    /// Has the cluster perform it, unless a test has a mock for it.
+    pub(crate) fn posted(mut self, post: Result<(PostInfo, Payload), Error>) -> Self {
+        match post {
+            Ok(post) => self.plan.options.post = Some(Box::new(post)),
+            Err(error) => return Step { refusal: Some(error), ..self },
+        }
+        if let Some(apply_mocks) = &self.instance.registry.mocks {
+            apply_mocks(&mut self.plan);
+        }
+        self
     }
 
     pub(crate) fn undo(&self) -> Option<&Undo> {
@@ -157,6 +169,12 @@ impl<T: Encode + Decode + 'static> Step<T> {
     /// A future that blocks its thread cannot be dropped. A retry waits for it, and a success after the last attempt is compensated.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.plan.options.timeout = Some(timeout);
+        self
+    }
+
+    /// Like [`timeout`](Self::timeout), but counts from the last [`Heartbeat::report`](crate::Heartbeat::report).
+    pub fn heartbeat_timeout(mut self, timeout: Duration) -> Self {
+        self.plan.options.heartbeat_timeout = Some(timeout);
         self
     }
 

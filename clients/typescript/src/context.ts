@@ -97,6 +97,10 @@ export interface Child<T = unknown> {
   readonly id: string;
   /** @throws SessionError if it failed, timed out, or was cancelled or terminated. */
   result(): Promise<T>;
+  /** Like `ctx.sendSignal`. */
+  send(name: string, payload?: unknown, options?: { role?: string }): Promise<void>;
+  /** Like `ctx.cancelChild`. `result` throws `SessionCancelled` after the child's cleanup. */
+  cancel(): Promise<void>;
 }
 
 /** With `parse`, a child's result has the parser's type instead of the workflow's. */
@@ -126,6 +130,8 @@ export interface StepOptions<T> {
    * after the step has failed is logged and compensated.
    */
   timeout?: Duration;
+  /** Like `timeout`, but counts from the last `heartbeat()`. */
+  heartbeatTimeout?: Duration;
   /**
    * All the values that the function captures, including a callback's URL. In a replay and after a rollback, the call with the
    * same values gets the recorded outcome. Without them, a replay is unchecked; and after a rollback, an idempotent step runs
@@ -266,6 +272,24 @@ export interface Context extends Signals {
     input: Given<Input> | undefined,
     options: Parsing<T> & { detach?: boolean },
   ): Promise<Child<T>>;
+
+  /**
+   * Sends a signal to another session, exactly once, and returns when that has accepted it. It is the step "signal NAME", which no
+   * rollback undoes. It waits while the receiver's buffer is full.
+   *
+   * @param session The id of a child, or of a session that the tokens which started and deployed this one both reach.
+   * @throws UnknownSession if the session does not exist, has finished, or is out of reach.
+   * @throws InvalidRequest if it cannot receive this signal.
+   * @throws QueueFull if its buffer has stayed full for more than an hour.
+   */
+  sendSignal(session: string, name: string, payload?: unknown, options?: { role?: string }): Promise<void>;
+
+  /**
+   * Cancels a child, unless it has finished, and does not wait for its cleanup. It is the step "cancel child".
+   *
+   * @throws InvalidRequest if the session is not a child of this one.
+   */
+  cancelChild(id: string): Promise<void>;
 
   /**
    * Runs a side effect and records its result or error. A replay returns the record instead.

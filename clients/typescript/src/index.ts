@@ -22,7 +22,7 @@ export type { ErrorClass, Retry } from "./retry.js";
 export type { RunOptions, ServeOptions } from "./serving/options.js";
 export { Serving } from "./serving/serve.js";
 export * from "./signals.js";
-export { current, idempotencyKey, remainingTime, step, stepCancelled } from "./step.js";
+export { current, heartbeat, idempotencyKey, lastHeartbeat, remainingTime, step, stepCancelled } from "./step.js";
 export type { Current, Hook } from "./hooks.js";
 export * as testing from "./testing/index.js";
 export * as typed from "./typed.js";

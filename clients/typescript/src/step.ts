@@ -1,7 +1,11 @@
+import { JSON_TYPE } from "./codecs/envelope.js";
+import { decode } from "./codecs/plain.js";
 import type { StepFunction, StepOptions } from "./context.js";
 import { UsageError } from "./errors.js";
 import type { Current } from "./hooks.js";
+import type { Parser } from "./parser.js";
 import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
+import { encodeProgress } from "./worker/steps/pulse.js";
 import { scope } from "./worker/steps/scope.js";
 import { checkVaries } from "./worker/steps/signing.js";
 
@@ -68,6 +72,25 @@ export function stepCancelled(): boolean {
  */
 export function remainingTime(): number | undefined {
   return scope.getStore()?.attempt?.remainingMs;
+}
+
+/**
+ * Shows that the running step is alive, for its `heartbeatTimeout`, and reports its progress: JSON of at most 16 KiB. Without one, the
+ * last one stays. Call it as often as you like: the cluster saves the latest about once per second, and when the attempt fails. Outside a
+ * step, it does nothing.
+ */
+export function heartbeat(progress?: unknown): void {
+  const json = progress === undefined || progress === null ? undefined : encodeProgress(progress);
+  scope.getStore()?.attempt?.pulse.beat(json);
+}
+
+/**
+ * The progress that this attempt or an earlier one has last reported. After a crash it may be older than the last call of `heartbeat`,
+ * so the work that follows must be safe to repeat.
+ */
+export function lastHeartbeat<T = unknown>(parse?: Parser<T>): T | undefined {
+  const json = scope.getStore()?.attempt?.pulse.progress;
+  return json === undefined ? undefined : decode({ contentType: JSON_TYPE, body: Buffer.from(json) }, parse);
 }
 
 /** The session, role and step on whose behalf the calling code runs, or `undefined` outside a session. */

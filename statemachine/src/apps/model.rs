@@ -32,6 +32,8 @@ pub(crate) use self::interactions::inbox::{ADDRESS_SEPARATOR, CALLBACK_PREFIX};
 pub use self::interactions::inbox::{Delivery, Exchange, Inbox, Listener, Note, RequestKey, Signals, Wait};
 pub use self::interactions::ledger::{Decision, Link};
 pub use self::interactions::permits::{Limit, PermitChange, Rate, StepLimit};
+pub use self::interactions::posts::Post;
+pub(crate) use self::interactions::posts::Posts;
 pub(crate) use self::interactions::timers::{NEVER, Timer, Timers};
 pub use self::journal::{
     Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Death, Elapsed, Event, Failures, FiredTimer, Journal,

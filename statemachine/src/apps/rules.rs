@@ -9,6 +9,7 @@ pub(crate) mod lifecycle;
 mod observations;
 pub(crate) mod operations;
 mod placement;
+mod posts;
 pub(crate) mod recovery;
 mod reports;
 mod signals;

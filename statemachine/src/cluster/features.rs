@@ -99,6 +99,10 @@ pub enum Feature {
     UnnamedSchedules,
     /// An assignment has the time at which the session or an ancestor times out.
     Deadlines,
+    /// A session signals other sessions within the reach of its tokens, and cancels its children.
+    Posts,
+    /// A call stores the progress that its step has last reported.
+    Heartbeats,
     /// An external role can answer a question through a link.
     Links,
     /// The roles that one worker's death restarts share one recovery.
@@ -149,6 +153,8 @@ impl Feature {
             | Feature::Erasure
             | Feature::RestrictedTokens
             | Feature::Deadlines
+            | Feature::Posts
+            | Feature::Heartbeats
             | Feature::Links
             | Feature::SharedRecoveries
             | Feature::ExactReplay

@@ -25,7 +25,7 @@ layout! {
     extension: schemas if is_set, stall_timeout_ms, policies, workflows, scheduled, has_prompts, workflow, is_plain,
         pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps,
         pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set, recovery_table if is_set,
-        attached if is_set, confines_children if is_set,
+        attached if is_set, confines_children if is_set, sessions if is_set,
         is_pipelined if is_set, takeover_ms if is_set;
 }
 
@@ -37,7 +37,7 @@ layout! {
 
 layout! {
     Start: app, id, input, timeout_ms, delay_ms, labels, seed, host, network;
-    extension: signal, reuses_finished, trace, flow, debounce, apps, pin if is_set;
+    extension: signal, reuses_finished, trace, flow, debounce, apps, pin if is_set, sessions if is_set;
 }
 
 layout! {
@@ -61,7 +61,7 @@ layout! {
 layout! {
     Saved: app, network, seed, input, started, roles, timers, signals, signalled, steps, past_steps, version, external;
     extension: stable_keys, rollbacks, workflow, inbox, flow, apps, earlier if is_set, keeps_blobs if is_set,
-        starts_fork if is_set;
+        starts_fork if is_set, sessions if is_set;
 }
 
 layout! {
@@ -80,11 +80,11 @@ layout! {
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
-        deaths if is_set, grants if is_set;
+        deaths if is_set, grants if is_set, posts if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
-        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding,
+        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding, posts,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
@@ -138,6 +138,8 @@ impl AppCommand {
     fn newest_feature(&self) -> Option<Feature> {
         match self {
             AppCommand::Deploy(spec) if spec.has_patches() => Some(Feature::Moves),
+            AppCommand::Deploy(spec) if !spec.sessions.is_empty() => Some(Feature::Posts),
+            AppCommand::Start(start) if !start.sessions.is_empty() => Some(Feature::Posts),
             AppCommand::Move(_) => Some(Feature::Moves),
             AppCommand::Resolve(_) => Some(Feature::Corrections),
             AppCommand::Erase(_) => Some(Feature::Erasure),
@@ -264,6 +266,12 @@ impl Saved {
         if self.inbox.as_ref().is_some_and(|inbox| !inbox.links.is_empty()) {
             return Some(Feature::Links);
         }
+        if !self.sessions.is_empty() {
+            return Some(Feature::Posts);
+        }
+        if self.rollbacks.as_ref().is_some_and(|it| it.uses_heartbeats()) {
+            return Some(Feature::Heartbeats);
+        }
         if self.rollbacks.as_ref().is_some_and(|it| it.uses_corrections()) {
             return Some(Feature::Corrections);
         }
@@ -305,11 +313,15 @@ impl Saved {
 }
 
 impl Record {
-    /// [`Feature::Links`] or [`Feature::SharedRecoveries`], if it needs one.
+    /// A feature of level 10 that it needs, unless it is an event.
     fn role_feature(&self) -> Option<Feature> {
         match self {
             Record::Note { note, .. } => matches!(**note, Note::OpenLink { .. }).then_some(Feature::Links),
             Record::Recovery(recovery) => recovery.death.is_some().then_some(Feature::SharedRecoveries),
+            Record::Post(_) | Record::Posted(_) => Some(Feature::Posts),
+            Record::Rollback(change) if matches!(**change, Change::Ledger(Decision::Heartbeat { .. })) => {
+                Some(Feature::Heartbeats)
+            }
             _ => None,
         }
     }

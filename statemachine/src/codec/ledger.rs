@@ -10,7 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::apps::model::interactions::effects::{Displaced, Moment, Settlement};
 use crate::apps::model::interactions::ledger::{
-    Booking, Correction, Deadline, Doubt, Draws, Holdings, Kind, Precedence, Predecessors, Replays, Standing, Supplied,
+    Booking, Correction, Deadline, Doubt, Draws, Heartbeat, Holdings, Kind, Precedence, Predecessors, Replays,
+    Standing, Supplied,
 };
 use crate::apps::model::interactions::signature::Signature;
 use crate::apps::model::{Call, Checkpoint, Consent, Detail, Effects, Form, Status, StepDetail, StepOutcome};
@@ -164,6 +165,8 @@ struct StoredCall<'a> {
     ranked_as: Option<RoleId>,
     #[serde(skip_serializing_if = "is_default")]
     is_unreceived: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    heartbeat: Cow<'a, Option<Box<Heartbeat>>>,
 }
 
 impl<'a> From<&'a Call> for StoredCall<'a> {
@@ -189,6 +192,7 @@ impl<'a> From<&'a Call> for StoredCall<'a> {
             doubt: call.doubt,
             is_unkeyed: call.is_unkeyed,
             is_unreceived: call.is_unreceived,
+            heartbeat: Cow::Borrowed(&call.heartbeat),
             first_order: call.place.first_order,
             rank: call.place.rank,
             ranked_as: call.place.ranked_as,
@@ -250,6 +254,7 @@ impl From<StoredCall<'_>> for Call {
             doubt: stored.doubt,
             is_unkeyed: stored.is_unkeyed,
             is_unreceived: stored.is_unreceived,
+            heartbeat: stored.heartbeat.into_owned(),
             place: Precedence {
                 first_order: stored.first_order,
                 rank: stored.rank,
@@ -291,6 +296,7 @@ mod tests {
         |it| it.is_reported = true,
         |it| it.is_unkeyed = true,
         |it| it.is_unreceived = true,
+        |it| it.heartbeat = Cow::Owned(Some(<_>::default())),
         |it| it.origin = Cow::Owned(Some(<_>::default())),
         |it| it.signature = Cow::Owned(Some(<_>::default())),
         |it| it.after = Cow::Owned(Some(<_>::default())),

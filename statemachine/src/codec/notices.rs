@@ -1,14 +1,20 @@
-//! The layout of a session's notices between nodes and agents. It dates from before permits, so their grants follow the fired timers.
+//! The layout of a session's notices between nodes and agents. It dates from before permits and posts, so grants and receipts follow the
+//! fired timers.
+
+use std::collections::BTreeMap;
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::apps::model::FiredTimer;
 use crate::apps::model::interactions::permits::Grant;
+use crate::apps::model::interactions::posts::Receipt;
+use crate::apps::model::{ChildOutcome, FiredTimer, Payload, Status};
 use crate::apps::views::directive::Notices;
-use crate::ids::EntryTime;
+use crate::encoding::bytes;
+use crate::ids::{EntryTime, SessionId};
 
 const GRANT_KEY: &str = "@permit/";
+const RECEIPTS_KEY: &str = "@receipts";
 
 fn encode_grant(Grant { role, attempt, number }: &Grant) -> (RoleId, FiredTimer) {
     (*role, FiredTimer { key: format!("{GRANT_KEY}{number}/{attempt}"), time: EntryTime::default(), outcome: None })
@@ -19,11 +25,26 @@ fn decode_grant((role, timer): &(RoleId, FiredTimer)) -> Option<Grant> {
     Some(Grant { role: *role, attempt: attempt.to_owned(), number: number.parse().ok()? })
 }
 
+fn encode_receipts(receipts: &BTreeMap<u64, Receipt>) -> (RoleId, FiredTimer) {
+    let result = Payload { content_type: String::new(), data: bytes::encode(receipts).into() };
+    let outcome = ChildOutcome { id: SessionId::default(), status: Status::Completed, reason: String::new(), result };
+    (
+        RoleId(0),
+        FiredTimer { key: RECEIPTS_KEY.to_owned(), time: EntryTime::default(), outcome: Some(Box::new(outcome)) },
+    )
+}
+
+fn decode_receipts((_, timer): &(RoleId, FiredTimer)) -> Option<BTreeMap<u64, Receipt>> {
+    let outcome = timer.outcome.as_ref().filter(|it| timer.key == RECEIPTS_KEY && it.id.0.is_empty())?;
+    bytes::decode(&outcome.result.data).ok()
+}
+
 impl Serialize for Notices {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Notices { version, stop, cuts_replay, pause, fired, grants, signals, reshape, layout } = self;
+        let Notices { version, stop, cuts_replay, pause, fired, grants, receipts, signals, reshape, layout } = self;
         let grants: Vec<_> = grants.iter().map(encode_grant).collect();
-        let fired: Vec<_> = fired.iter().chain(&grants).collect();
+        let receipts = (!receipts.is_empty()).then(|| encode_receipts(receipts));
+        let fired: Vec<_> = fired.iter().chain(&grants).chain(&receipts).collect();
         (version, stop, cuts_replay, pause, fired, signals, reshape, layout).serialize(serializer)
     }
 }
@@ -33,7 +54,11 @@ impl<'de> Deserialize<'de> for Notices {
         let (version, stop, cuts_replay, pause, fired, signals, reshape, layout) =
             Deserialize::deserialize(deserializer)?;
         let mut notices =
-            Notices { version, stop, cuts_replay, pause, fired, grants: Vec::new(), signals, reshape, layout };
+            Notices { version, stop, cuts_replay, pause, fired, signals, reshape, layout, ..Notices::default() };
+        if let Some(receipts) = notices.fired.last().and_then(decode_receipts) {
+            notices.receipts = receipts;
+            notices.fired.pop();
+        }
         notices.grants = notices.fired.iter().filter_map(decode_grant).collect();
         notices.fired.retain(|entry| decode_grant(entry).is_none());
         Ok(notices)
@@ -43,7 +68,15 @@ impl<'de> Deserialize<'de> for Notices {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::bytes;
+    use crate::reply::Refusal;
+
+    #[test]
+    fn receipts_are_read_back_beside_grants() {
+        let grants = vec![Grant { role: RoleId(1), attempt: "a/1".to_owned(), number: 3 }];
+        let receipts = BTreeMap::from([(4, Ok(2)), (9, Err(Refusal::QueueFull("full".to_owned())))]);
+        let notices = Notices { grants, receipts, ..Notices::default() };
+        assert_eq!(bytes::decode::<Notices>(&bytes::encode(&notices)).ok(), Some(notices));
+    }
 
     #[test]
     fn a_grant_has_the_bytes_of_level_6() {

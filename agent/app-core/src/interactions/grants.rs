@@ -154,6 +154,7 @@ pub(crate) fn restore_step(instance: &mut Instance, grant: &StepGrant, call: Opt
         call: call.map(info).map(Box::new),
         shown: call.map(|call| call.shown.clone()).unwrap_or_default(),
         limited: None,
+        post: None,
         granted: Some(Grant { unknown: grant.follows_doubt, time: env.now }),
         streamed: 0,
         started: None,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use rekindle_statemachine::apps::inbox::{Listener, Note};
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::posts::Post;
 use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
@@ -294,6 +295,8 @@ pub(crate) struct Step {
     /// Its arguments, for display.
     pub(crate) shown: String,
     pub(crate) limited: Option<Limited>,
+    /// Set if the state machine performs it.
+    pub(crate) post: Option<Box<Post>>,
     /// The rank of its claim, while that waits for lower ones. A wide fan-out is then not scanned again for each claim.
     pub(super) queued_at: Option<u64>,
     /// Set once it may run.

@@ -14,7 +14,7 @@ use rekindle_wire::frames::FromWorker;
 
 use super::instance::{Cause, Step};
 use super::permits::{Limited, bounded_key};
-use super::{Action, CallLog, Instance, Sleep, signals};
+use super::{Action, CallLog, Instance, Sleep, posts, signals};
 use crate::channels::{Receive, family_named};
 use crate::journal::{Env, Recorder, Reporter, Track, Violation, digest};
 
@@ -54,7 +54,7 @@ pub(crate) fn send(
     }));
 }
 
-/// Handles an instance's request. `input` is the body of a `call` or `listen`.
+/// Handles an instance's request. `input` is the body of a `call`, a `listen` or a post.
 pub(crate) fn accept(
     (track, instance): (&Track, &mut Instance),
     env: &Env,
@@ -146,11 +146,12 @@ fn queue(
             compensates,
             grace_ms,
             timeout_ms,
-            call,
+            mut call,
             preview,
             limit,
         } => {
             let limited = limit.map(|limit| Limited::new(*limit, &env.spec)).transpose()?;
+            let post = call.as_mut().map_or(Ok(None), |call| posts::take(call, input, env))?;
             instance.steps.push(Step {
                 request,
                 attempt: Attempt { key, name, number: attempt },
@@ -163,6 +164,7 @@ fn queue(
                 call,
                 shown: timeline.arguments(preview.as_deref()),
                 limited,
+                post,
                 granted: None,
                 streamed: 0,
                 is_straggling: false,

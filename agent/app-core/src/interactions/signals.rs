@@ -2,7 +2,7 @@
 //!
 //! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_na
 use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal, Withdrawal};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::posts::Receipt;
 use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
 use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Place;
@@ -20,13 +21,15 @@ use super::instance::{Cause, Listen, SleepTag};
 use super::{Action, CallLog, Instance, Sleep, links, withdrawals};
 use crate::journal::{Env, Reporter, Ticket, Track, Violation};
 
-/// The signals and fired timers that no role has consumed.
+/// The signals, fired timers and receipts that no role has consumed.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// The version of the last notices.
     pub(crate) version: u64,
     pub(crate) fired: VecDeque<(RoleId, FiredTimer)>,
     pub(crate) signals: Vec<Signal>,
+    /// By the number of the post.
+    pub(crate) receipts: BTreeMap<u64, Receipt>,
     /// The number of the last signal that the session has seen.
     last_signal: u64,
 }

@@ -15,10 +15,10 @@ use rekindle_wire::frames::ToWorker;
 
 use super::calls::Admission;
 use super::instance::{Grant, Interest, Step, StepTag};
-use super::verdicts::{self, Reported};
+use super::verdicts::{self, Completion};
 use super::{
     Action, CallLog, Cancel, Decoding, FailedStep, Instance, Permits, abandonment, describe, forecasts, permits,
-    pipelining,
+    pipelining, posts,
 };
 use crate::journal::{Env, Reporter, Ticket, Track, Violation};
 
@@ -34,16 +34,6 @@ pub(crate) struct StepLog {
     /// The ticket that covers the record of the last outcome that has to be durable before the role sees it.
     recorded: Ticket,
     pub(crate) reruns: Reruns,
-}
-
-/// What a `complete` frame says about an attempt.
-pub(crate) struct Completion {
-    pub(crate) facts: Reported,
-    pub(crate) value: Payload,
-    pub(crate) error: String,
-    pub(crate) preview: Option<String>,
-    /// Set if the role has continued without waiting for an answer.
-    pub(crate) seen_at: Option<EntryTime>,
 }
 
 /// An attempt that may run.
@@ -236,6 +226,9 @@ impl StepLog {
                 if supplied.is_some() {
                     return instance.places.take();
                 }
+                if step.post.is_some() {
+                    return true;
+                }
                 (!permits.is_ready(role, step) || instance.places.take())
                     && permits.acquire(role, step, &mut requests, env, reporter)
             };
@@ -291,7 +284,7 @@ impl StepLog {
         let (unknown, ticket) = match begun {
             Some(begun) => (std::mem::replace(&mut self.begun.get_mut(begun).may_have_run, true), reporter.flush()),
             // A rollback has to know of every step that may have run.
-            None if step.begin || track.is_exposed || supplied.is_some() => {
+            None if step.begin || track.is_exposed || supplied.is_some() || step.post.is_some() => {
                 self.begun.push(OpenAttempt { is_inherited: false, ..OpenAttempt::new(step.attempt.clone()) });
                 let record = Record::Begin { role: track.role, attempt: step.attempt.clone() };
                 (was_open, reporter.push_now(record))
@@ -306,6 +299,11 @@ impl StepLog {
             None => (false, store_request(&step, env, reporter)),
         };
         step.granted = Some(Grant { unknown, time: env.now });
+        if let Some(mut post) = step.post.take().filter(|_| supplied.is_none()) {
+            posts::send(&mut post, (key.as_deref().unwrap_or(step.attempt.step()), &execution), track, env, reporter);
+            (step.post, step.started) = (Some(post), Some(env.now));
+            return;
+        }
         let timed_out = supplied.is_some() || self.timed_out.contains(&step.attempt.key);
         let is_on_trial = supplied.as_ref().is_some_and(|it| it.cut.is_none());
         let allows_early = is_alone && supplied.is_none() && pipelining::needs_no_result(track, &step, env, reporter);
@@ -322,6 +320,7 @@ impl StepLog {
             early: allows_early.then(|| env.real_time().0),
             supplied: supplied.map(|it| it.json),
             remaining_ms: None,
+            heartbeat: calls.call(role, step.attempt.step()).and_then(Call::progress).map(str::to_owned),
         };
         if is_on_trial {
             // Nothing becomes durable in a trial, so the frames of other steps never leave.

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Reruns, StepOutcome, Verdict};
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, DoubtNote, LeftoverId};
+use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::outcomes::{Cause, Lookup, Miss};
 
 use super::instance::Step;
@@ -14,6 +16,16 @@ use crate::journal::{Env, Reporter, Track};
 
 /// The `outcome` and the `failure` of a `complete` frame.
 pub(crate) type Reported = (Verdict, Option<Miss>);
+
+/// What a `complete` frame says about an attempt.
+pub(crate) struct Completion {
+    pub(crate) facts: Reported,
+    pub(crate) value: Payload,
+    pub(crate) error: String,
+    pub(crate) preview: Option<String>,
+    /// Set if the role has continued without waiting for an answer.
+    pub(crate) seen_at: Option<EntryTime>,
+}
 
 /// The verdict that the role sees. After [`Verdict::Unknown`], its next attempt asks the lookup first.
 pub(super) fn of_attempt(step: &Step, reported: Reported, env: &Env) -> Verdict {

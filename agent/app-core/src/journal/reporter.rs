@@ -23,6 +23,8 @@ const BACKPRESSURE_BYTES: usize = 8 << 20;
 const MAX_LOG_BACKLOG_BYTES: usize = 4 << 20;
 /// How long a record that is only for display may wait.
 const DISPLAY_DELAY_MS: u64 = 100;
+/// The least time between two reports that only heartbeats cause.
+const HEARTBEAT_INTERVAL_MS: u64 = 1_000;
 /// Under pipelined commit, how long an outcome that its role has seen stays unreported, and how many may not be durable yet.
 const EARLY_DELAY_MS: u64 = 10;
 const MAX_EARLY_OUTCOMES: usize = 64;
@@ -45,6 +47,8 @@ pub(crate) struct Reporter {
     /// The last record that replay could not reproduce.
     choice: Ticket,
     flush_at: Option<EntryTime>,
+    /// When the latest heartbeats are or were due.
+    heartbeats_at: EntryTime,
     pub(crate) timeline: Recorder,
     /// Stream items, which go to the leader without being logged, each with the records that it waits for.
     streams: VecDeque<(Ticket, StreamEvent)>,
@@ -94,7 +98,27 @@ impl Reporter {
     /// Adds a record that is only for display, and reports it within [`DISPLAY_DELAY_MS`].
     pub(crate) fn push_soon(&mut self, record: Record, now: EntryTime) {
         self.push(record);
-        self.flush_at.get_or_insert(EntryTime(now.0 + DISPLAY_DELAY_MS));
+        self.flush_by(EntryTime(now.0 + DISPLAY_DELAY_MS));
+    }
+
+    /// Adds a heartbeat, which replaces the one of its step among the last records, and is reported within [`HEARTBEAT_INTERVAL_MS`].
+    pub(crate) fn push_heartbeat(&mut self, change: Change, now: EntryTime) {
+        let record = Record::Rollback(Box::new(change));
+        let mut latest = self.queue.iter_mut().rev().take_while(|it| step_of_heartbeat(it).is_some());
+        if let Some(earlier) = latest.find(|it| step_of_heartbeat(it) == step_of_heartbeat(&record)) {
+            self.queued_bytes = self.queued_bytes + record.bytes() - earlier.bytes();
+            *earlier = record;
+        } else {
+            self.push(record);
+        }
+        if self.heartbeats_at <= now {
+            self.heartbeats_at = EntryTime(now.0 + HEARTBEAT_INTERVAL_MS);
+        }
+        self.flush_by(self.heartbeats_at);
+    }
+
+    fn flush_by(&mut self, due: EntryTime) {
+        self.flush_at = Some(self.flush_at.map_or(due, |at| at.min(due)));
     }
 
     pub(crate) fn flush(&mut self) -> Ticket {
@@ -138,8 +162,7 @@ impl Reporter {
         if Mutant::EarlyOutcomeLingers.is_injected() {
             return;
         }
-        let due = EntryTime(now.0 + EARLY_DELAY_MS);
-        self.flush_at = Some(self.flush_at.map_or(due, |at| at.min(due)));
+        self.flush_by(EntryTime(now.0 + EARLY_DELAY_MS));
     }
 
     /// Reports every cut so far.
@@ -157,6 +180,11 @@ impl Reporter {
     /// The ticket that covers all records so far.
     pub(crate) fn last(&self) -> Ticket {
         self.pushed
+    }
+
+    /// The number of records so far.
+    pub(crate) fn count(&self) -> u64 {
+        self.pushed.0
     }
 
     pub(crate) fn is_durable(&self, ticket: Ticket) -> bool {
@@ -188,7 +216,8 @@ impl Reporter {
         if self.flush_at.take_if(|at| *at <= now).is_some() {
             self.flush();
         }
-        if self.in_flight.is_some() || (self.needed <= self.durable && self.queued_bytes < REPORT_BYTES) {
+        let is_full = self.queued_bytes >= REPORT_BYTES && self.queue.back().and_then(step_of_heartbeat).is_none();
+        if self.in_flight.is_some() || (self.needed <= self.durable && !is_full) {
             return None;
         }
         // Nothing may follow the last record.
@@ -284,5 +313,14 @@ impl Reporter {
         let death = death.filter(|_| env.rules.shared_recoveries).map(|it| Box::new(Death { epoch: self.epoch, ..it }));
         let recovery = Recovery { time: env.real_time(), cause: truncated(cause), role: Some(role), stays_down, death };
         self.push_soon(Record::Recovery(recovery), env.now);
+    }
+}
+
+fn step_of_heartbeat(record: &Record) -> Option<(RoleId, &str)> {
+    let Record::Rollback(change) = record else { return None };
+    if let Change::Ledger(Decision::Heartbeat { role, key, .. }) = &**change {
+        Some((*role, key.as_str()))
+    } else {
+        None
     }
 }

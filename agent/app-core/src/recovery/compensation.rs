@@ -199,6 +199,7 @@ pub(crate) fn accept(
                 tenure: None,
                 early: None,
                 remaining_ms: None,
+                heartbeat: None,
             };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }

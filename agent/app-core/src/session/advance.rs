@@ -18,6 +18,7 @@ impl Session {
     pub(crate) fn advance(&mut self, now: EntryTime, out: &mut Vec<Output>) -> Option<EntryTime> {
         self.env.now = now;
         self.settle_dependencies();
+        self.complete_posts();
         // This comes before the roles, which may be waiting to request such a permit again.
         let expiry = if self.residence.is_closed() { None } else { self.settle_held_permits() };
         if self.residence.is_running() {

@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
 
 use super::{Session, intake, runner};
+use crate::interactions::posts;
 use crate::journal::Violation;
 use crate::recovery::{Failure, Slot, Stores, compensation, dependencies, failures, hints};
 
@@ -51,6 +53,37 @@ impl Session {
             }
         } else if let Err(violation) = intake::accept(role, track, &self.env, reporter, calls, header, body) {
             self.reject(id, violation);
+        }
+    }
+
+    /// Ends the steps whose receipts have arrived.
+    pub(super) fn complete_posts(&mut self) {
+        let mut receipts = std::mem::take(&mut self.stores.inbox.receipts);
+        if receipts.is_empty() || self.residence.is_closed() {
+            return;
+        }
+        for at in 0..self.slots.len() {
+            let Slot { track, role: Some(role), .. } = &mut self.slots[at] else { continue };
+            let mut ended = Vec::new();
+            for step in &role.instance.steps {
+                if let Some(post) = step.post.as_ref().filter(|post| !post.id.is_empty())
+                    && let Some(receipt) = receipts.remove(&post.number)
+                {
+                    ended.push((step.request, post.id.clone(), posts::completion(receipt, step.attempt.number)));
+                }
+            }
+            let (id, Stores { reporter, calls, .. }) = (track.role, &mut self.stores);
+            let mut violation = None;
+            for (request, post, completion) in ended {
+                let own = (&mut *track, &mut role.instance);
+                match role.steps.complete(own, &self.env, reporter, calls, request, completion) {
+                    Ok(()) => reporter.push(Record::Posted(post)),
+                    Err(error) => violation = Some(error),
+                }
+            }
+            if let Some(violation) = violation {
+                self.reject(id, violation);
+            }
         }
     }
 

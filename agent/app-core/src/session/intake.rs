@@ -12,7 +12,7 @@ use super::stopping;
 use crate::interactions::firings::{self, DueTimers};
 use crate::interactions::matching::memos;
 use crate::interactions::{
-    Action, CallLog, Cancel, Completion, Instance, StepTag, abandonment, forecasts, requests, signals,
+    Action, CallLog, Cancel, Completion, Instance, StepTag, abandonment, forecasts, heartbeats, requests, signals,
 };
 use crate::journal::{Env, Reporter, Track, Violation};
 use crate::recovery::{Lifecycle, Role};
@@ -46,6 +46,9 @@ pub(super) fn accept(
     header: FromWorker,
     data: Bytes,
 ) -> Result<(), Violation> {
+    if let FromWorker::Heartbeat { request, json } = header {
+        return heartbeats::accept((&*track, &role.instance), (request, json), env, reporter, calls);
+    }
     stopping::record_before(&header, role, track, reporter);
     let instance = &mut role.instance;
     // The copies of a replicated role send their memos at any time, so one must not end its idleness.
@@ -284,6 +287,9 @@ fn dispatch(
         FromWorker::Step { request, .. } if header.is_foreseen() => {
             requests::accept((track, instance), env, (reporter, calls), header, Payload::default())?;
             return forecasts::verify(track, instance, request);
+        }
+        _ if header.post().is_some() => {
+            return requests::accept((track, instance), env, (reporter, calls), header, payload(None));
         }
         request => return requests::accept((track, instance), env, (reporter, calls), request, Payload::default()),
     };

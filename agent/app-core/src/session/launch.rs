@@ -136,6 +136,8 @@ fn ledger(
         extended: true,
         stops: env.rules.stops,
         links: env.rules.links,
+        posts: env.rules.posts,
+        heartbeats: env.rules.heartbeats,
         firings: firings::recorded(track, env),
         reference: env.rules.matching.then_some(env.generation.0),
         uuids: calls.uuid_info(track.role),

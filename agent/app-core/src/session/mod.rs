@@ -79,6 +79,7 @@ impl Session {
         }
         self.stores.permits.notify(&notices);
         self.stores.inbox.notify(notices.version, notices.signals, notices.fired);
+        self.stores.inbox.receipts = notices.receipts;
         self.env.stop = self.env.stop.take().or(notices.stop);
         self.env.cuts_replay = notices.cuts_replay;
         let (network, reshape) = (&self.env.network, notices.reshape.filter(|_| self.env.stop.is_none()));

@@ -10,6 +10,7 @@ mod edits;
 mod jobs;
 mod ledger;
 mod races;
+mod receiver;
 mod remnants;
 mod replays;
 mod replication;

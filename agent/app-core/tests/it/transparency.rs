@@ -37,7 +37,7 @@ fn check(shapes: &[Shape], pairs: &[(Kind, Kind)], bounds: Bounds<'_>) {
             search.explore(*shape, *pair, bounds);
         }
     }
-    let Search { findings, programs, states } = search;
+    let Search { findings, programs, states, .. } = search;
     println!("{programs} programs of {shapes:?}, {bounds:?}: {} runs, {states} states", findings.runs);
     findings.assert_none();
 }
@@ -166,6 +166,47 @@ fn the_promise_holds_for_random_programs_that_are_stopped() {
         findings.check(&format!("seed {seed}"), &program, &scenario);
     }
     findings.assert_none();
+}
+
+#[test]
+fn the_promise_holds_for_signals_to_another_session() {
+    let mut search = Search { posts: true, ..Search::default() };
+    let executions: &[&[Variation]] = &[&[Same], &[Same, Reversed], &[Same, Changed(0)], &[Same, Dropped(1)]];
+    for pair in by_tier(vec![(Mail, Mail)], vec![(Mail, Mail), (Mail, Book), (Book, Mail), (Charge, Mail)]) {
+        for shape in [Tasks, Roles, Replayed, Shape::Pipelined] {
+            search.explore(shape, pair, Bounds { executions, crashes: 1, is_first_crash_late: false });
+        }
+        search.explore(
+            Pooled,
+            pair,
+            Bounds { executions: &[&[Same, Reassigned]], crashes: 1, is_first_crash_late: false },
+        );
+        search.interrupt(Roles, pair, Fault::Rewind(RoleId(0)));
+    }
+    search.findings.assert_none();
+}
+
+#[test]
+fn the_promise_holds_for_random_programs_that_signal_another_session() {
+    let (templates, mut findings) = (random::templates(), Findings::default());
+    for seed in seeds(150, 1_500) {
+        let (program, mut scenario) = random::generate(seed, &templates);
+        (scenario.posts, scenario.is_edition_3) = (true, seed % 3 == 0);
+        if scenario.is_edition_3 {
+            scenario.faults.last_mut().expect("a fault").1 = Fault::Cancel;
+        }
+        findings.check(&format!("seed {seed}"), &program, &scenario);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn a_signal_that_is_delivered_again_is_caught() {
+    let mut search = Search { posts: true, ..Search::default() };
+    let bounds = Bounds { executions: &[&[Same]], crashes: 1, is_first_crash_late: false };
+    mutants::with(Mutant::PostDeliveredAgain, || search.explore(Replayed, (Mail, Mail), bounds));
+    let classes = search.findings.classes();
+    assert!(classes.contains(&"an effect stays without a report"), "{classes:?}");
 }
 
 #[test]

@@ -82,6 +82,11 @@ pub enum FromWorker {
         #[serde(default, skip_serializing_if = "is_default")]
         early: Option<u64>,
     },
+    /// The progress of a running attempt.
+    Heartbeat {
+        request: u64,
+        json: String,
+    },
     /// The body is the result. Like `undid`, it counts even after the instance has ended.
     Late(Box<LateSuccess>),
     /// The compensation that `undo` has asked for has ended.
@@ -364,6 +369,10 @@ impl FromWorker {
         matches!(self, FromWorker::Late(_) | FromWorker::Undid { .. })
     }
 
+    pub fn post(&self) -> Option<&PostInfo> {
+        if let FromWorker::Step { call: Some(call), .. } = self { call.post.as_deref() } else { None }
+    }
+
     pub fn is_foreseen(&self) -> bool {
         matches!(self, FromWorker::Step { call: Some(call), .. } if call.foreseen)
     }
@@ -435,6 +444,20 @@ pub struct CallInfo {
     /// The role has continued with the outcome from a `forecast`. No `result` answers the request.
     #[serde(skip_serializing_if = "is_default")]
     pub foreseen: bool,
+    /// The cluster performs the step, so `result` answers it without `run`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub post: Option<Box<PostInfo>>,
+}
+
+/// The receiver of a post. The body of the `step` frame is the signal's payload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PostInfo {
+    pub session: String,
+    /// Of the signal. Without it, the post cancels the child `session`.
+    pub name: Option<String>,
+    pub role: Option<String>,
+    #[serde(default)]
+    pub content_type: String,
 }
 
 /// How many messages answer a `receive`.

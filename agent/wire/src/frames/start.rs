@@ -61,6 +61,12 @@ pub struct LedgerInfo {
     /// Whether a `callback` may have a `link`. Set from feature level 10 on.
     #[serde(skip_serializing_if = "is_default")]
     pub links: bool,
+    /// Whether a step may have a `post`. Set from feature level 10 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub posts: bool,
+    /// Likewise for `heartbeat`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub heartbeats: bool,
     /// The number of `elapsed` frames in the replay. The instance may send `elapse` and `stalled` only if this is set.
     #[serde(skip_serializing_if = "is_default")]
     pub firings: Option<usize>,

@@ -129,6 +129,9 @@ pub enum ToWorker {
         /// The time until the session or an ancestor times out.
         #[serde(default, skip_serializing_if = "is_default")]
         remaining_ms: Option<u64>,
+        /// The JSON of the last heartbeat under the step's idempotency key.
+        #[serde(default, skip_serializing_if = "is_default")]
+        heartbeat: Option<String>,
     },
     /// The answers to the requests that follow the request `after`, if those equal their records. The body has their results in a row.
     Forecast {

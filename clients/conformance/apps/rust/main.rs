@@ -15,6 +15,7 @@ mod limits;
 mod links;
 mod outages;
 mod patches;
+mod posts;
 mod roles;
 mod rollbacks;
 mod rust_only;
@@ -33,6 +34,7 @@ fn main() -> rekindle_sdk::Result<ExitCode> {
         "faults" => Ok(faults::main()),
         "limits" => Ok(limits::main()),
         "links" => Ok(links::main()),
+        "posts" => Ok(posts::main()),
         "rollbacks" => Ok(rollbacks::main()),
         "scenarios" => roles::main(),
         "served" => served::main(),

@@ -1067,7 +1067,7 @@ class AppModelUsage(_message.Message):
     def __init__(self, calls: _Optional[int] = ..., input_tokens: _Optional[int] = ..., output_tokens: _Optional[int] = ...) -> None: ...
 
 class AppTimelineEntry(_message.Message):
-    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms", "compensation", "kept_ms", "borrowed", "refuses_rewind", "refuses_fork", "refuses_result", "awaits_signal", "still_in_effect", "supplied", "replaced")
+    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms", "compensation", "kept_ms", "borrowed", "refuses_rewind", "refuses_fork", "refuses_result", "awaits_signal", "still_in_effect", "supplied", "replaced", "progress")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -1094,6 +1094,7 @@ class AppTimelineEntry(_message.Message):
     STILL_IN_EFFECT_FIELD_NUMBER: _ClassVar[int]
     SUPPLIED_FIELD_NUMBER: _ClassVar[int]
     REPLACED_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     kind: AppTimelineKind
     time_ms: int
     role: str
@@ -1120,7 +1121,8 @@ class AppTimelineEntry(_message.Message):
     still_in_effect: bool
     supplied: bool
     replaced: bool
-    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ..., compensation: _Optional[bool] = ..., kept_ms: _Optional[int] = ..., borrowed: _Optional[bool] = ..., refuses_rewind: _Optional[bool] = ..., refuses_fork: _Optional[bool] = ..., refuses_result: _Optional[bool] = ..., awaits_signal: _Optional[bool] = ..., still_in_effect: _Optional[bool] = ..., supplied: _Optional[bool] = ..., replaced: _Optional[bool] = ...) -> None: ...
+    progress: str
+    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ..., compensation: _Optional[bool] = ..., kept_ms: _Optional[int] = ..., borrowed: _Optional[bool] = ..., refuses_rewind: _Optional[bool] = ..., refuses_fork: _Optional[bool] = ..., refuses_result: _Optional[bool] = ..., awaits_signal: _Optional[bool] = ..., still_in_effect: _Optional[bool] = ..., supplied: _Optional[bool] = ..., replaced: _Optional[bool] = ..., progress: _Optional[str] = ...) -> None: ...
 
 class AppAttempt(_message.Message):
     __slots__ = ("number", "time_ms", "duration_ms", "outcome", "error")

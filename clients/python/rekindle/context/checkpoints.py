@@ -28,6 +28,8 @@ _ROUNDS_AFTER_EFFECT = 64
 _LOCAL_CALLS = 200
 _LOCAL_BYTES_PER_CALL = 8
 _LOCAL_INTERVAL = 0.1
+# A role gets a warning once children or waits have prevented a due checkpoint so many times in a row.
+_MAX_DELAYS = 10
 
 
 class Checkpoints(Base):
@@ -101,6 +103,13 @@ class Checkpoints(Base):
             await self._save_choice(state, load, time.monotonic())
         elif checkpoint.is_due and run.can_checkpoint():
             await self._save(state, load, time.monotonic())
+        elif checkpoint.is_due and (run.children.awaited or run.inbox.listens):
+            checkpoint.delays += 1
+            if checkpoint.delays == _MAX_DELAYS:
+                run.link.warn_once(
+                    "`ctx.checkpoint` saves nothing while a child or a wait for a signal is pending, so the journal "
+                    "grows: start children with `detach=True`, and let them signal their results"
+                )
 
     async def _save_with_wait(self, state: Any) -> bool:
         """Saves without throttling. Returns whether the role's latest checkpoint is this one."""
@@ -146,6 +155,7 @@ class Checkpoints(Base):
         if size > _SMALL_CHECKPOINT_BYTES:
             self._save_again_at = began + (time.monotonic() - began) / _MAX_SAVING_SHARE
         run.checkpoint.is_due = False
+        run.checkpoint.delays = 0
         run.checkpoint.skipped_because = ""
         run.timers.clear()
         stopped = ',"stopped":true' if run.checkpoint.is_last else ""

@@ -95,6 +95,8 @@ class Steps(Base):
             kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, and then `limit_key`. Each attempt
                 waits for that limit. `limit_key` is a value, or a function of the step's arguments that returns one;
                 each value has the whole limit to itself.
+                `heartbeat_timeout`, unless `fn` accepts that keyword, is like `timeout`, but counts from the last
+                `rekindle.heartbeat()`.
 
         Raises:
             OutcomeUnknown: A crash interrupted the step, which is not `idempotent`, and no lookup has answered.
@@ -113,9 +115,11 @@ class Steps(Base):
         if not name.isascii():
             name = printable(name)
         limit_field, readonly, is_untracked = "", False, False
+        post = silence = None
         is_declared, varies = flow.DECORATED in kwargs, kwargs.pop(flow.VARIES, ())
         if kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
+            post, silence = kwargs.pop(flow.POST, None), flow.take_heartbeat_timeout(fn, kwargs)
             if is_declared and kwargs[flow.DECORATED][0] is None:
                 del kwargs[flow.DECORATED]
             else:
@@ -140,6 +144,10 @@ class Steps(Base):
             call.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
         if timeout is not None:
             call.timeout = seconds(timeout)
+        if silence is not None:
+            call.heartbeat_timeout = seconds(silence)
+        if post is not None:
+            call.post = post
         if compensate is not None:
             call.compensation = Compensation(call.key, name, compensate, args, 0, "", b"", undo_keywords, fn)
             call.reading = reading

@@ -82,6 +82,11 @@ class Mocks:
             self._mistakes[f"step `{step}` is mocked, but its real {kind} ran: {remedy}"] = None
         return function
 
+    def has(self, name: str) -> bool:
+        """Whether a mock replaces the step of this name, which the cluster would perform."""
+        self._seen.add(name)
+        return self._steps.get(name, REAL) is not REAL
+
     def check_nested(self, call: Call, function: Function, name: str) -> None:
         """A decorated step that another step calls is a plain call, to which no mock applies."""
         if call in self._mocked_calls or self._find(function, [name]) in (None, REAL):

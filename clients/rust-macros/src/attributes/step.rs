@@ -11,7 +11,7 @@ use syn::{Error, Expr, ItemFn, LitStr, Path, Result, Signature, Type};
 use super::{parameter_types, success_type};
 
 const UNKNOWN_OPTION: &str = "expected `name`, `compensate`, `lookup`, `idempotent`, `readonly`, `retry`, `timeout`, \
-    `cancel_grace`, `limit` or `varies`";
+    `heartbeat_timeout`, `cancel_grace`, `limit` or `varies`";
 
 #[derive(Default)]
 struct Options {
@@ -36,7 +36,9 @@ impl Options {
             "compensate" => self.compensate = Some(option.value()?.parse()?),
             "lookup" => self.lookup = Some(option.value()?.parse()?),
             "idempotent" | "readonly" => self.calls.extend(quote!(.#key())),
-            "retry" | "timeout" | "cancel_grace" | "limit" => self.calls.extend(value().map(|it| quote!(.#key(#it)))?),
+            "retry" | "timeout" | "heartbeat_timeout" | "cancel_grace" | "limit" => {
+                self.calls.extend(value().map(|it| quote!(.#key(#it)))?)
+            }
             "varies" => self.calls.extend(value().map(|it| quote!(.#key(&#it)))?),
             _ => return Err(option.error(UNKNOWN_OPTION)),
         }

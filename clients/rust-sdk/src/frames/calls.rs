@@ -54,8 +54,20 @@ pub(crate) struct CallInfo {
     /// It has taken the outcome from one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) foreseen: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) post: Option<Box<PostInfo>>,
     #[serde(flatten)]
     pub(crate) ledger: Option<Box<LedgerCall>>,
+}
+
+/// The receiver of a step that the cluster performs.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct PostInfo {
+    pub(crate) session: String,
+    /// Of the signal. Without it, the step cancels the child `session`.
+    pub(crate) name: Option<String>,
+    pub(crate) role: Option<String>,
+    pub(crate) content_type: String,
 }
 
 /// What the ledger records of a step.

@@ -122,6 +122,8 @@ pub(crate) struct Run {
     pub(crate) takeover_ms: Option<u64>,
     /// The time until the session or an ancestor times out.
     pub(crate) remaining_ms: Option<u64>,
+    /// The JSON that an earlier attempt has last reported.
+    pub(crate) heartbeat: Option<String>,
 }
 
 /// A recorded step, with the compared parts of its signature and the keys of its `result`.

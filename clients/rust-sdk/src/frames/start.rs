@@ -71,6 +71,8 @@ pub(crate) struct Ledger {
     stops: bool,
     /// Whether a `callback` may have a `link`.
     pub(crate) links: bool,
+    pub(crate) posts: bool,
+    pub(crate) heartbeats: bool,
     /// Set from feature level 8 on.
     matching: Option<Matching>,
     /// Identifies the session in `late`.

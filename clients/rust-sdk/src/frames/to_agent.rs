@@ -183,6 +183,10 @@ pub(crate) enum ToAgent {
         request: u64,
         started: bool,
     },
+    Heartbeat {
+        request: u64,
+        json: String,
+    },
     Repeating {
         request: u64,
     },

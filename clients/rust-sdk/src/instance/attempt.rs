@@ -1,7 +1,7 @@
 //! Runs one attempt of a step, and reports its outcome.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -16,6 +16,7 @@ use super::cancellation::{GivesUp, Threads};
 use super::compensations::Registry;
 use super::functions::{Action, Returned};
 use super::plan::{Failure, Plan};
+use super::pulse::Pulse;
 use super::{late, progress};
 use crate::error::{BoxError, Error, ErrorKind, Result, died_of_signal, is_marked, is_terminal, summary};
 use crate::frames::{Cause, Facts, LateSuccess, Lookup, Outcome, Port, Start, ToAgent};
@@ -28,6 +29,9 @@ use crate::payload::{Encode, Payload};
 const OVERRUN: Duration = Duration::from_secs(30);
 /// How much later than a subprocess the worker may react to a signal.
 const SIGNAL_DELAY: Duration = Duration::from_secs(1);
+
+/// Of heartbeats that the agent does not accept.
+static WARNED: Once = Once::new();
 
 tokio::task_local! {
     /// The attempt that this task runs.
@@ -49,6 +53,7 @@ pub(crate) struct Attempt {
     pub(crate) session_deadline: Option<Instant>,
     pub(crate) idempotency_key: String,
     pub(crate) has_read_key: Arc<AtomicBool>,
+    pub(crate) pulse: Arc<Pulse>,
     pub(crate) beginning: Beginning,
     /// Ends the content type of a successful outcome.
     pub(crate) undo_description: String,
@@ -137,8 +142,12 @@ impl Attempt {
                 },
                 reason = this.interruption() => (interrupted, Some(reason), Payload::default()),
                 () = this.abandonment() => return,
+                never = this.pulse.pace(|| this.send_heartbeat()) => never,
             }
         };
+        if failure.is_some() {
+            this.send_heartbeat();
+        }
         let outcome = failure.map_or(Outcome::Ok, |facts| this.released_outcome(facts));
         let unkeyed = failure.is_none() && this.is_unkeyed();
         let complete = ToAgent::Complete { request: this.request, outcome, error, failure, unkeyed };
@@ -168,6 +177,20 @@ impl Attempt {
     pub(crate) fn read_key(&self) -> String {
         self.has_read_key.store(true, Ordering::Relaxed);
         self.idempotency_key.clone()
+    }
+
+    /// Sends the latest progress, unless the agent has it.
+    pub(crate) fn send_heartbeat(&self) {
+        self.pulse.flush(|json| {
+            let heartbeat = ToAgent::Heartbeat { request: self.request, json };
+            match &self.grant {
+                _ if !self.identity.start.ledger.as_ref().is_some_and(|ledger| ledger.heartbeats) => {
+                    WARNED.call_once(|| self.warn("reports progress, which is not saved below feature level 10"));
+                }
+                Some(grant) => grant.beat(heartbeat),
+                None => self.port.write(heartbeat),
+            }
+        });
     }
 
     /// The time until the first timeout that applies to the calling task.
@@ -293,9 +316,10 @@ impl Attempt {
         });
         let attempt = self.number.saturating_add(self.reruns);
         let call = call.instrument(tracing::info_span!(target: "rekindle", "step", step = self.plan.name, attempt));
-        let returned = match self.plan.options.timeout {
-            None => call.await,
-            Some(limit) => {
+        let returned = match (self.plan.options.timeout, self.plan.options.heartbeat_timeout) {
+            (None, None) => call.await,
+            (own, silence) => {
+                let limit = own.unwrap_or(Duration::MAX);
                 // A future that blocks the only free thread holds up its timer, so it also times itself.
                 let (report, is_in_time) = oneshot::channel();
                 let timed = async move {
@@ -305,10 +329,15 @@ impl Attempt {
                     returned
                 };
                 let mut task = Owned(tokio::spawn(CURRENT.scope(Arc::clone(self), timed)));
-                match timeout(limit, is_in_time).await {
-                    Ok(Ok(true) | Err(_)) => (&mut task.0).await.unwrap_or_else(|error| Err(error.into())),
+                let ending = tokio::select! {
+                    biased;
+                    ending = timeout(limit, is_in_time) => ending.ok(),
+                    () = self.pulse.silence(silence) => None,
+                };
+                match ending {
+                    Some(Ok(true) | Err(_)) => (&mut task.0).await.unwrap_or_else(|error| Err(error.into())),
                     _ if ignores_late_success => return Err(Miss::Timeout { may_retry: true }),
-                    _ => Ok(self.overrun(task, limit).await?),
+                    _ => Ok(self.overrun(task, own.unwrap_or_default()).await?),
                 }
             }
         };
@@ -404,6 +433,7 @@ impl Attempt {
         let attempt = Arc::new(Attempt {
             idempotency_key: self.identity.derive(&format!("undo/{key}{suffix}"), &execution),
             session_deadline: None,
+            pulse: Arc::default(),
             is_given_up: Arc::default(),
             threads: Arc::new(Threads::new(None)),
             grant: None,
@@ -439,7 +469,10 @@ impl Attempt {
                 (if is_terminal(&*error) { ErrorKind::Terminal } else { ErrorKind::Step }, error, true)
             }
             Miss::Timeout { may_retry } => {
-                let text = format!("step `{name}` did not finish within {:?}", options.timeout.unwrap_or_default());
+                let text = match options.heartbeat_timeout.filter(|_| self.pulse.is_silent()) {
+                    Some(limit) => format!("step `{name}` sent no heartbeat for {limit:?}"),
+                    None => format!("step `{name}` did not finish within {:?}", options.timeout.unwrap_or_default()),
+                };
                 (ErrorKind::StepTimeout, Error::new(ErrorKind::StepTimeout, text).into(), may_retry)
             }
         };

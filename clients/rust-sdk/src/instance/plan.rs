@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::compensations::{Undo, attach_input};
 use super::functions::Action;
 use crate::error::{BoxError, Error, ErrorKind};
-use crate::frames::{LedgerCall, RequestSignature, StepLimit};
+use crate::frames::{LedgerCall, PostInfo, RequestSignature, StepLimit};
 use crate::payload::Payload;
 use crate::retry::Retry;
 
@@ -34,6 +34,9 @@ pub(crate) type TypeCheck = fn(&Payload) -> Result<(), Error>;
 pub(crate) struct Options {
     pub(crate) retry: Option<Retry>,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) heartbeat_timeout: Option<Duration>,
+    /// The cluster performs the step. The payload is that of the signal.
+    pub(crate) post: Option<Box<(PostInfo, Payload)>>,
     pub(crate) cancel_grace: Option<Duration>,
     pub(crate) idempotent: bool,
     /// It belongs to a cleanup in edition 3, so a stop leaves it alone.

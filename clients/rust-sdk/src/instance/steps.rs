@@ -21,6 +21,7 @@ use super::compensations::{Compensation, Completed, take_input, take_undo};
 use super::forecast::Forecast;
 use super::plan::{CANCEL_GRACE, Failure, Plan};
 use super::progress::derive;
+use super::pulse::Pulse;
 use super::requests::Requests;
 use super::stop::Abandonment;
 use crate::edition::Rules;
@@ -268,7 +269,18 @@ impl Steps {
 
     /// Handles `run`.
     pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
-        let Run { request, unknown: interrupted, timed_out, reruns, execution, key, supplied, remaining_ms, .. } = run;
+        let Run {
+            request,
+            unknown: interrupted,
+            timed_out,
+            reruns,
+            execution,
+            key,
+            supplied,
+            remaining_ms,
+            heartbeat,
+            ..
+        } = run;
         let step = self.pending.get_mut(&request)?;
         step.has_run = true;
         let identity = Identity { start: Arc::clone(&instance.start), origin: key, execution };
@@ -307,6 +319,7 @@ impl Steps {
             session_deadline: remaining_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms))),
             idempotency_key,
             has_read_key: Arc::default(),
+            pulse: Arc::new(Pulse::new(heartbeat)),
             beginning,
             undo_description,
             identity,
@@ -428,7 +441,8 @@ impl Steps {
         let request = requests.next_number();
         let forecast = self.forecast.as_mut().filter(|_| attempt == 1 && self.pending.is_empty());
         let foreseen = forecast.and_then(|it| it.take(requests.port.instance, request, &step.plan));
-        requests.port.write(ToAgent::Step {
+        let (post, body) = options.post.as_deref().filter(|_| foreseen.is_none()).cloned().unzip();
+        let frame = ToAgent::Step {
             request,
             key: format!("{key}/{attempt}"),
             name: name.clone(),
@@ -444,11 +458,13 @@ impl Steps {
                 signature: options.signature.clone().filter(|_| attempt == 1),
                 ahead: options.signature.is_some(),
                 foreseen: foreseen.is_some(),
+                post: post.map(Box::new),
                 ledger: options.ledger.clone(),
             },
             preview: options.preview.clone().filter(|_| attempt == 1),
             limit: options.limit.clone(),
-        });
+        };
+        requests.port.write_with(frame, body.unwrap_or_default());
         match foreseen {
             Some(result) => self.foreseen = Some(result),
             None => self.forecast = None,

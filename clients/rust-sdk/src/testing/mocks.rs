@@ -55,6 +55,14 @@ struct Usage {
 impl Mocks {
     /// Routes the step's function, lookup and compensation through their mocks.
     pub(super) fn apply(self: &Arc<Self>, Plan { name, action, options, .. }: &mut Plan) {
+        // A mock makes it an ordinary step, which comes here again when it runs.
+        if options.post.is_some() {
+            self.usage().known.insert(name.clone());
+            if matches!(self.by_name.get(name.as_str()), Some(Mock::Function { .. })) {
+                (options.post, options.retry) = (None, None);
+            }
+            return;
+        }
         let lookup = format!("{LOOK_UP}{name}");
         let is_lookup = options.settles.is_some() && !options.idempotent;
         *action =

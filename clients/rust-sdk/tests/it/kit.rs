@@ -5,6 +5,7 @@ mod crashes;
 mod declarations;
 mod edits;
 mod mocks;
+mod posts;
 mod protocols;
 mod trials;
 

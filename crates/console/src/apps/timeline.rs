@@ -129,6 +129,7 @@ fn entry(it: &v1::AppTimelineEntry) -> Json {
         entry.extend(own);
         entry.extend((it.undone_ms > 0).then(|| ("undone_ms".to_owned(), it.undone_ms.into())));
         entry.extend((it.kept_ms > 0).then(|| ("kept_ms".to_owned(), it.kept_ms.into())));
+        entry.extend((!it.progress.is_empty()).then(|| ("progress".to_owned(), it.progress.as_str().into())));
         let marks = [
             ("borrowed", it.borrowed),
             ("refuses_rewind", it.refuses_rewind),

@@ -48,6 +48,8 @@ pub(super) struct Attempts {
     /// Only those of edition 3.
     abandoned: BTreeMap<Identity, Abandonment>,
     delays: BTreeMap<Identity, Delay>,
+    /// The last one of each attempt.
+    pub(super) heartbeats: BTreeMap<Identity, String>,
 }
 
 impl Attempts {
@@ -117,6 +119,12 @@ impl Attempts {
                 let delay = Delay { abandons: abandonment.count, duration: attempt.began.elapsed() };
                 self.delays.insert(attempt.identity.clone(), delay);
             }
+        }
+    }
+
+    pub(super) fn note_heartbeat(&mut self, place: (InstanceId, u64), json: &str) {
+        if let Some(attempt) = self.running.iter().find(|attempt| (attempt.instance, attempt.request) == place) {
+            self.heartbeats.insert(attempt.identity.clone(), json.to_owned());
         }
     }
 

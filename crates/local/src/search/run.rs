@@ -206,6 +206,10 @@ impl<'a> Run<'a> {
                         }
                         players.queue_outgoing(frame);
                     }
+                    FromWorker::Heartbeat { request, ref json } => {
+                        attempts.note_heartbeat((frame.instance, request), json);
+                        players.queue_outgoing(frame);
+                    }
                     _ => players.queue_outgoing(frame),
                 },
                 Incoming::Request(Request::Polled { states, refusal, crash }, _) => {
@@ -374,6 +378,11 @@ impl<'a> Run<'a> {
         }
         let earlier = self.baseline.filter(|baseline| !baseline.players.may_roll_back());
         let reuses = self.interrupted.as_ref() != Some(&identity);
+        // The retry of an attempt that does not run again still needs its progress.
+        if let Some(json) = earlier.filter(|_| reuses).and_then(|run| run.attempts.heartbeats.get(&identity)) {
+            let header = FromWorker::Heartbeat { request, json: json.clone() };
+            self.outcome.players.queue_outgoing(Frame { instance, header, body: Bytes::new() });
+        }
         self.outcome.attempts.begin(identity, (instance, request), earlier.map(|run| &run.attempts), reuses)
     }
 

@@ -40,7 +40,7 @@ import { Problem, call } from "../calls.js";
  *   to?: string[], restarted?: string[], session?: string, key?: string, compensation?: boolean, due_ms?: number,
  *   undone_ms?: number, kept_ms?: number, borrowed?: boolean, model_call?: ModelCall, refuses_rewind?: boolean,
  *   refuses_fork?: boolean, refuses_result?: boolean, awaits_signal?: boolean, still_in_effect?: boolean, supplied?: boolean,
- *   replaced?: boolean, who?: string, reason?: string | null}} Entry
+ *   replaced?: boolean, progress?: string, who?: string, reason?: string | null}} Entry
  * @typedef {{time_ms: number, verb: string, who: string, reason: string | null}} Operation
  * @typedef {{role: string, edges: {from: number, to: number, text: string, parallel: string[]}[],
  *   places: {state: number, roles: string[], next: string[]}[]}} Graph

@@ -202,6 +202,7 @@ function details(entry, earlier) {
     pair("payload", entry.payload),
     entry.outcome === "waiting" && entry.due_ms ? pair("due", future(entry.due_ms)) : undefined,
     earlierAttempts(entry).map(([name, attempt]) => failure(name, attempt.error, attemptText(attempt))),
+    pair("progress", entry.progress),
     pair("result", entry.result),
     entry.model_call && [pair("reply", entry.model_call.text), pair("usage", tokens(entry.model_call))],
     // A recovery with a name is one that a client has asked for.

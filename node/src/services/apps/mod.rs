@@ -50,6 +50,12 @@ pub(crate) struct AppsService {
     pub(crate) cluster: Arc<ClusterService>,
 }
 
+/// The `--sessions` prefix of the caller's token, once the cluster can store it.
+fn session_prefix(cluster: &ClusterService, caller: &Caller) -> Result<String, RequestError> {
+    let is_stored = cluster.replica.state().level().has(Feature::Posts);
+    Ok(if is_stored { caller.access()?.sessions } else { String::new() })
+}
+
 fn started(reply: AppReply) -> v1::AppStartReply {
     match reply {
         AppReply::Debounced { id } => v1::AppStartReply { created: false, debounced_id: id.0 },
@@ -235,6 +241,7 @@ impl v1::applications_server::Applications for AppsService {
             debounce,
             apps: caller.access()?.apps,
             pin: binding.pin,
+            sessions: session_prefix(&self.cluster, &caller)?,
         };
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
@@ -395,9 +402,9 @@ impl v1::applications_server::Applications for AppsService {
         caller.check_app_access(&request.app)?;
         caller.refuse_worker("start a session from a snapshot")?;
         self.cluster.check_history_budget(&request.id)?;
-        let apps = caller.access()?.apps;
+        let prefixes = (caller.access()?.apps, session_prefix(&self.cluster, &caller)?);
         let commit = |mut restore: Restore| {
-            restore.saved.apps = apps;
+            (restore.saved.apps, restore.saved.sessions) = prefixes;
             self.commit(&caller, None, AppCommand::Restore(Box::new(restore)))
         };
         let reply = snapshots::restore(&self.cluster, request, commit).await?;

@@ -173,6 +173,8 @@ pub struct Start {
     /// The prefix of the apps that the session and its descendants may start as children.
     pub apps: String,
     pub pin: Option<Box<Pin>>,
+    /// The prefix of the sessions that the session and its descendants may signal. Set from feature level 10 on.
+    pub sessions: String,
 }
 
 /// Starts a session for a schedule that is due.

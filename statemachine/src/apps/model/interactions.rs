@@ -9,6 +9,7 @@ pub mod inbox;
 pub mod ledger;
 pub(crate) mod links;
 pub mod permits;
+pub mod posts;
 pub mod resolutions;
 pub(crate) mod shown;
 pub mod signature;

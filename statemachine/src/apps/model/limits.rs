@@ -93,3 +93,7 @@ pub const MESSAGE_PREVIEW_BYTES: usize = 256;
 pub const FORK_DEPTH: usize = 256;
 /// A result that an operator supplies. It has to fit into the header of a frame.
 pub const SUPPLIED_BYTES: usize = 256 << 10;
+/// The progress that a step reports. It has to fit into the header of a frame.
+pub const HEARTBEAT_BYTES: usize = 16 << 10;
+/// A session's signals to other sessions whose steps have no outcome.
+pub const RECEIPTS: usize = 65_536;

@@ -121,6 +121,8 @@ pub struct RevisionSpec {
     pub limits: BTreeMap<String, Limit>,
     /// The `--apps` prefix of the token that deployed it. Its sessions can start children only of apps with this prefix.
     pub apps: String,
+    /// That token's `--sessions` prefix, from feature level 10 on. Its sessions can signal only their children, and those with it.
+    pub sessions: String,
     /// Every discrepancy after a rollback pauses the session. Otherwise most are accepted and reported.
     pub pauses_on_orphan: bool,
     /// How long a request that would be a discrepancy waits for the claims of other tasks and roles.

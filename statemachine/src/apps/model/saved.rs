@@ -42,6 +42,8 @@ pub struct Saved {
     pub flow: Flow,
     /// See [`AppSession::apps`].
     pub apps: String,
+    /// See [`Start::sessions`](super::Start::sessions).
+    pub sessions: String,
     /// Empty unless the copy is for forks.
     pub(crate) earlier: Vec<EarlierCopy>,
     /// The history keeps the blobs that it refers to.
@@ -84,6 +86,7 @@ impl Saved {
             workflow: session.workflow.clone(),
             inbox: session.signals.inbox.clone(),
             apps: session.apps.clone(),
+            sessions: session.session_prefix().to_owned(),
             stable_keys: session.stable_keys,
             rollbacks: session
                 .placement

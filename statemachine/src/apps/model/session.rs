@@ -22,8 +22,8 @@ use self::packing::PackedRollbacks;
 use self::placement::seats;
 use super::{
     Activity, AppEffect, Binding, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine,
-    Payload, Phase, Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers,
-    Traces, Wait, limits,
+    Payload, Phase, Placement, Posts, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals,
+    Timers, Traces, Wait, limits,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
@@ -68,6 +68,7 @@ pub struct AppSession {
     pub(crate) timers: Timers,
     pub signals: Signals,
     pub children: Children,
+    pub(crate) posts: Option<Box<Posts>>,
     pub flow: SessionFlow,
     pub(crate) traces: Traces,
     pub activity: Activity,
@@ -88,6 +89,11 @@ impl AppSession {
     /// The revision that it runs, and the one to which it is about to move.
     pub(crate) fn revisions(&self) -> [Option<RevisionId>; 2] {
         [Some(self.revision), self.reshape.as_ref().map(|reshape| reshape.revision).filter(|id| *id != self.revision)]
+    }
+
+    /// See [`Start::sessions`](super::Start::sessions).
+    pub(crate) fn session_prefix(&self) -> &str {
+        self.posts.as_ref().map_or("", |posts| posts.sessions.as_str())
     }
 
     /// A copy for a trial in other workers.

@@ -138,6 +138,7 @@ fn start_child(
         trace: parent.traces.of_child(&request.id),
         flow: request.flow.clone(),
         pin: parent.binding.pin.clone(),
+        sessions: parent.session_prefix().to_owned(),
         ..Start::default()
     };
     let depth = parent.children.parent.map_or(1, |parent| parent.depth + 1);

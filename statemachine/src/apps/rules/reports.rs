@@ -13,7 +13,7 @@ use super::recovery::journals::{append, release_output, release_outputs, retract
 use super::recovery::{cuts, earlier, revocations, rewind, verification};
 use super::signals::waits::{apply_note, prune_waits};
 use super::timeline::note_record;
-use super::{flow, grants, observations, stops};
+use super::{flow, grants, observations, posts, stops};
 use crate::apps::model::{
     AppEffect, AppSession, BranchSummary, Event, GrantChange, Pause, Phase, Record, Release, Report, RevisionSpec,
     Status, Stop,
@@ -112,6 +112,8 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Timeline { .. }
         | Record::ChildTrace { .. }
         | Record::Straggling
+        | Record::Post(_)
+        | Record::Posted(_)
         | Record::Recovery(_)
         | Record::Log(_)
         | Record::Fail { .. }
@@ -208,7 +210,11 @@ fn apply_record(
         Record::ChildTrace { id, context } if session.children.has_unstarted(id) => {
             session.traces.note_child(id, context);
         }
-        Record::ChildTrace { .. } | Record::Timeline { .. } | Record::Straggling => {}
+        Record::ChildTrace { .. }
+        | Record::Timeline { .. }
+        | Record::Straggling
+        | Record::Post(_)
+        | Record::Posted(_) => {}
         Record::Finish { .. } => release_outputs(session, |_, _| true, effects),
     }
 }
@@ -237,6 +243,7 @@ fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
         rewind::upgrade(context, report.session);
         reshaping::end_hopeless_upgrade(context, report.session);
     }
+    posts::follow(context, report);
     children::cancel_dropped(context, report.session);
     children::cancel_orphans(context, report);
     children::cancel_abandoned(context, report);

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
 use crate::apps::model::interactions::permits::Grant;
+use crate::apps::model::interactions::posts::Receipt;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
     AppSession, Binding, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal, Layout, Payload, Pin,
@@ -291,6 +292,8 @@ pub struct Notices {
     pub pause: bool,
     pub fired: Vec<(RoleId, FiredTimer)>,
     pub grants: Vec<Grant>,
+    /// By the number of the post.
+    pub receipts: BTreeMap<u64, Receipt>,
     pub signals: Vec<Signal>,
     pub reshape: Option<Box<Reshape>>,
     pub layout: Option<Box<Layout>>,
@@ -305,6 +308,7 @@ impl From<&AppSession> for Notices {
             pause: session.lifecycle.pause.is_some(),
             fired: session.timers.fired().collect(),
             grants: session.flow.grants().collect(),
+            receipts: session.posts.as_ref().map(|posts| posts.awaited(session.placement.epoch)).unwrap_or_default(),
             signals: session.signals.buffered.clone(),
             reshape: session.reshape.clone(),
             layout: session.placement.layout.clone(),

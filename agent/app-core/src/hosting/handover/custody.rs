@@ -184,7 +184,7 @@ impl Transcript {
         self.ledger.spent += credit_cost(header, body);
         self.ledger.is_idle = matches!(header, FromWorker::Idle { seen } if *seen == self.ledger.written);
         match header {
-            FromWorker::Idle { .. } | FromWorker::Log { undone: None, .. } => return,
+            FromWorker::Idle { .. } | FromWorker::Heartbeat { .. } | FromWorker::Log { undone: None, .. } => return,
             FromWorker::Step { request, limit: Some(_), .. } => _ = self.limited.insert(*request, false),
             FromWorker::Complete { request, .. } => _ = self.limited.remove(request),
             FromWorker::Done { compensations: false, .. } => self.has_returned = true,

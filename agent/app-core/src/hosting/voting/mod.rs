@@ -98,8 +98,24 @@ impl Voter {
             ToWorker::Restore { .. } => self.transcript.base.restore = Some((header, body)),
             ToWorker::Adopt { .. } => self.transcript.base.adopted.push((header, body)),
             ToWorker::Start { .. } => self.start = Some((header, body)),
-            ToWorker::Run { request, unknown, execution, key, reruns, assigned, supplied, remaining_ms, .. } => {
-                self.steps.grant(request, unknown, (execution, key, reruns, assigned, supplied, remaining_ms));
+            ToWorker::Run {
+                request,
+                unknown,
+                execution,
+                key,
+                reruns,
+                assigned,
+                supplied,
+                remaining_ms,
+                heartbeat,
+                ..
+            } => {
+                self.steps.grant(
+                    request,
+                    unknown,
+                    (execution, key, reruns, assigned, supplied, remaining_ms),
+                    heartbeat,
+                );
             }
             ToWorker::Credit { bytes } => self.return_credit(bytes),
             ToWorker::Abort { .. } => {
@@ -156,7 +172,12 @@ impl Voter {
             }
             FromWorker::Log { .. } if self.steps.runs_in(seat) => self.actions.push(Action::Accept(header, body)),
             _ if !is_voting
-                || matches!(header, FromWorker::Complete { .. } | FromWorker::Stream { step: Some(_), .. }) => {}
+                || matches!(
+                    header,
+                    FromWorker::Complete { .. }
+                        | FromWorker::Heartbeat { .. }
+                        | FromWorker::Stream { step: Some(_), .. }
+                ) => {}
             header => replica.accept(header, body),
         }
     }

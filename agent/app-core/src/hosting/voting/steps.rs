@@ -21,6 +21,8 @@ struct Step {
     begin: bool,
     is_compensation: bool,
     identity: Identity,
+    /// For the copy that takes the step over.
+    heartbeat: Option<String>,
     state: State,
 }
 
@@ -43,11 +45,16 @@ enum State {
 
 impl Steps {
     pub(super) fn request(&mut self, request: u64, begin: bool, is_compensation: bool) {
-        self.0.insert(request, Step { begin, is_compensation, identity: <_>::default(), state: State::Requested });
+        self.0.insert(
+            request,
+            Step { begin, is_compensation, identity: <_>::default(), heartbeat: None, state: State::Requested },
+        );
     }
 
-    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: Identity) {
-        self.0.entry(request).and_modify(|step| (step.state, step.identity) = (State::Granted { unknown }, identity));
+    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: Identity, heartbeat: Option<String>) {
+        if let Some(step) = self.0.get_mut(&request) {
+            (step.state, step.identity, step.heartbeat) = (State::Granted { unknown }, identity, heartbeat);
+        }
     }
 
     pub(super) fn clear(&mut self) {
@@ -81,6 +88,7 @@ impl Steps {
                         tenure: None,
                         early: None,
                         remaining_ms,
+                        heartbeat: step.heartbeat.clone(),
                     },
                     Bytes::new(),
                 );
@@ -88,14 +96,18 @@ impl Steps {
         }
     }
 
-    /// Rewrites a `complete` or a step's `stream` frame to use the session's request number. Returns false if the copy does not run that
-    /// step.
+    /// Rewrites the frame of a running step to use the session's request number. Returns false if the copy does not run that step.
     pub(super) fn accept(&mut self, copy: usize, header: &mut FromWorker) -> bool {
+        let mut heartbeat = None;
         let (request, failure) = match header {
             FromWorker::Complete { request, outcome, error, .. } => {
                 (request, Some((*outcome != Verdict::Ok).then(|| error.clone().unwrap_or_default())))
             }
             FromWorker::Stream { step: Some(request), .. } => (request, None),
+            FromWorker::Heartbeat { request, json } => {
+                heartbeat = Some(json.clone());
+                (request, None)
+            }
             _ => return false,
         };
         let is_it =
@@ -104,6 +116,7 @@ impl Steps {
         *request = *number;
         match (failure, &mut step.state) {
             (Some(error), state) => *state = State::Completed(error.filter(|_| step.is_compensation)),
+            _ if heartbeat.is_some() => step.heartbeat = heartbeat,
             (None, State::Running { has_streamed, .. }) => *has_streamed = true,
             (None, _) => {}
         }

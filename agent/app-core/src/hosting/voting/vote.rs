@@ -136,6 +136,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         FromWorker::Hello { .. }
         | FromWorker::Send { .. }
         | FromWorker::Complete { .. }
+        | FromWorker::Heartbeat { .. }
         | FromWorker::Late(_)
         | FromWorker::Undid { .. }
         | FromWorker::Withdraw { .. }

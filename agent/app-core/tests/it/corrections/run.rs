@@ -23,6 +23,7 @@ use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use super::program::{FIRST_RECEIPT, Kind, Program, Provider, Values};
 use super::worker::{END, Instance, World};
 use crate::agent::{Agent, Workers, send_directives};
+use crate::receiver::Receiver;
 use crate::world::{self, Cluster, id, spec_of};
 
 const PROTOCOL: &str = "global protocol Exchange(role a, role b) {
@@ -94,7 +95,15 @@ impl Run {
         let agent = Agent::new(cluster.register("east", 1));
         cluster.start(world::start(SESSION)).expect("started");
         let (program, provider) = (Program::generate(&mut random), Provider::default());
-        let world = World { program, provider, is_corrected: false, wrong: None, intents: Vec::new(), result: None };
+        let world = World {
+            program,
+            provider,
+            is_corrected: false,
+            wrong: None,
+            intents: Vec::new(),
+            result: None,
+            receiver: None,
+        };
         let (is_early, crashes) = (random.random_bool(0.3), random.random_range(0..4));
         Run {
             random,
@@ -106,6 +115,12 @@ impl Run {
             crashes,
             keys_before: 0,
         }
+    }
+
+    /// Makes each mail a signal to another session.
+    pub(super) fn with_posts(mut self) -> Self {
+        self.world.receiver = Some(Receiver::start(&mut self.cluster));
+        self
     }
 
     pub(super) fn finish(mut self) -> Result<End, String> {
@@ -133,6 +148,11 @@ impl Run {
                 self.wait()?;
             }
             send_directives(&mut self.cluster, std::slice::from_mut(&mut self.agent));
+            for (signal, intent) in
+                self.world.receiver.as_mut().map(|it| it.arrivals(&self.cluster)).unwrap_or_default()
+            {
+                self.world.provider.perform(format!("signal {signal}"), self.world.intents[intent].1, false);
+            }
         }
         Err("the session never ends".to_owned())
     }

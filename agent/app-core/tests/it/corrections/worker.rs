@@ -7,7 +7,8 @@ use rekindle_statemachine::apps::payload::JSON;
 use rekindle_wire::frames::{FromWorker, Take, ToWorker, Undo};
 use serde_json::{Value as Json, json};
 
-use super::program::{Call, Kind, Program, Provider, Request, Values, answer};
+use super::program::{Call, FIRST_RECEIPT, Kind, Program, Provider, Request, Values, answer};
+use crate::receiver::Receiver;
 
 /// The signal for which the program waits at its end.
 pub(super) const END: &str = "end";
@@ -21,6 +22,8 @@ pub(super) struct World {
     /// The intents of steps are indexes into this.
     pub(super) intents: Vec<(usize, Request)>,
     pub(super) result: Option<Values>,
+    /// Set if mails are signals to another session.
+    pub(super) receiver: Option<Receiver>,
 }
 
 enum Pending {
@@ -142,7 +145,12 @@ impl Instance {
     fn answer(&mut self, id: u64, body: &[u8], world: &mut World) {
         match self.pending.remove(&id).expect("a pending request") {
             Pending::Call { task, number, request, .. } => {
-                self.values.insert(number, if request.kind == Kind::Sleep { 0 } else { parse(body) });
+                let value = match request.kind {
+                    Kind::Sleep => 0,
+                    Kind::Mail if world.receiver.is_some() => FIRST_RECEIPT + parse::<u64>(body),
+                    _ => parse(body),
+                };
+                self.values.insert(number, value);
                 self.advance(task, world);
                 if self.pending.is_empty() {
                     self.end_block(world);
@@ -234,15 +242,18 @@ impl Instance {
 
     fn step(&mut self, task: usize, (number, key, request): (usize, String, Request), world: &mut World) {
         let Request { kind, account, argument } = request;
+        let post = (kind == Kind::Mail && world.receiver.is_some()).then(Receiver::address);
+        let body = post.as_ref().map(|_| world.intents.len().to_string()).unwrap_or_default();
         let call = json!({
             "idempotent": true, "compensable": kind == Kind::Book, "readonly": kind == Kind::Read, "intent": world.intents.len().to_string(),
             "signature": {"arguments": [["account", account * 1_000, false], ["argument", argument, false]], "pauses": true},
+            "post": post,
         });
         world.intents.push((number, request));
         let attempt = format!("{key}/1");
         let id = self.expect(Pending::Call { task, number, key, request });
         let (name, begin) = (format!("{kind:?}"), kind == Kind::Book);
-        self.emit(json!({"type": "step", "request": id, "key": attempt, "name": name, "attempt": 1, "begin": begin, "call": call}), "");
+        self.emit(json!({"type": "step", "request": id, "key": attempt, "name": name, "attempt": 1, "begin": begin, "call": call}), &body);
     }
 
     fn key(&mut self, group: &str) -> String {

@@ -105,10 +105,24 @@ pub(super) struct Outside {
     pub(super) has_deviated: bool,
     /// A rewind in edition 3 runs a step in doubt again under its key. The judge requires a report if that has a second effect.
     pub(super) keeps_keys_in_rewind: bool,
+    /// The effect of each signal to another session, by its number there. Set if mails are such signals.
+    pub(super) posts: Option<BTreeMap<u64, usize>>,
     pub(super) violations: Vec<String>,
 }
 
 impl Outside {
+    /// A signal to another session has no code that could fail.
+    pub(super) fn is_post(&self, action: Action) -> bool {
+        self.posts.is_some() && action.kind == Kind::Mail && action.trouble.is_none()
+    }
+
+    /// Each signal that arrives is an effect of its own, because its receiver knows no idempotency key.
+    pub(super) fn receive(&mut self, number: u64, request: usize) {
+        let request = self.requests[request].clone();
+        let effect = self.perform(&request, format!("signal {number}"), false);
+        self.posts.get_or_insert_default().insert(number, effect);
+    }
+
     pub(super) fn look_up(&self, key: &str) -> Option<usize> {
         self.effects.iter().position(|effect| effect.key == key)
     }

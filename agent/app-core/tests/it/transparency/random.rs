@@ -81,7 +81,7 @@ pub(super) fn generate(seed: u64, templates: &[Template]) -> (Program, Scenario)
         faults.push((at, fault(scripts.len(), random)));
     }
     let scenario =
-        Scenario { pauses_on_orphan: random.random(), is_edition_3: false, variations, faults, schedule: Some(seed) };
+        Scenario { pauses_on_orphan: random.random(), variations, faults, schedule: Some(seed), ..Scenario::default() };
     (Program { specs: template.specs.clone(), scripts, blocks }, scenario)
 }
 

@@ -23,6 +23,7 @@ use super::outside::Outside;
 use super::program::{Program, Variation};
 use super::worker::{Context, Instance, SIGNAL, number};
 use crate::agent::{Agent, Workers, send_directives};
+use crate::receiver::Receiver;
 use crate::world::{self, Cluster, id};
 
 const SESSION: &str = "job";
@@ -50,6 +51,8 @@ pub(super) enum Fault {
 pub(super) struct Scenario {
     pub(super) pauses_on_orphan: bool,
     pub(super) is_edition_3: bool,
+    /// Mails are signals to another session.
+    pub(super) posts: bool,
     pub(super) variations: Vec<Variation>,
     /// Each takes the place of the move with this number.
     pub(super) faults: Vec<(usize, Fault)>,
@@ -120,6 +123,7 @@ pub(super) struct Run<'a> {
     /// The unfinished children, with their effects.
     children: VecDeque<(Generation, usize)>,
     outside: Outside,
+    receiver: Option<Receiver>,
     client: Client,
     frames: u64,
     has_faults: bool,
@@ -133,6 +137,7 @@ impl<'a> Run<'a> {
         let spec = Arc::clone(&program.specs[usize::from(scenario.pauses_on_orphan)]);
         cluster.apply(AppCommand::Deploy(spec)).expect("a valid revision");
         let agent = Agent::new(cluster.register("east", 1));
+        let receiver = scenario.posts.then(|| Receiver::start(&mut cluster));
         cluster.start(world::start(SESSION)).expect("started");
         Run {
             program,
@@ -144,7 +149,8 @@ impl<'a> Run<'a> {
             cluster,
             child_host: None,
             children: VecDeque::new(),
-            outside: Outside::default(),
+            outside: Outside { posts: scenario.posts.then(BTreeMap::new), ..Outside::default() },
+            receiver,
             client: Client::default(),
             frames: 0,
             has_faults: false,
@@ -164,6 +170,9 @@ impl<'a> Run<'a> {
                 self.make(next)?;
             }
             send_directives(&mut self.cluster, std::slice::from_mut(&mut self.agent));
+            for (signal, request) in self.receiver.as_mut().map(|it| it.arrivals(&self.cluster)).unwrap_or_default() {
+                self.outside.receive(signal, request);
+            }
             if self.outside.has_deviated {
                 self.course.deviated_at.get_or_insert(at);
             }

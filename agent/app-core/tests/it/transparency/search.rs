@@ -103,6 +103,8 @@ pub(super) struct Search {
     pub(super) programs: usize,
     /// The nodes of the search tree. A prefix that runs share counts once.
     pub(super) states: usize,
+    /// See [`Scenario::posts`].
+    pub(super) posts: bool,
 }
 
 impl Search {
@@ -113,7 +115,12 @@ impl Search {
         }
         self.programs += 1;
         for (at, variations) in bounds.executions.iter().enumerate() {
-            let scenario = Scenario { pauses_on_orphan: true, variations: variations.to_vec(), ..Scenario::default() };
+            let scenario = Scenario {
+                pauses_on_orphan: true,
+                posts: self.posts,
+                variations: variations.to_vec(),
+                ..Scenario::default()
+            };
             let is_first = bounds.executions[..at].iter().all(|earlier| earlier[0] != variations[0]);
             let mut tree = Tree { search: self, name: &name, program: &program, bounds, is_first };
             tree.visit(&scenario, 0);
@@ -123,7 +130,7 @@ impl Search {
     /// Runs a program with an operator's action in place of each of its moves.
     pub(super) fn interrupt(&mut self, shape: Shape, (one, other): (Kind, Kind), fault: Fault) {
         let (name, program) = (format!("{shape:?}-{one:?}-{other:?}"), shape.program(one, other));
-        let scenario = Scenario { variations: vec![Variation::Same], ..Scenario::default() };
+        let scenario = Scenario { variations: vec![Variation::Same], posts: self.posts, ..Scenario::default() };
         for at in 0..self.findings.check(&name, &program, &scenario).map_or(0, |course| course.moves) {
             self.findings.check(&name, &program, &Scenario { faults: vec![(at, fault)], ..scenario.clone() });
         }

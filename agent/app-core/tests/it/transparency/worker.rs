@@ -13,6 +13,7 @@ use rekindle_wire::outcomes::{Cause, LateSuccess, Lookup, Miss};
 
 use super::outside::{Life, Outside, Path, Request, intern, merge};
 use super::program::{Action, Block, Kind, Program, Stage, Trouble, Variation};
+use crate::receiver::Receiver;
 use crate::world::APP;
 
 /// The name of the signals of [`Kind::Signal`].
@@ -114,6 +115,8 @@ impl Instance {
         {
             call.request.key.clone_from(key);
         }
+        let posted = self.posted_effect(&header, body, context.outside);
+        let body = posted.as_ref().map_or(body, String::as_bytes);
         match header {
             ToWorker::Abort { .. } => {
                 self.is_gone = true;
@@ -182,6 +185,14 @@ impl Instance {
             | ToWorker::Recorded { .. } => {}
         }
         self.report_if_idle();
+    }
+
+    /// The effect for the result of a signal to another session, which is the signal's number there.
+    fn posted_effect(&self, header: &ToWorker, body: &[u8], outside: &Outside) -> Option<String> {
+        let ToWorker::Result { request, outcome: Verdict::Ok, .. } = header else { return None };
+        let Some(Pending::Call(call)) = self.pending.get(request) else { return None };
+        let posts = outside.posts.as_ref().filter(|_| outside.is_post(call.request.action))?;
+        Some(posts[&(number(body) as u64)].to_string())
     }
 
     fn report_if_idle(&mut self) {
@@ -560,6 +571,7 @@ impl Instance {
             signature: Some(Box::new(signature(text))),
             portable: true,
             ahead: self.runs_ahead,
+            post: outside.is_post(*action).then(|| Box::new(Receiver::address())),
             ..CallInfo::default()
         };
         outside.requests.push(call.request.clone());
@@ -597,6 +609,7 @@ impl Instance {
         call: Option<CallInfo>,
         compensates: Option<u64>,
     ) {
+        let body = call.as_ref().filter(|call| call.post.is_some()).map(|call| call.intent.clone()).unwrap_or_default();
         let step = FromWorker::Step {
             request: self.await_answer(pending),
             key: format!("{key}/{attempt}"),
@@ -610,7 +623,7 @@ impl Instance {
             timeout_ms: None,
             limit: None,
         };
-        self.emit(step, "");
+        self.emit(step, &body);
     }
 
     fn compensate(&mut self) {

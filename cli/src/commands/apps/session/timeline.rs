@@ -108,7 +108,7 @@ fn details(it: &v1::AppTimelineEntry) -> Vec<(String, String)> {
     let (arguments, result) = call.as_ref().map_or((&it.input, &it.result), |call| (&call.arguments, &call.result));
     let before = [("session", &it.session), (input, arguments), ("due", &due)].map(named);
     let error = if it.kind() == Kind::Recovery { "cause" } else { "error" };
-    let after = [("result", result), (error, &it.error)].map(named);
+    let after = [("progress", &it.progress), ("result", result), (error, &it.error)].map(named);
     let exchange = call.as_ref().map(model_lines).unwrap_or_default();
     before.into_iter().chain(earlier).chain(exchange).chain(after).filter(|(_, value)| !value.is_empty()).collect()
 }

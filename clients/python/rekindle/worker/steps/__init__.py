@@ -6,9 +6,11 @@ Stored values may name the public functions by this module's path, so they canno
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ... import codecs
 from ...errors import UsageError
+from . import heartbeats
 
 if TYPE_CHECKING:
     from .attempt import Attempt
@@ -22,6 +24,8 @@ class DirectCall(NamedTuple):
     key: str
     attempt: int = 1
     may_repeat: bool = False
+    reports: list[str] | None = None
+    """The JSON of its heartbeats, if they are kept."""
 
 
 direct_call: ContextVar[DirectCall | None] = ContextVar("rekindle_direct_call", default=None)
@@ -82,3 +86,34 @@ def remaining_time() -> float | None:
     own timeout applies to a step of a session that is stopping.
     """
     return None if (attempt := current_attempt.get()) is None else attempt.remaining_time()
+
+
+def heartbeat(progress: Any = None) -> None:
+    """Shows that the running step is alive, for its `heartbeat_timeout`, and reports its progress.
+
+    It does not wait, so call it as often as you like. The cluster saves the latest progress about once per second, and
+    when the attempt fails. Outside a step, it does nothing.
+
+    Args:
+        progress: JSON of at most 16 KiB. With None, the last one stays.
+
+    Raises:
+        PayloadError: `progress` is too large, or is not JSON.
+    """
+    text = None if progress is None else heartbeats.encode(progress)
+    if (attempt := current_attempt.get()) is not None:
+        attempt.pulse().beat(text)
+    elif text is not None and (call := direct_call.get()) is not None and call.reports is not None:
+        call.reports[:] = [text]
+
+
+def last_heartbeat(type: Any = None) -> Any:
+    """Returns the progress that this attempt or an earlier one has last reported, decoded by `type`, or None.
+
+    After a crash it may be older than the last call of `heartbeat`, so the work that follows must be safe to repeat.
+    """
+    if (attempt := current_attempt.get()) is not None:
+        text = attempt.pulse().progress
+    else:
+        text = call.reports[-1] if (call := direct_call.get()) is not None and call.reports else None
+    return None if text is None else codecs.decode(codecs.JSON, text.encode(), type)

@@ -11,6 +11,7 @@ from ...retry import Retry
 from ...roles import Reading
 from ..transport.introspection import Answer
 from .compensations import Compensation
+from .posts import Post
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
@@ -27,6 +28,10 @@ class Call:
         "origin", "place", "reading", "readonly", "retry", "run", "settles", "shares_objects", "timeout", "unknown",
         "varies", "was_interrupted",
     )
+
+    # Few calls have these.
+    post: Post | None = None
+    heartbeat_timeout: float | None = None
 
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
         self.run = run

@@ -21,7 +21,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import changed_objects, intents, readings, signatures
+from . import changed_objects, intents, posts, readings, signatures
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -172,6 +172,8 @@ class Step:
             if "remaining_ms" in header:
                 self.attempt.session_deadline = call.run.loop.time() + header["remaining_ms"] / 1000
             self.attempt.true_number += header.get("reruns", 0)
+            if "heartbeat" in header:
+                self.attempt.pulse(header["heartbeat"])
             if "supplied" in header:
                 self.attempt.supply(header["supplied"])
             else:
@@ -287,18 +289,19 @@ class Step:
             fields += f',"compensates":{call.compensates}'
         elif call.compensation is None:
             fields += f',"grace_ms":{self._table.attempts.grace_ms}'
+        body = () if call.post is None else (call.post.body,)
         if number > 1:
             # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
-            self._enter("requested", run.request("step", fields + self._description))
+            self._enter("requested", run.request("step", fields + self._description, body))
             return
         if "undo" in run.start and not call.settles:
             has_digest = begin == "true" or "exposed" in run.start or (run.has_unsigned and swaps.needs_digest(run))
-            if self._signature or has_digest or call.readonly or run.checkpoint.holds:
+            if self._signature or has_digest or call.readonly or run.checkpoint.holds or body:
                 self._description = self._describe_call(has_digest)
                 fields += self._description
         if run.resources.settings.get("record_arguments", True):
             fields += f',"preview":{quote(previews.arguments(call.function, call.arguments, call.keywords, call.has_small_arguments))}'
-        arguments = (fingerprint(call.function, call.arguments, call.keywords),) if "replica" in run.start else ()
+        arguments = (fingerprint(call.function, call.arguments, call.keywords),) if "replica" in run.start and not body else body
         self._enter("requested", run.request("step", fields, arguments, caller))
         holdback = run.link.holdback
         if holdback is not None and run.has_ledger and not run.tasks.is_unordered:
@@ -327,6 +330,8 @@ class Step:
         fields = self._signature + swaps.fields(call) + ',"readonly":true' * call.readonly
         if run.recorded.is_replaying and call.place is not None:
             fields += f',"place":{quote(call.place)}'
+        if call.post is not None:
+            fields += call.post.field()
         if call.is_optional:
             fields += ',"optional":true'
         if call.is_marker:
@@ -392,6 +397,8 @@ class Step:
             self._was_rejoined = False
             if not call.answer.done():
                 self._request_attempt()
+        elif content_type == posts.REFUSAL:
+            self._retry_or_raise(*posts.decode_refusal(body), is_replayed)
         elif content_type:
             self._retry_or_raise(*failures.decode(content_type, body), is_replayed)
         else:

@@ -63,6 +63,7 @@ class Grant(Fence):
         self._leases = [lease]
         self._has_cancelled_task = False
         self._is_repeating = False
+        self._heartbeat = ""
         self._stream: _Stream | None = None
         self._outcome: _Frame | None = None
         lease.grants.add(self)
@@ -105,6 +106,11 @@ class Grant(Fence):
         self._stream.add(header, body)
         self._send(header, (body,))
 
+    def beat(self, header: str) -> None:
+        """Sends a `heartbeat` frame."""
+        self._heartbeat = header
+        self._send(header, ())
+
     def note_repeat(self) -> None:
         """Reports that the step's function runs although an earlier attempt is in doubt."""
         self._is_repeating = True
@@ -136,6 +142,8 @@ class Grant(Fence):
             self.has_ended = False
         if self._is_repeating:
             self.note_repeat()
+        if self._heartbeat:
+            send(self._heartbeat, ())
         stream = self._stream or _Stream()
         if streamed < stream.skipped:
             send(f'{{"type":"skipped","request":{self.request},"next":{stream.skipped}}}', ())

@@ -16,6 +16,8 @@ const SMALL_CHECKPOINT_BYTES = 64 << 10;
 /** For so many rounds after its start and after each effect, it expects an effect, and encodes a state of up to this size. */
 const ALERT_ROUNDS = 16;
 const ALERT_CHECKPOINT_BYTES = 4 << 20;
+/** A role gets a warning once children or waits have prevented a due checkpoint so many times in a row. */
+const MAX_DELAYS = 10;
 
 interface Checkpoint {
   state: unknown;
@@ -35,6 +37,7 @@ export class Checkpoints {
   /** The role continues in another process after its next checkpoint. */
   #stops = false;
   #lastBytes = 0;
+  #delays = 0;
   #hasActed = false;
   #roundsSinceEffect = 0;
   /** The number of calls that the role had made at its last checkpoint. */
@@ -135,6 +138,13 @@ export class Checkpoints {
     this.#calls = progress.calls;
     this.#held = undefined;
     this.#omission = this.#obstacle(state);
+    this.#delays = this.#isDue && (waits.children.hasRequests || waits.inbox.hasRequests) ? this.#delays + 1 : 0;
+    if (this.#delays === MAX_DELAYS && !this.#holdsChoices) {
+      this.instance.link.warnOnce(
+        "`ctx.checkpoint` saves nothing while a child or a wait for a signal is pending, so the journal grows: start children with " +
+          "`detach: true`, and let them signal their results",
+      );
+    }
     if (this.#omission !== undefined) return;
     if (maySave && this.#isDue) {
       this.#prepare(state, dispatching, this.#stops || undefined)();

@@ -2,6 +2,7 @@ import { after } from "../../durations.js";
 import { CancelledError } from "../../errors.js";
 import type { Grant } from "../transport/grant.js";
 import type { Place } from "../transport/places.js";
+import type { Pulse } from "./pulse.js";
 
 export interface Running {
   readonly request: number;
@@ -16,6 +17,7 @@ export interface Running {
   /** The function should end early. */
   readonly isCancelled: boolean;
   readonly remainingMs: number | undefined;
+  readonly pulse: Pulse;
 }
 
 /** The step functions that an instance must wait for. */

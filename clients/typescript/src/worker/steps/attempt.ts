@@ -30,6 +30,7 @@ import { causeOf, releasedOutcome } from "./misses.js";
 import { Observation } from "./observation.js";
 import type { StepPlan } from "./plan.js";
 import { preview } from "./previews.js";
+import { Pulse } from "./pulse.js";
 import { type Ambient, scope } from "./scope.js";
 import { SIGNAL_DELAY_MS, diedOfSignal } from "./shutdown.js";
 import { onBehalfOf } from "./watchdog.js";
@@ -71,13 +72,15 @@ export class RunningAttempt implements Running {
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
   #changedVariable: (() => string | undefined) | undefined;
+  #pulse: Pulse | undefined;
+  #clearSilence: (() => void) | undefined;
 
   constructor(
     private readonly instance: StepOwner,
     private readonly plan: StepPlan,
     readonly request: number,
     private readonly number: number,
-    private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown" | "reruns" | "remaining_ms">,
+    private readonly identity: Pick<RunFrame, "key" | "execution" | "unknown" | "reruns" | "remaining_ms" | "heartbeat">,
     readonly grant?: Grant,
     readonly place?: Place,
   ) {
@@ -105,6 +108,10 @@ export class RunningAttempt implements Running {
     return Math.max(0, Math.floor(this.#firstDeadline - performance.now()));
   }
 
+  get pulse(): Pulse {
+    return (this.#pulse ??= new Pulse(this.identity.heartbeat, (json) => this.#sendHeartbeat(json)));
+  }
+
   get followsCrash(): boolean {
     return this.identity.unknown === true;
   }
@@ -125,6 +132,7 @@ export class RunningAttempt implements Running {
     const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
     this.#firstDeadline = Math.min(deadline, performance.now() + (this.identity.remaining_ms ?? Infinity));
     if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
+    if (plan.heartbeatTimeoutMs !== undefined) this.#watchPulse(plan.heartbeatTimeoutMs);
     const noteEnd = instance.activity.execute(this);
     const ending = caller
       .runInAsyncScope(() => scope.run({ instance, attempt: this }, () => this.#observe()))
@@ -137,6 +145,7 @@ export class RunningAttempt implements Running {
       .catch((error: unknown) => instance.interrupt(error))
       .finally(() => {
         this.#observation?.ending.resolve();
+        this.#clearSilence?.();
         noteEnd();
         this.#free();
         this.#release?.();
@@ -262,12 +271,28 @@ export class RunningAttempt implements Running {
     };
   }
 
+  #sendHeartbeat(json: string): void {
+    const { start, link, activity } = this.instance;
+    if (!start.ledger?.heartbeats) return link.warnOnce("the progress of steps is not saved: that needs feature level 10");
+    if (!activity.has(this)) return;
+    const header = { type: "heartbeat", request: this.request, json } as const;
+    if (this.grant === undefined) link.write(header);
+    else this.grant.beat(header);
+  }
+
+  #watchPulse(limitMs: number): void {
+    this.#clearSilence = after(Math.max(0, limitMs - this.pulse.silenceMs), () => {
+      if (this.pulse.silenceMs < limitMs) this.#watchPulse(limitMs);
+      else this.#timeOut(new StepTimeout(`step \`${this.plan.name}\` sent no heartbeat for ${limitMs} ms`));
+    });
+  }
+
   /** A function cannot be stopped from outside. If a retry would follow, it gets time to end, and its result still counts. */
-  #timeOut(): void {
+  #timeOut(silence?: StepTimeout): void {
     if (this.#timeout !== undefined || !this.instance.activity.has(this)) return;
     if (IS_DEV && debuggerUrl() !== undefined) return this.#warn("is past its timeout, which is ignored under a debugger");
     const { instance, plan } = this;
-    const error = (this.#timeout = this.#timeoutError());
+    const error = (this.#timeout = silence ?? this.#timeoutError());
     const mayOverlap = (plan.idempotent === true && plan.compensate === undefined) || this.#isLookingUp;
     const overrunMs = mayOverlap ? instance.app.cancelGraceMs : Math.max(OVERRUN_MS, 10 * (plan.timeoutMs ?? 0));
     const giveUp = (): void => {
@@ -387,6 +412,8 @@ export class RunningAttempt implements Running {
   }
 
   #finish(conclude: () => void): void {
+    this.#pulse?.flush();
+    this.#clearSilence?.();
     this.instance.activity.finish(this, () => {
       for (const clear of this.#timers) clear();
       conclude();

@@ -3,6 +3,7 @@ import type { StepLimit } from "../../flow.js";
 import type { RetryPolicy } from "../../retry.js";
 import type { LedgerCall, Signature } from "../transport/frames.js";
 import type { Effect } from "./environment.js";
+import type { Post } from "./posts.js";
 
 export interface StepPlan {
   readonly key: string;
@@ -11,6 +12,8 @@ export interface StepPlan {
   readonly effect: Effect;
   readonly retry?: RetryPolicy;
   readonly timeoutMs?: number;
+  readonly heartbeatTimeoutMs?: number;
+  readonly post?: Post;
   readonly idempotent?: boolean;
   readonly unknown?: StepFunction<unknown>;
   readonly compensate?: Compensate<never>;

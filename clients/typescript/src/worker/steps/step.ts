@@ -14,6 +14,7 @@ import { RunningAttempt, type StepOwner, describeChange, unknownError } from "./
 import { CHANGED, splitUndo } from "./compensations.js";
 import type { Forecast } from "./forecast.js";
 import type { StepPlan } from "./plan.js";
+import { REFUSAL_TYPE, decodeRefusal } from "./posts.js";
 
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
 export class Step {
@@ -57,7 +58,7 @@ export class Step {
   }
 
   #beginAttempt(request = this.instance.requests.next(), foreseen?: true): void {
-    const { key, name, idempotent, compensate, compensates, timeoutMs, ledger } = this.plan;
+    const { key, name, idempotent, compensate, compensates, timeoutMs, ledger, post } = this.plan;
     // Without a digest, the agent would describe a function of `step` as one whose arguments are not declared.
     const digest = this.plan.digest ?? (ledger?.opaque ? undefined : ledger?.request);
     const { app, start } = this.instance;
@@ -70,6 +71,8 @@ export class Step {
     this.#request = request;
     const ahead = signature && true;
     const { origin } = this.plan;
+    const sent = foreseen ? undefined : post;
+    const address = sent && { session: sent.session, name: sent.name, role: sent.role, content_type: sent.payload?.contentType };
     const place = signature && origin && !foreseen && this.instance.backlog.isMatching ? lineOf(origin) : undefined;
     this.instance.link.write({
       type: "step",
@@ -82,9 +85,9 @@ export class Step {
       limit: this.plan.limit,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
-      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, portable, signature, place, ahead, foreseen },
+      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, portable, signature, place, ahead, foreseen, post: address },
       preview: attempt === 1 ? this.plan.arguments : undefined,
-    });
+    }, sent?.payload);
     this.pending.set(this.#request, this);
   }
 
@@ -204,9 +207,11 @@ export class Step {
   #failed(payload: Payload): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
     if (this.plan.compensates !== undefined && !this.#hasRun) return this.#beginAttempt();
+    const refusal = payload.contentType === REFUSAL_TYPE ? decodeRefusal(payload) : undefined;
+    const isRetried = refusal?.retry ?? failures.isRetried(payload);
     // After a doubt, an equal call must look the effect up instead of starting afresh.
-    this.#isSpent = !failures.isRetried(payload) && !this.#isInDoubt;
-    if (!failures.isRetried(payload) || this.answer.done || this.plan.retry === undefined) return this.#reject(payload);
+    this.#isSpent = !isRetried && !this.#isInDoubt;
+    if (!isRetried || this.answer.done || this.plan.retry === undefined) return refusal ? this.#throw(refusal.error) : this.#reject(payload);
     const { environment, progress } = this.instance;
     const key = `${this.plan.key}/${this.#attempt}/wait`;
     // Replays and the copies of a role ask for the same wait. The simulated time of a test is the same in every run.

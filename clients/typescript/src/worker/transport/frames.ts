@@ -116,6 +116,9 @@ export interface Start {
     stops?: boolean;
     /** Whether a `callback` may have a `link`. */
     links?: boolean;
+    /** Whether a step may have a `post`, and whether the agent accepts `heartbeat`. */
+    posts?: boolean;
+    heartbeats?: boolean;
   };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
@@ -178,6 +181,8 @@ export interface RunFrame {
   takeover_ms?: number;
   /** The time until the session or an ancestor times out. */
   remaining_ms?: number;
+  /** The JSON that an earlier attempt has last reported. */
+  heartbeat?: string;
   /** The earlier runs that the number of the attempt does not count. */
   reruns?: number;
   /** Tells the step from one with the same key that a rollback has displaced. */
@@ -228,7 +233,9 @@ export type Request =
       compensates: number | undefined;
       grace_ms: number | undefined;
       timeout_ms: number | undefined;
-      call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature; place?: string; ahead?: true; foreseen?: true } & LedgerCall;
+      call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature; place?: string; ahead?: true; foreseen?: true } & LedgerCall & {
+        post?: { session: string; name?: string; role?: string; content_type?: string };
+      };
       preview?: string;
       limit?: { name: string; key: string };
     }
@@ -259,6 +266,7 @@ export type FromWorker =
   | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
   | { type: "skipped"; request: number; next: number }
   | { type: "unfinished"; request: number; started: boolean }
+  | { type: "heartbeat"; request: number; json: string }
   | { type: "repeating"; request: number }
   | { type: "withdraw"; key: string }
   | { type: "unread"; signal: number }

@@ -20,6 +20,7 @@ use serde_json::value::RawValue;
 
 use super::sizes::{self, Sizes};
 use crate::services::apps::schedules::Times;
+use crate::services::apps::session_prefix;
 use crate::services::authorization::Caller;
 use crate::services::cluster::{ClusterService, CompiledNetwork};
 
@@ -221,6 +222,7 @@ async fn with_sources(
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
     let mut spec = parts.into_spec(protocols, code, coverage).map_err(RequestError::invalid)?;
     spec.apps = caller.access()?.apps;
+    spec.sessions = session_prefix(cluster, caller)?;
     let level = cluster.replica.state().level();
     let takeover = spec.protocols().find_map(|it| it.takeover_ms).map(|_| ("takeover", Feature::Grants));
     let patch = spec.has_patches().then_some(("patch", Feature::Moves));

@@ -13,9 +13,11 @@ use rekindle_statemachine::apps::forks::borrowed;
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::revision::{Revision, unknown_role};
 use rekindle_statemachine::apps::rollback::Origin;
+use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::{AppSession, Log, Outputs, with_suffix};
 use rekindle_statemachine::apps::summary::{Details, Summary};
+use rekindle_statemachine::apps::timeline::cut;
 use rekindle_statemachine::apps::{Reach, SessionRef, limits};
 use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::printable::excerpt;
@@ -230,6 +232,10 @@ impl Found {
             step.refuses_result = step.refuses_rewind
                 || ledger.as_ref().is_some_and(|it| it.result_refusal(role, &step.key, has_succeeded).is_some());
             step.refuses_fork = !reach.allows_fork(role, &step.key);
+            let call = ledger.as_ref().and_then(|it| it.effects_of(role)?.call(&step.key));
+            if let Some(json) = call.and_then(Call::progress).filter(|_| !has_succeeded && step.undone_ms == 0) {
+                step.progress = cut(json, limits::PREVIEW_BYTES);
+            }
         }
         timeline::mark_standing(&mut timeline, standing);
         timeline

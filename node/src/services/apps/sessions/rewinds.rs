@@ -27,8 +27,8 @@ use super::follow::Follower;
 use super::lookup::{self, Found};
 use super::{forks, snapshots};
 use crate::runtime::threads::run_blocking;
-use crate::services::apps::AppsService;
 use crate::services::apps::revisions::{compatibility, sizes};
+use crate::services::apps::{AppsService, session_prefix};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
@@ -294,6 +294,10 @@ async fn start(service: &AppsService, caller: &Caller, mut restore: Restore) -> 
     // Keep the stricter app prefix. Both are prefixes of the app's name, so the longer one implies the other.
     if apps.len() > inherited.len() {
         *inherited = apps;
+    }
+    let sessions = session_prefix(&service.cluster, caller)?;
+    if sessions.len() > restore.saved.sessions.len() {
+        restore.saved.sessions = sessions;
     }
     // The fork gets copies of the large values, because the original's are deleted with it.
     snapshots::load_values(&service.cluster, &restore.id, &mut restore.saved).await?;

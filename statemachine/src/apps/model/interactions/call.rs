@@ -42,6 +42,7 @@ pub struct Call {
     pub is_unkeyed: bool,
     /// It has succeeded after its caller stopped waiting, and is neither claimed nor compensated.
     pub is_unreceived: bool,
+    pub heartbeat: Option<Box<Heartbeat>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -96,6 +97,14 @@ pub struct StepDetail {
     pub hidden: Option<u64>,
     /// A replay may make this call under another key, and is stopped if it does.
     pub is_unordered: bool,
+}
+
+/// The progress that a step has last reported.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heartbeat {
+    /// That of the call at the time. Under another idempotency key, the step starts afresh.
+    pub execution: String,
+    pub json: String,
 }
 
 /// Whether a worker can finish a step without its role.
@@ -154,7 +163,16 @@ impl Call {
     }
 
     pub fn bytes(&self) -> usize {
-        size_of::<u64>() * 16 + self.name.len() + self.shown.len() + self.request_bytes()
+        size_of::<u64>() * 16
+            + self.name.len()
+            + self.shown.len()
+            + self.request_bytes()
+            + self.progress().map_or(0, str::len)
+    }
+
+    /// The JSON of its last heartbeat.
+    pub fn progress(&self) -> Option<&str> {
+        self.heartbeat.as_ref().filter(|it| it.execution == self.execution).map(|it| it.json.as_str())
     }
 
     /// Whether it has a field of feature level 8.

@@ -37,7 +37,7 @@ pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 pub use self::standing::Standing;
 use self::standing::Transition;
 pub use self::terms::{Booking, Correction, Supplied, Supply, Terms, Validity};
-pub use super::call::{Doubt, Kind, interaction_id, round_of, split_id};
+pub use super::call::{Doubt, Heartbeat, Kind, interaction_id, round_of, split_id};
 use super::effects::Displaced;
 pub use super::timers::Deadline;
 use crate::apps::model::{Call, Checkpoint};
@@ -105,6 +105,8 @@ pub enum Decision {
     Outdate(Vec<LeftoverId>),
     /// The roles have claimed what they can. The repair's other leftovers are compensated, or become orphans.
     Conclude,
+    /// Sets [`Call::heartbeat`] for the call with this key. From feature level 10 on.
+    Heartbeat { role: RoleId, key: String, json: String },
 }
 
 impl Decision {
@@ -126,6 +128,7 @@ impl Decision {
             | Decision::Unkeyed { role, .. }
             | Decision::Spent { role, .. }
             | Decision::Receipt { role, .. }
+            | Decision::Heartbeat { role, .. }
             | Decision::Replay { role, .. }
             | Decision::Assess { role, .. }
             | Decision::Return { role, .. } => vec![*role],
@@ -142,6 +145,7 @@ impl Decision {
             Decision::Draw { batch, .. } => size_of_val(batch),
             Decision::StopRoles(roles) => size_of_val(&roles[..]),
             Decision::Skip { key, .. } | Decision::Unkeyed { key, .. } | Decision::Receipt { key, .. } => key.len(),
+            Decision::Heartbeat { key, json, .. } => key.len() + json.len(),
             Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
             Decision::Replay { note, .. } => note.bytes(),
             Decision::Assess { note, .. } => note.bytes(),

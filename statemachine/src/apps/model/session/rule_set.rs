@@ -46,6 +46,8 @@ pub struct Rules {
     pub links: bool,
     pub shared_recoveries: bool,
     pub exact_replay: bool,
+    pub posts: bool,
+    pub heartbeats: bool,
 }
 
 impl Rules {
@@ -77,6 +79,8 @@ impl Rules {
             links: level.has(Feature::Links),
             shared_recoveries: level.has(Feature::SharedRecoveries),
             exact_replay: level.has(Feature::ExactReplay),
+            posts: level.has(Feature::Posts),
+            heartbeats: level.has(Feature::Heartbeats),
         }
     }
 }

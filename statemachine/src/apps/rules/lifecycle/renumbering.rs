@@ -42,6 +42,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         steps: _,
         timers: _,
         children: _,
+        posts: _,
         flow: _,
         traces: _,
         version: _,

@@ -155,6 +155,9 @@ fn start_from(
         moves::drop_absent_roles(&mut session, spec)?;
     }
     session.apps.clone_from(&start.apps);
+    if !start.sessions.is_empty() {
+        session.posts.get_or_insert_default().sessions.clone_from(&start.sessions);
+    }
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);
     }
@@ -288,6 +291,7 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         network: Some((*revision, saved.network.clone())),
         flow: saved.flow.clone(),
         apps: saved.apps.clone(),
+        sessions: saved.sessions.clone(),
         ..Start::default()
     };
     let reply = start_from(context, &start, Some(saved), None)?;

@@ -47,6 +47,7 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
             if let Some(call) = call.filter(|_| outcome.verdict == Verdict::Ok) {
                 call.close_settlement();
                 call.doubt = None;
+                call.heartbeat = None;
             }
         }
         Event::Fired(fired) => session.timers.remove_key(id, &fired.key),

@@ -6,7 +6,9 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
 use super::reports::is_unlisted;
-use super::{Booking, Class, Decision, Kind, LeftoverId, Predecessors, Standing, Transition, Withdrawn, round_of};
+use super::{
+    Booking, Class, Decision, Heartbeat, Kind, LeftoverId, Predecessors, Standing, Transition, Withdrawn, round_of,
+};
 use crate::apps::model::interactions::effects::{Call, Displaced};
 use crate::apps::model::{Checkpoint, Consent, Form, Rollbacks};
 
@@ -97,6 +99,10 @@ impl Rollbacks {
                 self.note_receipt(*role, key, *is_unreceived);
                 Vec::new()
             }
+            Decision::Heartbeat { role, key, json } => {
+                self.note_heartbeat(*role, key, json);
+                Vec::new()
+            }
             Decision::Sweep { .. } => Vec::new(),
             Decision::Replay { role, note } => {
                 self.note_replay(*role, note.clone());
@@ -108,6 +114,19 @@ impl Rollbacks {
             }
         };
         void.iter().filter_map(|id| self.withdraw(id)).collect()
+    }
+
+    fn note_heartbeat(&mut self, role: RoleId, key: &str, json: &str) {
+        if let Some(call) = self.of(role).calls.get_mut(key) {
+            call.heartbeat = Some(Box::new(Heartbeat { execution: call.execution.clone(), json: json.to_owned() }));
+        }
+    }
+
+    /// Whether it needs `Feature::Heartbeats`.
+    pub(crate) fn uses_heartbeats(&self) -> bool {
+        let displaced = self.leftovers().map(|(.., it)| it).chain(self.retries().map(|(_, it)| it));
+        let doubted = self.effects.values().flat_map(|it| it.doubted().chain(it.listed_doubts())).map(|(_, call)| call);
+        self.calls().chain(displaced.map(|it| &it.call)).chain(doubted).any(|call| call.heartbeat.is_some())
     }
 
     fn overtake(&mut self, role: RoleId) -> Vec<LeftoverId> {
