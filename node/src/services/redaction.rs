@@ -56,7 +56,7 @@ impl Redactor {
         let shared = self.session.as_ref().and_then(|id| self.replica.state().apps().share(id));
         let is_open = |token: &[u8]| {
             let name = || callback_name(&String::from_utf8_lossy(token));
-            shared.as_ref().is_some_and(|(session, _)| session.signals.callback_role(&name()).is_some())
+            shared.as_ref().is_some_and(|(session, _)| session.signals.has_url(&name()))
         };
         run_blocking_if_large(chunk.len(), || {
             let mut data = Vec::from(chunk);

@@ -51,7 +51,7 @@ pub(super) fn bind(track: &Track, name: &str, request: LinkRequest, env: &Env) -
         return refuse("the protocol lets that role send no answer to it");
     }
     let message = track.progress.sent.get(to) + 1;
-    Ok(AnswerLink { name: name.to_owned(), from: track.role, to, message, form, is_answered: false })
+    Ok(AnswerLink { name: name.to_owned(), from: track.role, to, message, form, is_answered: false, lost_answer: None })
 }
 
 /// The states inside the lanes of the role's forks.

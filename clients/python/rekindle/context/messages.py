@@ -60,8 +60,13 @@ class Messages(Base):
             raise UsageError("`ctx.link` needs feature level 10\nhint: upgrade all nodes and agents")
         if not (isinstance(to, str) and isinstance(label, str)):
             raise UsageError("the receiver and the label must be strings, as in `ctx.link(to, label, payload)`")
-        encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
-        answers = (edge for edge in run.position.edges if edge.peer == to and not edge.sends and edge.payload)
+        encoded = codecs.check_size(plain.encode_message(payload), "the message", codecs.MESSAGE_BYTES)
+        if type(encoded[1]) is plain.VaryingParts:
+            raise UsageError(
+                "the question has a value whose codec gives another encoding each time, so each replay would make "
+                "another link\nhint: leave that value out, or pass an id in its place"
+            )
+        answers = (edge for edge in run.position.answers(to, label) if edge.payload)
         form = callbacks.answer_forms({edge.label: describe(run.role, edge).type for edge in answers})
         run.progress.note_call()
         address = callbacks.new_address(run, f"/{to}/{label}/{hashlib.sha256(codecs.join(encoded)[1]).hexdigest()}")

@@ -11,6 +11,7 @@ use super::lifecycle::{reshaping, revisions};
 use super::placement::end_delegations;
 use super::recovery::journals::{append, release_output, release_outputs, retract, store_checkpoint};
 use super::recovery::{cuts, earlier, revocations, rewind, verification};
+use super::signals::links;
 use super::signals::waits::{apply_note, prune_waits};
 use super::timeline::note_record;
 use super::{flow, grants, observations, posts, stops};
@@ -172,7 +173,10 @@ fn apply_record(
                 store_checkpoint(session, *role, checkpoint);
             }
         }
-        Record::Question { role, question } => session.roles[role.index()].question = Some(question.clone()),
+        Record::Question { role, question } => {
+            session.roles[role.index()].question = Some(question.clone());
+            links::repeat_answer(session, *role, now, effects);
+        }
         Record::Failed { role, failures, retried } => {
             session.roles[role.index()].journal.failures = *failures;
             retract(session, *role, retried);

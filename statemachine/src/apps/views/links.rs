@@ -1,6 +1,6 @@
 //! What the holder of a link may do now.
 
-use rekindle_protocol::image::Direction;
+use rekindle_protocol::image::{Direction, Edge};
 
 use crate::apps::model::{AppSession, Question, Revision};
 use crate::apps::rules::awaits_answer;
@@ -18,6 +18,8 @@ pub struct OpenLink<'a> {
     /// The external role.
     pub role: &'a str,
     pub question: &'a Question,
+    /// Whether the protocol gives the question a payload.
+    pub has_payload: bool,
     /// The labels that the protocol allows, each with whether it has a payload.
     pub answers: Vec<(&'a str, bool)>,
     /// A JSON object with the schemas of those payloads, by label.
@@ -33,7 +35,8 @@ impl<'a> LinkState<'a> {
         let is_running = session.lifecycle.stop.is_none();
         let Some(question) = question else {
             if link.received(&state.journal) < link.message {
-                return is_running.then_some(LinkState::Early);
+                let waiting = if link.lost_answer.is_some() { LinkState::Answered } else { LinkState::Early };
+                return is_running.then_some(waiting);
             }
             return link.is_answered.then_some(LinkState::Answered);
         };
@@ -41,11 +44,19 @@ impl<'a> LinkState<'a> {
             return is_running.then_some(LinkState::Answered);
         }
         let role = session.network(revision.spec.workflow(&session.workflow)?).roles.get(link.to.index())?;
-        let has_payload = |label: &str| {
-            let mut actions = role.nodes.iter().flat_map(|node| &node.edges).map(|edge| &edge.action);
-            actions.any(|it| it.direction == Direction::Send && it.label == label && !it.payload.is_empty())
+        let edges = || role.nodes.iter().flat_map(|node| &node.edges);
+        let is = |edge: &Edge, direction: Direction, label: &str| {
+            edge.action.direction == direction && edge.action.label == label
         };
-        let answers = question.answers.iter().map(|label| (label.as_str(), has_payload(label))).collect();
-        is_running.then(|| LinkState::Open(OpenLink { role: &role.name, question, answers, form: &link.form }))
+        let asked = || edges().filter(|it| is(it, Direction::Receive, &question.label) && it.action.peer == link.from);
+        // The answer to another question may have the same label.
+        let takes_payload = |label: &str| {
+            let mut candidates = asked().flat_map(|it| &role.node(it.to).edges).chain(edges());
+            candidates.find(|it| is(it, Direction::Send, label)).is_some_and(|it| !it.action.payload.is_empty())
+        };
+        let answers = question.answers.iter().map(|label| (label.as_str(), takes_payload(label))).collect();
+        let has_payload = asked().any(|it| !it.action.payload.is_empty());
+        is_running
+            .then(|| LinkState::Open(OpenLink { role: &role.name, question, has_payload, answers, form: &link.form }))
     }
 }

@@ -85,6 +85,16 @@ class Position:
         """The labels that the role ever receives from a peer."""
         return {edge.label for edge in self.edges if edge.peer == peer and not edge.sends}
 
+    def answers(self, peer: str, label: str) -> list[Edge]:
+        """The first messages of a peer after the role sends it this label, or all of them if that is in a lane."""
+        questions = [edge for edge in self.edges if edge.sends and (edge.peer, edge.label) == (peer, label)]
+        states = [edge.target for edge in questions if edge.source == self.state] or [it.target for it in questions]
+        incoming = [edge for edge in self.edges if edge.peer == peer and not edge.sends]
+        for state in states:
+            others = (edge for edge in self.edges if edge.source == state and edge not in incoming)
+            states.extend({edge.target for edge in others} - {*states})
+        return [edge for edge in incoming if edge.source in states] or incoming
+
     @cached_property
     def edges(self) -> list[Edge]:
         """All messages of the role outside lanes."""

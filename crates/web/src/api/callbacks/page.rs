@@ -54,6 +54,9 @@ fn link(form: &Value, answers: &[Value]) -> Response {
     match payload.map(|json| (serde_json::from_str::<String>(json), json)) {
         Some((Ok(text), _)) => page(StatusCode::OK, &text, &controls),
         Some((_, json)) => page(StatusCode::OK, &label, &(details(json) + &controls)),
+        None if form["has_payload"] == true => {
+            page(StatusCode::OK, &label, &format!("<p>This page cannot show the question's details.</p>{controls}"))
+        }
         None => page(StatusCode::OK, &label, &controls),
     }
 }

@@ -12,6 +12,7 @@ use rekindle_statemachine::apps::expectations::delivery_key;
 use rekindle_statemachine::apps::inbox::{RequestKey, callback_name};
 use rekindle_statemachine::apps::links::LinkState;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tokio::time::{Instant, timeout_at};
 
@@ -99,7 +100,13 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
         if committed.is_err() && describe(&follower.look().await?, &name)?.used {
             return Ok(DUPLICATE);
         }
-        return committed.map(|_| v1::AppSignalReply::default());
+        return match committed {
+            // Its deadline has passed, although the session has yet to take that branch.
+            Err(RequestError::Rejected(Rejection::App(Refusal::StaleQuestion(_)))) => {
+                Err(Refusal::UnknownCallback.into())
+            }
+            committed => committed.map(|_| v1::AppSignalReply::default()),
+        };
     }
     let committed = commit(request_id, AppCommand::Callback { id, name: name.clone(), payload }).await;
     if committed.is_err() && info.web && describe(&follower.look().await?, &name)?.used {

@@ -39,7 +39,8 @@ fn form(link: &OpenLink<'_>) -> Value {
     let subject = &link.question.payload;
     // It stays text, which keeps the order of its fields and the digits of its numbers.
     let payload = str::from_utf8(&subject.data).ok().filter(|_| subject.content_type == JSON);
-    json!({"label": link.question.label, "payload": payload, "answers": link.answers.iter().map(answer).collect::<Value>()})
+    let answers: Value = link.answers.iter().map(answer).collect();
+    json!({"label": link.question.label, "payload": payload, "has_payload": link.has_payload, "answers": answers})
 }
 
 /// `None` unless the callback is a link that takes an answer, or will.

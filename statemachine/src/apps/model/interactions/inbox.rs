@@ -277,6 +277,11 @@ impl Signals {
         self.waits().any(|wait| wait.listener.name == callback)
     }
 
+    /// Whether a callback or a link of this name may still take an answer.
+    pub fn has_url(&self, name: &str) -> bool {
+        self.callback_role(name).is_some() || self.links().iter().any(|link| link.name == name)
+    }
+
     pub(crate) fn links(&self) -> &[AnswerLink] {
         self.inbox().map_or(&[], |inbox| &inbox.links)
     }

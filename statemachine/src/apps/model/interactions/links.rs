@@ -1,12 +1,13 @@
 //! Links: callbacks through which an external role answers one question.
 //!
-//! A link names its question by the place of that message in its channel. It works whenever that message is the role's open question,
-//! and is deleted when a rollback takes the message back. The token depends on the message, so another one never gets the same URL.
+//! A link names its question by the place of that message in its channel. It works whenever that message is the role's open question.
+//! The token depends on the message, so another one never gets the same URL. If a rollback takes the message back, the link waits until
+//! the role opens it again, or until the ledger withdraws it like any callback.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::{Event, Journal, Question};
+use crate::apps::model::{Event, Journal, Question, Signal};
 
 /// The estimated size of a link without its form.
 const LINK_BYTES: usize = 128;
@@ -18,12 +19,14 @@ pub struct AnswerLink {
     pub from: RoleId,
     /// The external role.
     pub to: RoleId,
-    /// The question's place among the messages between the two, from 1.
+    /// The question's place among the messages between the two, from 1. `u64::MAX` while a rollback has taken it back.
     pub message: u64,
     /// A JSON object with the schemas of the answers' payloads, by label.
     pub form: String,
     /// A signal has closed the question, rather than a branch that the runtime took.
     pub is_answered: bool,
+    /// An answer that a failure has rolled back. It counts again, because its sender cannot know that the question is repeated.
+    pub lost_answer: Option<Box<Signal>>,
 }
 
 impl AnswerLink {
@@ -52,11 +55,19 @@ impl AnswerLink {
         received > self.message || (received == self.message && self.is_answered && !has_signal)
     }
 
+    /// The external role's events after the question, if it has received that at this position or later.
+    pub(crate) fn events_after<'a>(&self, journal: &'a Journal, line: u64) -> Option<&'a [Event]> {
+        let past = &journal.events[journal.index_of(line)..];
+        let later = usize::try_from(self.received(journal).checked_sub(self.message)?).ok()?;
+        let (at, _) = past.iter().enumerate().rev().filter(|(_, event)| self.is_on_channel(event)).nth(later)?;
+        Some(&past[at + 1..])
+    }
+
     fn is_on_channel(&self, event: &Event) -> bool {
         matches!(event, Event::Received { from, .. } if *from == self.from)
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        LINK_BYTES + self.form.len()
+        LINK_BYTES + self.form.len() + self.lost_answer.as_ref().map_or(0, |it| it.payload.size())
     }
 }

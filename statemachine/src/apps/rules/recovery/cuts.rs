@@ -70,6 +70,7 @@ fn cut(
 ) {
     let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
     rollback.request = rollbacks.request.as_ref().and_then(Rewind::request_id).filter(|_| origin.is_requested());
+    links::cut(session, &rollback);
     if session.placement.rules().ledger {
         let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
         let links = Trace::of(spec, session.network(spec), &journals)
@@ -81,7 +82,6 @@ fn cut(
             withdraw_answers(&mut session.signals.buffered, cut);
             let (removed, open) = cut_journal(session, cut, origin);
             withdrawals::cut(session, cut, &removed, &timers);
-            links::cut(session, cut);
             (removed, open)
         });
         terms.filter_signals(&mut session.signals.buffered);

@@ -2,16 +2,21 @@
 
 use rekindle_protocol::image::RoleId;
 
+use super::awaits_answer;
 use super::waits::change_inbox;
 use crate::apps::model::interactions::links::AnswerLink;
-use crate::apps::model::{AppSession, Cut, limits};
+use crate::apps::model::{AppEffect, AppSession, Event, Rollback, Signal, limits};
 use crate::ids::EntryTime;
 
 /// Stores a link, and deletes the oldest ones whose questions are past.
 pub(crate) fn open(session: &mut AppSession, link: &AnswerLink, now: EntryTime) {
     let links = session.signals.links();
-    if link.to.index() >= session.roles.len() || links.iter().any(|it| it.name == link.name) {
+    if link.to.index() >= session.roles.len() {
         return;
+    }
+    if let Some(at) = links.iter().position(|it| it.name == link.name) {
+        let reopened = AnswerLink { message: link.message, form: link.form.clone(), ..links[at].clone() };
+        return change_inbox(session, |inbox| inbox.links[at] = reopened);
     }
     let is_past = |it: &&AnswerLink| {
         session.roles.get(it.to.index()).is_none_or(|role| {
@@ -40,11 +45,50 @@ pub(crate) fn close_question(session: &mut AppSession, id: RoleId, is_answered: 
     }
 }
 
-/// Deletes the links of the questions that a rollback takes back.
-pub(crate) fn cut(session: &mut AppSession, cut: &Cut) {
-    if !session.signals.links().is_empty() {
-        change_inbox(session, |inbox| {
-            inbox.links.retain(|it| it.from != cut.role || it.message <= cut.sent.get(it.to))
-        });
+/// Suspends the links of the questions that a rollback takes back, and saves their answers. The journals are not cut yet.
+pub(crate) fn cut(session: &mut AppSession, rollback: &Rollback) {
+    let cut_of = |role: RoleId| rollback.cuts.iter().find(|cut| cut.role == role);
+    let mut links = session.signals.links().to_vec();
+    for link in &mut links {
+        // A rewind asks again, and in a repair the operator decides.
+        if rollback.origin.is_requested() {
+            link.lost_answer = None;
+        } else if let Some(answer) = cut_of(link.to).and_then(|cut| answer_past(session, link, cut.to)) {
+            link.lost_answer = Some(Box::new(answer));
+        }
+        if cut_of(link.from).is_some_and(|cut| link.message > cut.sent.get(link.to)) {
+            (link.message, link.is_answered) = (u64::MAX, false);
+        }
+    }
+    if !links.is_empty() {
+        change_inbox(session, |inbox| inbox.links = links);
+    }
+}
+
+/// The answer to a question past the line. One that names no question returns to the buffer anyway.
+fn answer_past(session: &AppSession, link: &AnswerLink, line: u64) -> Option<Signal> {
+    let is_bound = |signal: &Signal| signal.role == link.to && signal.question.is_some();
+    match link.events_after(&session.roles.get(link.to.index())?.journal, line)?.first() {
+        Some(Event::Signal(signal)) => Some(Signal::clone(signal)).filter(is_bound),
+        Some(_) => None,
+        None => session.signals.buffered.iter().find(|signal| is_bound(signal)).cloned(),
+    }
+}
+
+/// Answers the role's new question, if a failure has rolled back the answer to its link.
+pub(crate) fn repeat_answer(session: &mut AppSession, id: RoleId, time: EntryTime, effects: &mut Vec<AppEffect>) {
+    let role = &session.roles[id.index()];
+    let Some(question) = role.question.as_deref() else { return };
+    let is_its = |it: &AnswerLink| it.lost_answer.is_some() && it.to == id && it.is_for(question, &role.journal);
+    let Some(at) = session.signals.links().iter().position(is_its) else { return };
+    let lost = session.signals.links()[at].lost_answer.clone();
+    let answer = lost.filter(|it| question.answers.contains(&it.label) && awaits_answer(session, id));
+    let question = Some(question.number);
+    change_inbox(session, |inbox| inbox.links[at].lost_answer = None);
+    if let Some(answer) = answer {
+        session.bytes += answer.payload.size() as u64;
+        let number = session.signals.next_number();
+        session.signals.buffered.push(Signal { number, time, question, ..*answer });
+        session.notify(effects);
     }
 }
