@@ -41,12 +41,12 @@ class Address(NamedTuple):
 
 
 def new_address(run: RoleRun, question: str = "") -> Address:
-    """The address of the role's next callback. That of a link also depends on its question."""
+    """The address of the role's next callback. The key of a link has a digest of its question."""
     from urllib.parse import quote
 
-    key = run.progress.key("callback")
+    key = run.progress.key("callback" + question)
     session, purpose = run.lineage.callback(key)
-    token = run.progress.derive_uuid(purpose + question).hex
+    token = run.progress.derive_uuid(purpose).hex
     base = (os.environ.get(_URL_VARIABLE) or run.start.get("public_url", "")).rstrip("/")
     return Address(key, token, base, f"/api/v1/callbacks/{quote(session, safe='')}/{token}")
 

@@ -69,7 +69,8 @@ class Messages(Base):
         answers = (edge for edge in run.position.answers(to, label) if edge.payload)
         form = callbacks.answer_forms({edge.label: describe(run.role, edge).type for edge in answers})
         run.progress.note_call()
-        address = callbacks.new_address(run, f"/{to}/{label}/{hashlib.sha256(codecs.join(encoded)[1]).hexdigest()}")
+        digest = hashlib.sha256(f"{to}/{label}/".encode() + codecs.join(encoded)[1]).hexdigest()
+        address = callbacks.new_address(run, f"/{digest}")
         url = address.url
         opening = {"type": "callback", "token": address.token, "key": address.key, "public_url": address.base}
 

@@ -31,14 +31,14 @@ impl Address {
         Ok(format!("{url}/{}", self.token))
     }
 
-    /// The key and the address of the role's next callback. That of a link also depends on its question.
+    /// The key and the address of the role's next callback. The key of a link has a digest of its question.
     pub(super) fn next(instance: &Instance, state: &mut State, question: &str) -> (Option<String>, Address) {
         let start = &instance.start;
         instance.store_choices(state, false);
         state.requests.progress.note_call();
-        let key = state.requests.key("callback".to_owned());
+        let key = state.requests.key(format!("callback{question}"));
         let (session, purpose) = state.lineage.callback(start, &key);
-        let token = format!("{:032x}", progress::derive(start, &(purpose + question)));
+        let token = format!("{:032x}", progress::derive(start, &purpose));
         let base = std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty());
         let base = base.as_ref().unwrap_or(&start.public_url).trim_end_matches('/').to_owned();
         (start.ledger.is_some().then_some(key), Address { session, token, base })

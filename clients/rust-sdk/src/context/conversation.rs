@@ -103,7 +103,8 @@ impl Context {
             }
             self.instance.note_call("a send", None, None);
             self.instance.admit("link", None).await?;
-            let question = format!("/{to}/{label}/{}", blake3::hash(&payload.data));
+            let question =
+                format!("/{}", blake3::hash(&[format!("{to}/{label}/").as_bytes(), &payload.data[..]].concat()));
             let (key, address) = Address::next(&self.instance, &mut *self.instance.enter_protocol("link")?, &question);
             let (url, link) = (address.url()?, Some(Box::new(json!({"to": to, "label": label, "form": form}))));
             let opening =

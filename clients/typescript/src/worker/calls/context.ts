@@ -147,7 +147,7 @@ export class RoleContext extends RoleSignals implements Context {
       instance.setup.noteCall(`the send of \`${label}\``);
       instance.checkpoints.precede(false);
       instance.progress.noteCall();
-      const address = newAddress(instance, `/${to}/${label}/${createHash("sha256").update(encoded.body).digest("hex")}`);
+      const address = newAddress(instance, `/${createHash("sha256").update(`${to}/${label}/`).update(encoded.body).digest("hex")}`);
       const url = urlOf(address);
       await this.#sendEncoded(to, label, encoded, { type: "callback", token: address.token, key: address.key, public_url: address.base, link });
       return url;

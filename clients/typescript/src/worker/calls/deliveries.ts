@@ -16,11 +16,11 @@ export interface Address {
   path: string;
 }
 
-/** The address of the role's next callback. That of a link also depends on its question. */
+/** The address of the role's next callback. The key of a link has a digest of its question. */
 export function newAddress({ progress, lineage, start }: Caller, question = ""): Address {
-  const key = progress.key("callback");
+  const key = progress.key(`callback${question}`);
   const { session, purpose } = lineage.callback(key);
-  const token = progress.deriveUuid(purpose + question).replace(/-/g, "");
+  const token = progress.deriveUuid(purpose).replace(/-/g, "");
   const base = (process.env["REKINDLE_PUBLIC_URL"] || (start.public_url ?? "")).replace(/\/+$/, "");
   return { key, token, base, path: `/api/v1/callbacks/${encodeURIComponent(session)}/${token}` };
 }
