@@ -42,11 +42,13 @@ pub(super) fn lost_successes(
     let mut is_last = true;
     for (position, event) in track.passed_since(since).rev() {
         let Some(answer) = answer(track, calls, event, abandoned, &mut retried) else { continue };
+        if is_last && after_failure {
+            from = Some(since);
+        }
         match answer {
             Answer::Effect(key) if from.is_some_and(|from| from <= position) => lost.push(key.to_owned()),
             Answer::Interruption => from = Some(since),
             Answer::Failure if is_last => from = Some(since),
-            _ if is_last && after_failure => from = Some(since),
             Answer::Effect(_) => {}
             // In TypeScript, the losers of a race are abandoned only when the role ends.
             Answer::Failure | Answer::Rival(_) => {

@@ -50,8 +50,8 @@ def test_a_retried_rewind_gets_its_own_plan(cluster):
 
     @app.workflow
     async def order(ctx):
-        await ctx.step("first", int, readonly=True)
-        await ctx.step("second", int, readonly=True)
+        await ctx.step("first", int, idempotent=True)
+        await ctx.step("second", int, idempotent=True)
         await ctx.signal("end")
 
     with app.serve(endpoints=cluster.endpoints) as client:
@@ -67,17 +67,17 @@ def test_a_retried_rewind_gets_its_own_plan(cluster):
 
 
 def test_a_retried_callback_gets_the_verdict_on_its_own_delivery(cluster):
-    app, urls = make_app(), []
+    app, paths = make_app(), []
 
     @app.workflow
     async def payment(ctx):
         callback = ctx.callback(int, web=True)
-        urls.append(callback.url)
+        paths.append(callback.path)
         return await callback
 
     def deliver(value, request_id):
         payload = apps_pb2.Payload(content_type=codecs.JSON, data=value)
-        token = urls[0].rpartition("/")[2]
+        token = paths[0].rpartition("/")[2]
         return call(client, "Callback", apps_pb2.AppCallbackRequest(request_id=request_id, id=handle.id, token=token, payload=payload))
 
     with app.serve(endpoints=cluster.endpoints) as client:

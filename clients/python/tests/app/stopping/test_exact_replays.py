@@ -8,6 +8,7 @@ import uuid
 import pytest
 
 import rekindle
+from rekindle import testing
 from tools.cluster import TIMEOUT, Cluster, until
 
 NEVER = 10 * TIMEOUT
@@ -58,6 +59,34 @@ def test_a_timer_that_cancels_nothing_fires_in_a_replay_without_waiting(make_pro
     with provider.serve() as client:
         assert replay(provider, client.start(flow)) == ("completed", [])
     assert runs == [[True] * len(kinds)] * 2
+
+
+@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+def test_a_trial_a_fork_and_a_rewind_fire_the_timers_before_their_line(provider, cluster, tmp_path):
+    provider.hold("slow")
+    runs = []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        late = await is_late("wait", task := asyncio.ensure_future(provider.do("slow")), NEVER if runs else 0.01)
+        runs.append(late)
+        provider.release("slow")
+        await task
+        await ctx.step("decide", bool, late, idempotent=True)
+        await ctx.signal("end")
+        return late
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().questions)
+        cluster.cli("session", "export", handle.id, "--to", tmp_path)
+        fork = handle.fork(step="decide")
+        handle.rewind(step="decide")
+        for session in (handle, fork):
+            session.send("end")
+            assert session.result(TIMEOUT, or_paused=True) is True
+    assert testing.replay(provider.app, tmp_path).verdicts["same"] == 1
+    assert len(runs) >= 4 and all(runs)
 
 
 def test_timers_that_are_due_together_fire_together(make_provider):
@@ -192,10 +221,13 @@ def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(tmp_path):
             assert info.questions or "whether that wait has timed out or was cancelled" in info.reason
 
 
-@pytest.mark.parametrize("ending", ["timer", "failure", "stop"])
+@pytest.mark.parametrize("ending", ["timer", "failure", "exception", "stop"])
 def test_a_finished_branch_of_a_cancelled_block_is_listed_and_not_compensated(make_provider, ending):
     provider, cancelled = make_provider(evict_after=0.01), []
     provider.hold("hotel")
+
+    async def refuse():
+        raise ValueError
 
     @provider.app.workflow
     async def flow(ctx):
@@ -205,6 +237,8 @@ def test_a_finished_branch_of_a_cancelled_block_is_listed_and_not_compensated(ma
             await asyncio.wait(tasks[:1])
             if ending == "failure":
                 await ctx.step("check", int, "no number")
+            elif ending == "exception":
+                await asyncio.ensure_future(refuse())
             await asyncio.wait(tasks, timeout=0.01 if ending == "timer" else None)
         except ValueError:
             pass

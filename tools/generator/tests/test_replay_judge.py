@@ -1,0 +1,42 @@
+"""Each rule of `--replays` rejects a history that breaks it."""
+
+import pytest
+
+from tools.generator.history import Event
+from tools.generator.replays import judge
+from tools.generator.replays.programs import Op
+
+PROGRAM = Op("program", 9, blocks=[[Op("group", 1, blocks=[[Op("step", 2)], [Op("step", 3)]]), Op("step", 4), Op("signal", 5)]])
+RUN = "round 0, begin 1, begin 2, begin 3, effect 2, return 2, cancel 3, error 1, effect 3, begin 4, effect 4, return 4, begin 5"
+REPLAY = ", ".join(event for event in RUN.split(", ") if not event.startswith("effect"))
+RIGHT = f"{RUN}, sent 5, {REPLAY}, answered 5, return 5"
+LISTED = {"step-2", "step-3"}
+
+
+def broken_rules(history, status="completed", listed=LISTED):
+    events, instance = [], 0
+    for at, (kind, id) in enumerate(map(str.split, history.split(", "))):
+        instance += kind == "round"
+        events.append(Event(at, kind, int(id), "", "", at, str(instance), 0))
+    return {violation.rule for violation in judge.check(PROGRAM, events, status, listed)}
+
+
+def test_a_right_history_passes():
+    assert not broken_rules(RIGHT)
+
+
+@pytest.mark.parametrize(
+    ("rule", "history", "options"),
+    [
+        ("replay", f"{RUN}, sent 5, {REPLAY.replace('begin 2, begin 3', 'begin 3, begin 2')}", {}),
+        ("unapproved", RIGHT.replace("sent 5, ", ""), {}),
+        ("status", RIGHT, {"status": "paused"}),
+        ("leftover", RIGHT, {"listed": {"step-3"}}),
+        ("leftover", RIGHT, {"listed": {"step-2"}}),
+        ("undone", f"{RIGHT}, undo 2", {}),
+        ("twice", f"{RIGHT}, effect 4", {}),
+        ("needless report", "round 0, begin 4, effect 4, return 4", {"listed": {"step-4"}}),
+    ],
+)
+def test_a_wrong_history_breaks_its_rule(rule, history, options):
+    assert broken_rules(history, **options) == {rule}
