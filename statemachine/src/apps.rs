@@ -89,6 +89,7 @@ pub mod rollback {
     pub mod rewind {
         pub use crate::apps::model::{Corrections, Repair, Rewind, RewindRequest, Target};
         pub use crate::apps::rules::recovery::preview::Preview;
+        pub use crate::apps::views::repairs::KEPT_JOURNALS_HINT;
         pub use crate::apps::views::rewinds::Runs;
     }
 }

@@ -8,12 +8,12 @@ use clap::builder::NonEmptyStringValueParser;
 use super::apps::{Why, past_ms};
 
 #[derive(Args, Clone, Debug)]
-#[command(group(clap::ArgGroup::new("trial").args(["upgrade", "result"]).multiple(true)))]
+#[command(group(clap::ArgGroup::new("trial").args(["upgrade", "result", "dry_run"]).multiple(true)))]
 pub(crate) struct RepairArgs {
     /// Id of the session
     #[arg(required_unless_present = "app", conflicts_with_all = ["app", "since", "until"])]
     pub(crate) session: Option<String>,
-    /// The step's key, or its name for its last call. With --app, its name
+    /// The step's key, or its name for its last call. With --app, its name. `checkpoint` returns to the checkpoint before the last one
     #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) step: String,
     /// The step's role. Needed only if several roles have the step
@@ -37,10 +37,10 @@ pub(crate) struct RepairArgs {
     /// Such an answer that no longer counts. A callback gets a new URL. Repeatable
     #[arg(long, value_name = "NAME")]
     pub(crate) ask_again: Vec<String>,
-    /// Skip the trial that replays what remains of the session against the new code, and that decodes the result
+    /// Skip the trials that replay the session against the new code, decode the result, and make a dry run exact
     #[arg(long, requires = "trial")]
     pub(crate) force: bool,
-    /// Print the plan, and change nothing
+    /// Replay the repair in a trial, print which calls it would keep, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Repair the sessions of this app, or of its workflow APP.WORKFLOW

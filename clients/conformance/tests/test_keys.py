@@ -107,19 +107,19 @@ def repair(draws, script, supplies):
     return handle, first
 
 
-@pytest.mark.parametrize(
-    ("script", "supplies", "story"),
-    [
-        ("draw read draw charge draw reserve", True, "read:a charge:b reserve:c"),
-        ("draw charge read draw reserve", False, "charge:a read:a reserve:b undo-reserve:b read:a reserve:c"),
-    ],
-)
-def test_a_repair_renews_only_the_uuids_of_what_it_compensates(draws, script, supplies, story):
-    handle, first = repair(draws, script, supplies)
+def test_a_repair_keeps_the_uuids(draws):
+    handle, first = repair(draws, "draw read draw charge draw reserve", True)
     question(handle, first)
     handle.send("go", True)
     completes(handle)
-    assert draws.story() == story
+    assert draws.story() == "read:a charge:b reserve:c"
+
+
+def test_a_repair_pauses_before_it_reuses_the_uuid_of_a_compensated_step(draws):
+    handle, _ = repair(draws, "draw charge read draw reserve", False)
+    assert "UUID" in reaches(handle, "paused").reason
+    assert draws.story() == "charge:a read:a reserve:b undo-reserve:b read:a"
+    handle.terminate()
 
 
 def test_a_repair_keeps_no_step_whose_values_it_cannot_see(draws, language):

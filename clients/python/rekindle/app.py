@@ -70,7 +70,7 @@ class App:
         on_change: What a session does if a replay requests a recorded call with other arguments. "pause" waits for an
             operator. "report", the default, uses the recorded outcome and lists the call in `orphaned_steps`.
         claim_timeout: How long a new effect waits for other tasks and roles to repeat such effects. Default: 5 s.
-        keep_checkpoints: How many earlier checkpoints a session keeps, so that their rounds can be forked.
+        keep_checkpoints: How many earlier checkpoints a session keeps, so that their rounds can be repaired or forked.
         commit: With "pipelined", a role sees a step's result before it is durable, which saves commits. Nothing leaves
             the session until then. Default: "sync".
         environment: Variables for the workers.

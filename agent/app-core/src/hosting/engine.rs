@@ -544,7 +544,12 @@ impl Engine {
     /// An engine that runs trials hosts no real session.
     fn begin_trial(&mut self, assignment: Assignment, now: EntryTime) {
         // A trial only replays the session's journals: it gets no signal or timer, runs no recovery hook, and stays on this agent.
-        let notices = Notices { stop: assignment.notices.stop.clone(), ..Notices::default() };
+        let mut notices = Notices { stop: assignment.notices.stop.clone(), ..Notices::default() };
+        // The dry run of a repair goes further, over the answers past its line.
+        if assignment.is_rehearsal() {
+            let Notices { version, fired, signals, .. } = assignment.notices.clone();
+            notices = Notices { version, fired, signals, ..notices };
+        }
         let generation = assignment.generation;
         self.assign(
             Assignment { notices, loss: None, grants: <_>::default(), deaths: BTreeMap::new(), ..assignment },

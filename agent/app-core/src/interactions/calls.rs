@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::Prognosis;
 use rekindle_statemachine::apps::journal::{Record, StepOutcome};
 use rekindle_statemachine::apps::rollback::effects::{Call, Displaced, Form};
 use rekindle_statemachine::apps::rollback::ledger::{
@@ -46,6 +47,8 @@ pub(crate) struct Findings {
     pub(crate) changed: Option<(RoleId, String)>,
     pub(crate) unchecked: Option<(RoleId, String)>,
     pub(crate) decoding: Decoding,
+    /// Set where the trial of a repair would pause or compensate.
+    pub(crate) prognosis: Option<Prognosis>,
 }
 
 #[derive(Debug, Default)]
@@ -110,9 +113,9 @@ impl CallLog {
         }
     }
 
-    /// Whether the session has to move to another revision before its rewind.
-    pub(crate) fn awaits_upgrade(&self) -> bool {
-        self.state.request.as_ref().is_some_and(|rewind| rewind.upgrade.is_some())
+    /// Whether the session has to leave this agent before its rewind.
+    pub(crate) fn awaits_release(&self) -> bool {
+        self.state.request.as_ref().is_some_and(Rewind::needs_release)
     }
 
     /// The number of an external role's current question, if it has one. Withdrawn questions count too.

@@ -61,7 +61,7 @@ fn next_to_undo(calls: &CallLog) -> Option<(&LeftoverId, &Displaced, &StepOutcom
 }
 
 pub(crate) fn gate(slots: &[Slot], calls: &CallLog) -> Gate {
-    if calls.pause.is_some() || calls.awaits_upgrade() || awaits_outcome(slots, calls) {
+    if calls.pause.is_some() || calls.awaits_release() || awaits_outcome(slots, calls) {
         return Gate::Closed;
     }
     let only = |(role, id): &LeftoverId, duty, call: &Call| {
@@ -108,7 +108,7 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         stores.calls.change(Change::Forget { role, key }, &mut stores.reporter);
     }
     end_overdue(slots, env, stores);
-    if stores.calls.pause.is_some() || stores.calls.awaits_upgrade() || awaits_outcome(slots, &stores.calls) {
+    if stores.calls.pause.is_some() || stores.calls.awaits_release() || awaits_outcome(slots, &stores.calls) {
         return;
     }
     if env.rules.ledger && next_to_settle(&stores.calls).is_none() {

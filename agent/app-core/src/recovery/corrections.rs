@@ -1,6 +1,7 @@
 //! Leads a repair from its cut to its conclusion: gives the claims their turns, and then pauses or gives up what is unclaimed.
 
 use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::directive::Prognosis;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced, Fate};
 use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId};
 
@@ -44,11 +45,18 @@ pub(super) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_fin
         None if is_finished => "the session now ends".to_owned(),
         None => "the session now waits".to_owned(),
     };
+    let objection = objection(&cause, env, &stores.calls);
+    if stores.calls.state.is_rehearsal {
+        let open = stores.calls.state.leftovers().filter(|(.., it)| it.open_correction().is_some());
+        let unclaimed = open.map(|(role, _, it)| (role, it.key.clone())).collect();
+        stores.calls.findings.prognosis = Some(Prognosis { unclaimed, pauses_because: objection.map(|_| cause) });
+        return false;
+    }
     if is_finished {
         // The returns become stable first, so that neither a pause nor a compensation makes a role run again.
         stability::commit(slots, env, stores, true);
     }
-    match objection(&cause, env, &stores.calls) {
+    match objection {
         Some(reason) => discrepancies::pause(reason, unclaimed_effects(&stores.calls), stores),
         None => conclude(&cause, env, stores),
     }

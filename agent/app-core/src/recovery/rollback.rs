@@ -37,7 +37,7 @@ pub(crate) fn trace<'a>(slots: &'a [Slot], network: &'a Network, channels: &'a C
 
 /// Performs the rollbacks that are due.
 pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
-    if stores.calls.state.request.is_some() && !stores.calls.awaits_upgrade() {
+    if stores.calls.state.request.is_some() && !stores.calls.awaits_release() {
         rewind(slots, env, stores);
     }
     for at in 0..slots.len() {

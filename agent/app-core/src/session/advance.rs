@@ -64,9 +64,15 @@ impl Session {
         let is_open = !self.residence.is_closed();
         let next_start = is_open.then(|| self.settle_permits()).flatten();
         out.extend(self.stores.reporter.take_streams().into_iter().map(Output::Stream));
-        out.extend(self.stores.reporter.next(self.env.generation, now).map(Output::Report));
+        let mut report = self.stores.reporter.next(self.env.generation, now);
+        // The roles of a repair's dry run have to see their claims, which wait until they are durable.
+        let skipped = report.take_if(|_| self.stores.calls.state.is_rehearsal).map(|report| {
+            self.stores.reporter.acknowledge(report.sequence);
+            now
+        });
+        out.extend(report.map(Output::Report));
         let trial = self.trial.as_mut().and_then(|trial| trial.observe(&self.slots, &self.env));
-        self.deadline().into_iter().chain(next_start).chain(expiry).chain(trial).min()
+        self.deadline().into_iter().chain(next_start).chain(expiry).chain(trial).chain(skipped).min()
     }
 
     /// Returns when to call it again.
@@ -146,7 +152,7 @@ impl Session {
             }
             if let Some(reason) = self.stores.calls.pause.clone() {
                 self.residence.release(Release::Paused { reason: truncated(reason), retry: None });
-            } else if self.stores.calls.awaits_upgrade() {
+            } else if self.stores.calls.awaits_release() {
                 self.residence.release(Release::Moved);
             }
             let has_moved = std::mem::replace(&mut before, state(self)) != before;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::directive::Finding;
+use rekindle_statemachine::apps::directive::{Finding, Prognosis};
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::ids::EntryTime;
@@ -13,7 +13,7 @@ use rekindle_statemachine::ids::EntryTime;
 use super::review;
 use crate::interactions::{CallLog, Decoding, Findings};
 use crate::journal::{Env, Track};
-use crate::recovery::{Failure, Lifecycle, NEVER, Role, Slot};
+use crate::recovery::{Failure, Gate, Lifecycle, NEVER, Role, Slot, coded_roles, compensation};
 
 /// How long a role that never blocks gets to handle its last answers.
 const HANDLING_TIMEOUT_MS: u64 = 5_000;
@@ -32,6 +32,8 @@ pub(super) struct Trial {
     ends: BTreeMap<RoleId, End>,
     /// The roles that fail at the same point as with their original code.
     failing: BTreeSet<RoleId>,
+    /// Set while all roles wait. The dry run of a repair gives up then, because no timer fires and no child ends in a trial.
+    idle_deadline: Option<EntryTime>,
 }
 
 impl Trial {
@@ -64,7 +66,9 @@ impl Trial {
             let deadline = (!role.instance.steps.is_empty()).then_some(EntryTime(env.now.0 + HANDLING_TIMEOUT_MS));
             self.ends.entry(track.role).or_insert(End { position: track.progress.position, deadline });
         }
-        self.ends.values().filter_map(|end| end.deadline).filter(|at| *at > env.now).min()
+        let is_idle = coded_roles(slots).all(|role| role.is_blocked() || role.instance.runs_a_step());
+        self.idle_deadline = is_idle.then(|| self.idle_deadline.unwrap_or(EntryTime(env.now.0 + HANDLING_TIMEOUT_MS)));
+        self.ends.values().filter_map(|end| end.deadline).chain(self.idle_deadline).filter(|at| *at > env.now).min()
     }
 
     /// The trial's result. `None` until every role has replayed its journal and has shown its next action.
@@ -75,6 +79,9 @@ impl Trial {
         }
         if self.difference.is_some() {
             return self.difference.take();
+        }
+        if calls.state.is_rehearsal {
+            return self.prognosis(slots, env, calls);
         }
         let decoder = calls.state.role_on_trial();
         let mut is_settled = *decoding != Decoding::Running;
@@ -97,6 +104,18 @@ impl Trial {
         }
         is_settled.then_some(Finding::Compatible)
     }
+
+    /// The result of a repair's dry run. `None` while the roles are claiming their calls.
+    fn prognosis(&self, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<Finding> {
+        if !calls.is_correcting() {
+            return Some(Finding::Rehearsed(Prognosis::default()));
+        }
+        let is_stuck = matches!(compensation::gate(slots, calls), Gate::Only(..))
+            || self.idle_deadline.is_some_and(|at| at <= env.now)
+            || !self.failing.is_empty();
+        let stuck = || is_stuck.then(|| Finding::Unchecked("it waits for something that has to run".to_owned()));
+        calls.findings.prognosis.clone().map(Finding::Rehearsed).or_else(stuck)
+    }
 }
 
 fn is_replayed(track: &Track, role: &Role, env: &Env) -> bool {
@@ -105,7 +124,7 @@ fn is_replayed(track: &Track, role: &Role, env: &Env) -> bool {
 
 /// Adds what the replays have reported, or could not compare, to the result of a trial that has passed.
 pub(super) fn qualify(finding: Finding, calls: &CallLog, env: &Env) -> Finding {
-    let Findings { changed, unchecked, decoding } = &calls.findings;
+    let Findings { changed, unchecked, decoding, .. } = &calls.findings;
     if finding == Finding::Compatible && *decoding != Decoding::Done && calls.state.role_on_trial().is_some() {
         return Finding::Unchecked("its role does not reach that call without running another step".to_owned());
     }

@@ -13,7 +13,7 @@ from . import apps_pb2 as pb
 
 Fate = Literal[
     "compensated", "kept", "repeated", "uncompensated", "changed", "unsettled", "withdrawn", "unreceived", "refused", "failed",
-    "retried", "supplied", "undone", "emitted", "reversible", "irreversible", "answered", "undecided",
+    "retried", "supplied", "undone", "emitted", "reversible", "irreversible", "answered", "undecided", "unchanged",
 ]  # fmt: skip
 
 _WARNED_ORPHANS = 10
@@ -47,6 +47,7 @@ class AffectedStep:
     from `result=` and `undone=`, and "emitted" stands for a role's outputs.
     In a repair, an equal call keeps a "reversible" or "irreversible" effect; otherwise the first is compensated, and the
     second pauses the session. An answer is "answered" with `keep=`, "withdrawn" with `ask_again=`, and else "undecided".
+    A dry run calls a step "unchanged" if its trial has kept it.
     """
     arguments: str = ""
     """A preview, for an orphaned step."""

@@ -43,6 +43,7 @@ export interface Rollback {
    * those options, and "emitted" stands for a role's outputs.
    * In a repair, an equal call keeps a "reversible" or "irreversible" effect; otherwise the first is compensated, and the second
    * pauses the session. An answer is "answered" with `keep`, "withdrawn" with `askAgain`, and else "undecided".
+   * A dry run calls a step "unchanged" if its trial has kept it.
    */
   steps: { role: string; key: string; name: string; fate: string }[];
 }

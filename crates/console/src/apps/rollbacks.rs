@@ -65,9 +65,10 @@ fn group_of(fate: &str) -> (u8, &'static str) {
 /// The place and the heading of a fate in the plan of a repair.
 fn group_in_repair(fate: &str) -> (u8, &'static str) {
     match fate {
-        "kept" | "reversible" | "irreversible" => (1, "kept, if the same call follows the same effects:"),
-        "answered" | "withdrawn" | "undecided" => (2, "answers:"),
-        "emitted" => (3, "outputs:"),
+        "unchanged" => (1, "kept:"),
+        "kept" | "reversible" | "irreversible" => (2, "kept, if the same call follows the same effects:"),
+        "answered" | "withdrawn" | "undecided" => (3, "answers:"),
+        "emitted" => (4, "outputs:"),
         _ => (0, "redone:"),
     }
 }
@@ -77,9 +78,10 @@ fn describe(step: &v1::AppAffectedStep, origin: &str) -> String {
     let answer = |fate: &str| format!("the answer {} to {role} {fate}", shown(&step.name));
     let fate = match step.fate.as_str() {
         "kept" if is_repair => "otherwise runs again",
+        "unchanged" => "does not run again",
         "reversible" => "is otherwise compensated",
         "irreversible" => "cannot be undone, so the session otherwise pauses",
-        "uncompensated" if is_repair => "cannot be undone, so the session first pauses",
+        "uncompensated" if is_repair => "cannot be undone, so the session first pauses unless --confirm names it",
         "answered" => return answer("counts again"),
         "undecided" => return answer("needs --keep or --ask-again"),
         "withdrawn" if is_repair => return answer("no longer counts"),

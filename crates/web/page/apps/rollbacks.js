@@ -21,6 +21,7 @@ const STEP_FATES = {
   supplied: "gets the supplied result, and does not run",
   undone: "is declared undone",
   emitted: "stays with the clients that have read it",
+  unchanged: "keeps its outcome, and does not run again",
   reversible: "is kept for the same call, and otherwise compensated",
   irreversible: "is kept for the same call; otherwise the session pauses",
 };
@@ -164,8 +165,9 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   };
   const mayRewind = finished_ms === null && !refuses_rewind;
   const actions = {
-    ...(mayRewind && !refuses_result && { "Set result": setResult }),
-    ...(mayRewind && { "Run again": runAgain, Rewind: rewind }),
+    ...(!refuses_result && { "Set result": setResult }),
+    ...((mayRewind || !refuses_result) && { "Run again": runAgain }),
+    ...(mayRewind && { Rewind: rewind }),
     ...(!refuses_fork && { Fork: fork }),
   };
   return Object.entries(actions).map(([label, action]) => button(label, () => perform(action)));

@@ -48,9 +48,14 @@ impl Journal {
         }
     }
 
+    /// The position of its checkpoint.
+    pub(crate) fn start(&self) -> u64 {
+        self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.progress.position)
+    }
+
     /// The position after its last event.
     pub fn end(&self) -> u64 {
-        self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.progress.position) + self.events.len() as u64
+        self.start() + self.events.len() as u64
     }
 
     /// The number of its events before a position.

@@ -73,6 +73,9 @@ pub struct Rollbacks {
     pub(crate) forks: Vec<Generation>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) resolutions: Vec<Resolution>,
+    /// Set only in the copy with which a trial plays a repair through.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_rehearsal: bool,
 }
 
 impl Rollbacks {
@@ -499,6 +502,8 @@ pub struct Corrections {
     pub kept: Vec<String>,
     /// The names of those that do not.
     pub asked_again: Vec<String>,
+    /// Unless it is empty, the roles first return to their kept checkpoints at these positions.
+    pub checkpoints: Vec<u64>,
 }
 
 impl Rewind {
@@ -508,6 +513,11 @@ impl Rewind {
 
     pub fn request_id(&self) -> Option<RequestId> {
         self.repair.as_ref()?.request
+    }
+
+    /// Whether the session has to leave its agent first, for another revision or for earlier checkpoints.
+    pub fn needs_release(&self) -> bool {
+        self.upgrade.is_some() || self.corrections().is_some_and(|it| !it.checkpoints.is_empty())
     }
 
     /// Whether it needs `Feature::Corrections`.

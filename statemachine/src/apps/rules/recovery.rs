@@ -6,6 +6,7 @@ pub(crate) mod earlier;
 pub(crate) mod journals;
 pub mod plan;
 pub(crate) mod preview;
+mod reopening;
 pub(crate) mod resolutions;
 pub(crate) mod revocations;
 pub(crate) mod rewind;

@@ -244,7 +244,7 @@ fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
 /// Applies the parts of a report that concern other sessions or revisions. Called after its records are applied to the session.
 fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
     if matches!(report.records.last(), Some(Record::Release(_))) {
-        rewind::upgrade(context, report.session);
+        rewind::prepare(context, report.session);
         reshaping::end_hopeless_upgrade(context, report.session);
     }
     posts::follow(context, report);

@@ -107,6 +107,17 @@ pub enum Finding {
     Changed(String),
     /// The replay continues, but this call could not be compared with its record.
     Unverified(String),
+    /// Answers the trial of a repair's dry run. From level 10 on.
+    Rehearsed(Prognosis),
+}
+
+/// Where a repair stands once its roles have claimed what they can.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prognosis {
+    /// The roles and keys of the calls past the line that no call has claimed.
+    pub unclaimed: Vec<(RoleId, String)>,
+    /// If the session pauses then, what it would do next.
+    pub pauses_because: Option<String>,
 }
 
 /// Provisional output, which goes to the leader and not into the log.
@@ -235,6 +246,11 @@ impl Assignment {
         Assignment { level, rollbacks: session.rollbacks(), reruns, waits: open_waits(session), ..session.into() }
     }
 
+    /// Whether it is the copy for a repair's dry run, which is already cut, and needs its leftovers, signals and fired timers.
+    pub fn is_rehearsal(&self) -> bool {
+        self.rollbacks.as_ref().is_some_and(|it| it.is_rehearsal)
+    }
+
     /// Whether its journals refer to blobs.
     pub fn has_blobs(&self) -> bool {
         let displaced = self.rollbacks.iter().flat_map(|rollbacks| rollbacks.values());
@@ -243,6 +259,9 @@ impl Assignment {
 
     /// Changes a copy for a trial replay to the state that the session would have after this rewind. The trial decodes its result.
     pub fn rewind(&mut self, plan: &Rollback) {
+        if self.is_rehearsal() {
+            return;
+        }
         self.cut(&plan.cuts);
         if let Some(supply) = plan.terms.as_ref().and_then(|terms| terms.supply.as_ref()) {
             self.rollbacks.get_or_insert_default().supply(supply, None);

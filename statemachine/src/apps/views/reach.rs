@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use rekindle_protocol::image::RoleId;
 
 use super::rewinds::attempts;
-use crate::apps::model::{AppSession, Journal, Saved};
+use crate::apps::model::{AppSession, Event, Journal, RevisionSpec, Saved};
+use crate::apps::rules::recovery::trace::Trace;
 
 /// A step within reach can be named in a rewind or fork, which may still be refused because of what depends on it.
 #[derive(Debug, Default)]
@@ -20,6 +21,19 @@ impl<'a> Reach<'a> {
     pub fn of_session(session: &'a AppSession) -> Self {
         let reach = Reach::of(session.roles.iter().map(|role| &role.journal), !session.earlier.is_empty());
         Reach { is_active: session.lifecycle.stop.is_none(), ..reach }
+    }
+
+    /// Like [`Reach::of_session`], without the steps on which the checkpoint of another role depends.
+    pub fn exact(session: &'a AppSession, spec: &RevisionSpec) -> Self {
+        let journals: Vec<&Journal> = session.roles.iter().map(|role| &role.journal).collect();
+        let floors = Trace::of(spec, session.network(spec), &journals).floors();
+        let mut reach = Reach::of_session(session);
+        for ((role, journal), floor) in (0..).map(RoleId).zip(journals).zip(floors) {
+            for outcome in journal.events[..journal.index_of(floor)].iter().filter_map(Event::outcome) {
+                reach.steps.remove(&(role, outcome.attempt.step()));
+            }
+        }
+        reach
     }
 
     pub fn of_saved(saved: &'a Saved) -> Self {

@@ -1,6 +1,6 @@
 //! Resolves and previews the rewind or fork that an operator asks for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use rekindle_protocol::image::RoleId;
@@ -38,11 +38,13 @@ impl Saved {
             |id: RoleId| role.is_none_or(|role| self.network.roles.get(id.index()).is_some_and(|it| it.name == role));
         let mut runs = Runs::default();
         for (id, journal) in self.network.role_ids().zip(self.journals()).filter(|(id, _)| is_meant(*id)) {
-            let mut seen = BTreeSet::new();
-            let outcomes = journal.events.iter().filter_map(Event::outcome);
-            let own =
-                outcomes.filter(|it| it.attempt.name == name && time.contains(&it.time)).map(|it| it.attempt.step());
-            runs.calls.extend(own.filter(|key| seen.insert(*key)).map(|key| (id, key.to_owned())));
+            // The last attempt decides, and a repair has to begin at the first.
+            let own = || journal.events.iter().filter_map(Event::outcome).filter(|it| it.attempt.name == name);
+            let mut ends: BTreeMap<&str, EntryTime> = BTreeMap::new();
+            ends.extend(own().map(|it| (it.attempt.step(), it.time)));
+            let keys = own().map(|it| it.attempt.step());
+            let keys = keys.filter(|key| ends.remove(*key).is_some_and(|end| time.contains(&end)));
+            runs.calls.extend(keys.map(|key| (id, key.to_owned())));
         }
         let past = &self.past_steps;
         let is_incomplete = past.len() >= limits::SUMMARY_ENTRIES && past.iter().all(|it| it.time >= time.start);
@@ -160,7 +162,9 @@ impl Saved {
         let (origin, cause) = rewind.describe();
         let checkpoints = |role| self.cannot_replay(spec, role).then(|| Vec::from_iter(self.return_position(role)));
         trace.plan(bounds, checkpoints, (origin, cause, now)).map_err(|why| {
-            too_far(&format!("{why}\nhint: name a later step; with `keep_checkpoints`, a fork can go back further"))
+            too_far(&format!(
+                "{why}\nhint: name a later step; with `keep_checkpoints`, a repair or a fork can go back further"
+            ))
         })
     }
 

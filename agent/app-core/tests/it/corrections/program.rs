@@ -16,6 +16,8 @@ pub(super) enum Kind {
     Book,
     /// A step without one.
     Mail,
+    /// A child session, which has an effect as it starts.
+    Child,
     /// A wait for a signal, whose value depends on the argument.
     Ask,
     Sleep,
@@ -61,6 +63,8 @@ pub(super) struct Block {
     tasks: Vec<Vec<Call>>,
     /// Each task makes its calls in reverse if this call's result is odd.
     reversed_by: Option<usize>,
+    /// Whether each role saves a checkpoint after it.
+    pub(super) checkpoints: [bool; 2],
 }
 
 impl Block {
@@ -85,6 +89,7 @@ impl Program {
     pub(super) fn generate(random: &mut StdRng) -> Self {
         loop {
             let (mut blocks, mut sources, mut count) = (Vec::new(), Vec::new(), 0);
+            let density = if random.random_bool(0.5) { 0.6 } else { 0.0 };
             for _ in 0..random.random_range(2..=5) {
                 let accounts = if random.random_bool(0.6) { vec![random.random_range(0..2)] } else { vec![0, 1] };
                 let reversed_by = sources.choose(random).copied().filter(|_| random.random_bool(0.3));
@@ -93,7 +98,8 @@ impl Program {
                 sources.extend(
                     tasks.iter().flatten().filter(|it| matches!(it.kind, Kind::Read | Kind::Ask)).map(|it| it.number),
                 );
-                blocks.push(Block { role: random.random_range(0..2), tasks, reversed_by });
+                let checkpoints = [(); 2].map(|()| random.random_bool(density));
+                blocks.push(Block { role: random.random_range(0..2), tasks, reversed_by, checkpoints });
             }
             let calls = blocks.iter().flat_map(|it| &it.tasks).flatten();
             let steps: Vec<_> = calls
@@ -127,7 +133,8 @@ impl Program {
 }
 
 fn task(account: usize, sources: &[usize], count: &mut usize, random: &mut StdRng) -> Vec<Call> {
-    let kinds = [(Kind::Read, 10), (Kind::Book, 8), (Kind::Mail, 2), (Kind::Ask, 2), (Kind::Sleep, 1)];
+    let kinds =
+        [(Kind::Read, 10), (Kind::Book, 8), (Kind::Mail, 1), (Kind::Child, 1), (Kind::Ask, 2), (Kind::Sleep, 1)];
     let length = random.random_range(1..=2);
     let mut call = |_| {
         let kind = kinds.choose_weighted(random, |(_, weight)| *weight).expect("weights").0;

@@ -7,10 +7,10 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::inbox::Delivery;
-use rekindle_statemachine::apps::journal::Event;
+use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::effects::Fate;
@@ -20,8 +20,8 @@ use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::ids::Generation;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 
-use super::program::{FIRST_RECEIPT, Kind, Program, Provider, Values};
-use super::worker::{END, Instance, World};
+use super::program::{FIRST_RECEIPT, Kind, Program, Provider, Request, Values};
+use super::worker::{END, Instance, World, parse};
 use crate::agent::{Agent, Workers, send_directives};
 use crate::receiver::Receiver;
 use crate::world::{self, Cluster, id, spec_of};
@@ -47,6 +47,7 @@ enum Move {
     Perform(InstanceId, usize),
     Commit,
     Wake,
+    EndChild,
 }
 
 struct Seat {
@@ -84,17 +85,26 @@ pub(super) struct Run {
     crashes: usize,
     /// The number of idempotency keys that the provider had seen at the repair.
     keys_before: usize,
+    /// The agent of the children, for which the run itself reports.
+    child_host: Host,
+    /// The unfinished children, with their results.
+    children: VecDeque<(Generation, u64)>,
 }
 
 impl Run {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let spec =
-            RevisionSpec { claim_timeout_ms: Some(CLAIM_TIMEOUT_MS), max_restarts: 100, ..spec_of(PROTOCOL, &[], &[]) };
-        let mut cluster = Cluster::with(spec.with_recovery_tables());
-        let agent = Agent::new(cluster.register("east", 1));
-        cluster.start(world::start(SESSION)).expect("started");
         let (program, provider) = (Program::generate(&mut random), Provider::default());
+        let kept_checkpoints = if program.blocks.iter().any(|it| it.checkpoints.contains(&true)) { 8 } else { 0 };
+        let spec = RevisionSpec {
+            claim_timeout_ms: Some(CLAIM_TIMEOUT_MS),
+            max_restarts: 100,
+            kept_checkpoints,
+            ..spec_of(PROTOCOL, &[], &[])
+        };
+        let mut cluster = Cluster::with(spec.with_recovery_tables());
+        let (agent, child_host) = (Agent::new(cluster.register("east", 1)), cluster.register("west", 1));
+        cluster.start(world::start(SESSION)).expect("started");
         let world = World {
             program,
             provider,
@@ -114,6 +124,8 @@ impl Run {
             is_early,
             crashes,
             keys_before: 0,
+            child_host,
+            children: VecDeque::new(),
         }
     }
 
@@ -164,6 +176,7 @@ impl Run {
     fn moves(&self) -> Vec<Move> {
         let mut moves = Vec::from_iter((!self.agent.from_leader.is_empty()).then_some(Move::Direct));
         moves.extend((!self.agent.to_leader.is_empty()).then_some(Move::Commit));
+        moves.extend((!self.children.is_empty()).then_some(Move::EndChild));
         for (id, Seat { inbox, instance, .. }) in &self.agent.workers.0 {
             moves.extend((!inbox.is_empty()).then_some(Move::Read(*id)));
             moves.extend((!instance.out.is_empty()).then_some(Move::Write(*id)));
@@ -186,6 +199,14 @@ impl Run {
             Move::Wake => {
                 let wake = AppCommand::Wake { session: self.generation, host: Some(self.agent.host.clone()) };
                 self.cluster.apply(wake).expect("an unfinished session");
+                self.run_child(Generation(self.cluster.entries));
+            }
+            Move::EndChild => {
+                let (session, result) = self.children.pop_front().expect("a child");
+                let epoch = self.cluster.machine.apps().session(session).expect("an unfinished child").placement.epoch;
+                let records = vec![Record::Finish { result: Some(Payload::json(result.to_string())) }];
+                let report = Report { session, epoch, sequence: 1, records };
+                self.cluster.apply(AppCommand::Report(report)).expect("an assigned child");
             }
             Move::Read(id) => {
                 let seat = seats.get_mut(&id).expect("a seat");
@@ -203,6 +224,15 @@ impl Run {
             Move::Perform(id, at) => seats.get_mut(&id).expect("a seat").instance.perform(at, &mut self.world),
         }
         self.agent.poll(&self.cluster);
+    }
+
+    /// Lets a child take effect, if this entry has started one.
+    fn run_child(&mut self, session: Generation) {
+        let Some(child) = self.cluster.machine.apps().session(session).map(Assignment::from) else { return };
+        let (account, argument) = parse(&child.input.data);
+        let result = self.world.provider.perform(child.id.0, Request { kind: Kind::Child, account, argument }, false);
+        self.children.push_back((session, result));
+        self.cluster.apply(AppCommand::Wake { session, host: Some(self.child_host.clone()) }).expect("a child");
     }
 
     /// Lets time pass, unless the client or the operator has something to do.
@@ -230,15 +260,15 @@ impl Run {
     fn repair(&mut self) -> bool {
         let (session, program) = (self.session(), &self.world.program);
         let spec = self.cluster.machine.apps().spec_of(session);
-        let saved = Saved::copy(session, spec);
         let Some((role, key)) = &self.world.wrong else { return false };
-        let journal = &Assignment::from(session).journals[usize::from(role == "b")];
+        let Ok((reopened, target)) = session.aim_repair(spec, Some(role), key) else { return false };
+        let journal = &Assignment::from(&*reopened).journals[usize::from(role == "b")];
         if journal.events.iter().filter_map(Event::outcome).all(|it| it.attempt.step() != key) {
             return false;
         }
+        let (saved, checkpoints) = (Saved::copy(&reopened, spec), session.checkpoints_for(spec, &reopened));
         let ((_, first, _), (_, corrected, _)) = (program.run(false), program.run(true));
         let result = program.is_supplied.then(|| corrected[&program.wrong].to_string());
-        let target = saved.target(Some(role), Some(key)).expect("a step");
         let rewind = |corrections| {
             let repair = Repair { result: result.clone(), corrections: Some(corrections), ..Repair::default() };
             Rewind { target: target.clone(), repair: Some(Box::new(repair)), ..Rewind::default() }
@@ -248,7 +278,7 @@ impl Run {
         let stays =
             |name: &String| name["ask-".len()..].parse().is_ok_and(|it: usize| first.get(&it) == corrected.get(&it));
         let (kept, asked_again) = undecided.partition(stays);
-        let rewind = rewind(Corrections { kept, asked_again, ..Corrections::default() });
+        let rewind = rewind(Corrections { kept, asked_again, checkpoints, ..Corrections::default() });
         self.cluster.apply(AppCommand::Rewind(Box::new(RewindRequest { id: id(SESSION), rewind }))).expect("accepted");
         (self.world.is_corrected, self.keys_before) = (true, self.world.provider.results.len());
         true
@@ -283,11 +313,12 @@ impl Run {
 
     fn judge_pause(&self) -> Result<End, String> {
         let reason = self.cluster.get(SESSION).expect("it exists").0.reason;
-        let has_mail = self.world.provider.ledger().iter().flatten().any(|(request, ..)| request.kind == Kind::Mail);
-        if !reason.starts_with("the repair would leave behind step `Mail")
-            || !(has_mail || self.is_early)
-            || self.changes_no_call()
-        {
+        let effect = reason.strip_prefix("the repair would leave behind ").unwrap_or_default();
+        let is_named = |kind, name| {
+            let has_run = self.world.provider.ledger().iter().flatten().any(|(request, ..)| request.kind == kind);
+            effect.starts_with(name) && (has_run || self.is_early)
+        };
+        if !(is_named(Kind::Mail, "step `Mail") || is_named(Kind::Child, "child `")) || self.changes_no_call() {
             Err(format!("a pause is needless: {reason}"))
         } else if self.world.provider.compensations > 0 {
             Err("a paused repair has compensated".to_owned())

@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::program::{Call, FIRST_RECEIPT, Kind, Program, Provider, Request, Values, answer};
 use crate::receiver::Receiver;
+use crate::world::APP;
 
 /// The signal for which the program waits at its end.
 pub(super) const END: &str = "end";
@@ -49,6 +50,7 @@ pub(super) struct Instance {
     is_gone: bool,
     values: Values,
     block: usize,
+    round: u64,
     tasks: Vec<VecDeque<Call>>,
     counts: BTreeMap<String, usize>,
     pending: BTreeMap<u64, Pending>,
@@ -57,8 +59,12 @@ pub(super) struct Instance {
     seen: u64,
 }
 
-fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> T {
+pub(super) fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> T {
     serde_json::from_slice(body).expect("JSON")
+}
+
+fn signature(Request { account, argument, .. }: Request) -> Json {
+    json!({"arguments": [["account", account * 1_000, false], ["argument", argument, false]], "pauses": true})
 }
 
 impl Instance {
@@ -77,6 +83,7 @@ impl Instance {
                 self.emit(json!({"type": "aborted"}), "");
             }
             _ if self.is_gone => {}
+            ToWorker::Restore { .. } => (self.round, self.block, self.values) = parse(body),
             ToWorker::Adopt { order, key, .. } => self.adopted = Some((order, key, parse(body))),
             ToWorker::Start { role, undo, ledger, .. } => {
                 self.role = role;
@@ -104,6 +111,7 @@ impl Instance {
             ToWorker::Result { request, .. }
             | ToWorker::Message { request, .. }
             | ToWorker::Signal { request, .. }
+            | ToWorker::Child { request, .. }
             | ToWorker::Fired { request, .. } => self.answer(request, body, world),
             _ => {}
         }
@@ -159,7 +167,12 @@ impl Instance {
             Pending::Message if body.is_empty() => self.finish(),
             Pending::Message => {
                 (self.block, self.values) = parse(body);
-                if self.role == "a" { self.lead(world) } else { self.begin_block(world) }
+                if self.role == "a" {
+                    self.save(world);
+                    self.lead(world);
+                } else {
+                    self.begin_block(world);
+                }
             }
             Pending::End => {
                 world.result = Some(self.values.clone());
@@ -179,17 +192,29 @@ impl Instance {
     fn lead(&mut self, world: &mut World) {
         match world.program.blocks.get(self.block).map(|block| block.role) {
             Some(0) => self.begin_block(world),
-            Some(_) => self.pass_to("b", "go"),
+            Some(_) => {
+                self.send("b", "go");
+                self.receive("b");
+            }
             None => {
-                let request = self.expect(Pending::End);
-                self.emit(json!({"type": "listen", "request": request, "key": "0/signal/end/1", "name": END}), "");
+                let (request, key) = (self.expect(Pending::End), self.key("signal/end"));
+                self.emit(json!({"type": "listen", "request": request, "key": key, "name": END}), "");
             }
         }
     }
 
-    fn pass_to(&mut self, peer: &str, label: &str) {
+    /// Saves a checkpoint, if the last block asks for one.
+    fn save(&mut self, world: &World) {
+        if world.program.blocks[self.block - 1].checkpoints[usize::from(self.role == "b")] {
+            self.round += 1;
+            self.counts.clear();
+            let state = json!([self.round, self.block, self.values]).to_string();
+            self.emit(json!({"type": "checkpoint", "content_type": JSON}), &state);
+        }
+    }
+
+    fn send(&mut self, peer: &str, label: &str) {
         self.emit(json!({"type": "send", "to": peer, "label": label}), &json!([self.block, self.values]).to_string());
-        self.receive(peer);
     }
 
     fn receive(&mut self, peer: &str) {
@@ -209,7 +234,14 @@ impl Instance {
 
     fn end_block(&mut self, world: &mut World) {
         self.block += 1;
-        if self.role == "a" { self.lead(world) } else { self.pass_to("a", "back") }
+        if self.role == "a" {
+            self.save(world);
+            self.lead(world);
+        } else {
+            self.send("a", "back");
+            self.save(world);
+            self.receive("a");
+        }
     }
 
     /// Makes the next call of a task.
@@ -220,12 +252,21 @@ impl Instance {
             let pending = |key: &str| Pending::Call { task, number, key: key.to_owned(), request };
             return match request.kind {
                 Kind::Ask => {
-                    let (name, key) = (format!("ask-{number}"), format!("0/signal/ask-{number}/1"));
+                    let (name, key) = (format!("ask-{number}"), self.key(&format!("signal/ask-{number}")));
                     let (id, shown) = (self.expect(pending(&key)), answer(request).to_string());
                     self.emit(
                         json!({"type": "listen", "request": id, "key": key, "name": name, "type_name": shown}),
                         "",
                     );
+                }
+                Kind::Child => {
+                    let key = self.key("call/child");
+                    let (id, name) = (self.expect(pending(&key)), format!("{}-{}", self.role, key.replace('/', "-")));
+                    let call = json!({
+                        "type": "call", "request": id, "key": key, "name": name, "app": APP, "content_type": JSON,
+                        "signature": signature(request),
+                    });
+                    self.emit(call, &json!([request.account, request.argument]).to_string());
                 }
                 Kind::Sleep => {
                     let key = self.key("sleep");
@@ -241,12 +282,12 @@ impl Instance {
     }
 
     fn step(&mut self, task: usize, (number, key, request): (usize, String, Request), world: &mut World) {
-        let Request { kind, account, argument } = request;
+        let kind = request.kind;
         let post = (kind == Kind::Mail && world.receiver.is_some()).then(Receiver::address);
         let body = post.as_ref().map(|_| world.intents.len().to_string()).unwrap_or_default();
         let call = json!({
             "idempotent": true, "compensable": kind == Kind::Book, "readonly": kind == Kind::Read, "intent": world.intents.len().to_string(),
-            "signature": {"arguments": [["account", account * 1_000, false], ["argument", argument, false]], "pauses": true},
+            "signature": signature(request),
             "post": post,
         });
         world.intents.push((number, request));
@@ -259,7 +300,7 @@ impl Instance {
     fn key(&mut self, group: &str) -> String {
         let count = self.counts.entry(group.to_owned()).or_default();
         *count += 1;
-        format!("0/{group}/{count}")
+        format!("{}/{group}/{count}", self.round)
     }
 
     fn expect(&mut self, pending: Pending) -> u64 {

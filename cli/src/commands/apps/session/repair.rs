@@ -99,10 +99,9 @@ async fn repair_release(
     request: &impl Fn(&str) -> v1::AppRepairRequest,
     output: &Output,
 ) -> Result<ExitCode> {
-    let filter = SessionFilter { app: args.app.clone(), ..SessionFilter::default() };
+    let filter = SessionFilter { app: args.app.clone(), until: args.until, ..SessionFilter::default() };
     let mut sessions = list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions;
-    sessions
-        .retain(|it| Some(it.started_ms) < args.until && (it.finished_ms == 0 || Some(it.finished_ms) >= args.since));
+    sessions.retain(|it| it.finished_ms == 0 || Some(it.finished_ms) >= args.since);
     let (mut interrupts, mut bar) = (Interrupts::new()?, ProgressBar::new("examined", sessions.len()));
     let mut replies = stream::iter(sessions.iter().rev())
         .map(|it| async move { (it.id.as_str(), client.repair_app_session(request(&it.id)).await) })
@@ -172,7 +171,9 @@ fn describe(groups: &[Group<'_>], left: usize, is_dry_run: bool) -> String {
         let detail = text::with_hints(detail);
         let what = match outcome {
             Outcome::Repaired => format!("{would}repaired"),
-            Outcome::MayPause => format!("{would}repaired, with a pause for what cannot be undone: {detail}"),
+            Outcome::MayPause => {
+                format!("{would}repaired, with a pause unless this is unchanged or confirmed: {detail}")
+            }
             Outcome::Finished => "finished, and not changed".to_owned(),
             Outcome::Refused => format!("{would}refused: {detail}"),
         };

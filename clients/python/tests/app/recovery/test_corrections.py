@@ -215,9 +215,33 @@ def test_only_the_changed_effect_and_those_after_it_are_redone(admin):
     assert CALLS[handle.id] == ["undo book 2", "undo book 90", "book 9", "book 2"]
 
 
+def test_a_dry_run_tells_which_calls_are_kept_and_runs_none(cluster, admin):
+    handle, mailing = admin.start(order), admin.start(invoice)
+    asks(handle, "end", 90)
+    asks(mailing, "end", 90)
+    before = CALLS[handle.id] + CALLS[mailing.id]
+    fates = {it.key: it.fate for it in handle.repair("rate", result=9, dry_run=True).steps}
+    assert [fates[f"0/step/book/{number}"] for number in (1, 2, 3)] == ["unchanged", "compensated", "compensated"]
+    assert {it.fate for it in handle.repair("rate", result=90, dry_run=True).steps} == {"supplied", "unchanged"}
+    shown = cluster.cli("session", "repair", mailing.id, "--step", "rate", "--result", "9", "--dry-run")
+    assert "would pause, because role `invoice` now calls step `mail('9'" in shown.stderr
+    assert CALLS[handle.id] + CALLS[mailing.id] == before and handle.status().rollbacks == []
+
+
+def test_a_step_runs_again_although_it_has_had_a_supplied_result(admin):
+    handle = admin.start(order)
+    asks(handle, "end", 90)
+    handle.repair("rate", result=9)
+    asks(handle, "end", 9)
+    RATES[handle.id] = 7
+    handle.repair("rate")
+    assert finish(handle, 7) == 7
+
+
 def test_an_equal_child_is_kept(admin):
     handle = admin.start(shipment)
     asks(handle, "end", 90)
+    assert [it.fate for it in handle.repair("rate", result=9, dry_run=True).steps] == ["supplied", "unchanged", "compensated"]
     handle.repair("rate", result=9)
     assert finish(handle, 9) == "parcel 1"
     assert CALLS[handle.id] == ["rate", "book 90", "undo book 90", "book 9"]

@@ -131,7 +131,7 @@ pub(crate) async fn check_move(
 pub(super) fn reply(id: &SessionId, number: u64, finding: Finding) -> Result<v1::AppControlReply, RequestError> {
     let reply = v1::AppControlReply::default();
     match finding {
-        Finding::Compatible => Ok(reply),
+        Finding::Compatible | Finding::Rehearsed(_) => Ok(reply),
         Finding::Changed(reason) => {
             Ok(v1::AppControlReply { warning: format!("has a changed request: {reason}"), ..reply })
         }

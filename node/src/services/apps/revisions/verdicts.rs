@@ -270,7 +270,7 @@ pub fn count_verdict(reply: &mut v1::DeployCheckReply, id: String, verdict: Verd
     let patch = verdict.suggested_patch.filter(|patch| patches.len() < SUGGESTED_PATCHES && !patches.contains(patch));
     patches.extend(patch);
     let (count, listed, reason) = match verdict.finding {
-        Finding::Compatible => (&mut reply.compatible, &mut reply.same_sessions, String::new()),
+        Finding::Compatible | Finding::Rehearsed(_) => (&mut reply.compatible, &mut reply.same_sessions, String::new()),
         Finding::Changed(reason) => {
             reply.compatible += 1;
             (&mut reply.changed, &mut reply.changed_sessions, reason)

@@ -15,7 +15,7 @@ use super::follow::Follower;
 use super::lookup::Found;
 use crate::services::cluster::ClusterService;
 
-const MOVED_ON: &str = "it has moved on since the plan\nhint: pause it, and repeat the rewind";
+const MOVED_ON: &str = "it has moved on since the plan\nhint: pause it, and repeat the command";
 
 pub(super) enum Confirmation {
     /// The session has gone back, or has not run since the plan and will go back first.
@@ -26,8 +26,9 @@ pub(super) enum Confirmation {
 
 /// How long a request waits for the agent. It must end before the client repeats it, which released clients do after 2 s, or after 10 s
 /// with a trial of an upgrade.
-pub(super) fn time_limit(request: &v1::AppRewindRequest) -> Duration {
+pub(super) fn time_limit(request: &v1::AppRewindRequest, is_repair: bool) -> Duration {
     Duration::from_secs(match request {
+        _ if is_repair => 30,
         v1::AppRewindRequest { force: false, result: Some(_), .. } => 30,
         v1::AppRewindRequest { force: false, upgrade: true, .. } => 5,
         _ => 1,

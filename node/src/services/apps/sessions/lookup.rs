@@ -224,12 +224,17 @@ impl Found {
         };
         let roles: BTreeMap<&str, RoleId> =
             shown.roles.iter().map(|it| it.name.as_str()).zip((0..).map(RoleId)).collect();
-        let ledger = if let Found::Unfinished(session, _) = self { session.peek_rollbacks() } else { None };
+        let reopened = match self {
+            Found::Unfinished(session, revision) => Some((session.reopened_until(&revision.spec, |_| false), revision)),
+            Found::Finished(_) => None,
+        };
+        let repairs = reopened.as_ref().map(|(it, revision)| Reach::exact(it, &revision.spec)).unwrap_or_default();
+        let ledger = reopened.as_ref().and_then(|(session, _)| session.peek_rollbacks());
         for step in timeline.entries.iter_mut().filter(|entry| !entry.key.is_empty()) {
             let Some(&role) = roles.get(step.role.as_str()) else { continue };
             step.refuses_rewind = !reach.allows_rewind(role, &step.key);
             let has_succeeded = step.outcome() == v1::AppOutcome::Succeeded;
-            step.refuses_result = step.refuses_rewind
+            step.refuses_result = !repairs.allows_rewind(role, &step.key)
                 || ledger.as_ref().is_some_and(|it| it.result_refusal(role, &step.key, has_succeeded).is_some());
             step.refuses_fork = !reach.allows_fork(role, &step.key);
             let call = ledger.as_ref().and_then(|it| it.effects_of(role)?.call(&step.key));

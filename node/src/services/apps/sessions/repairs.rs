@@ -3,7 +3,9 @@
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::SUPPLIED_BYTES;
-use rekindle_statemachine::apps::rollback::rewind::{Corrections, Runs};
+use rekindle_statemachine::apps::rollback::rewind::{Corrections, KEPT_JOURNALS_HINT, Runs};
+use rekindle_statemachine::apps::saved::Saved;
+use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
@@ -25,12 +27,16 @@ pub(crate) async fn repair(
     let v1::AppRepairRequest { options, keep: kept, ask_again: asked_again, since_ms, until_ms } = request;
     let mut options = options.unwrap_or_default();
     let found = lookup::find(cluster, &SessionId(options.id.clone()), None).await?;
-    let mut corrections = Corrections { further_steps: Vec::new(), kept, asked_again };
+    let mut corrections = Corrections { kept, asked_again, ..Corrections::default() };
     if until_ms > 0 {
         let time = EntryTime(since_ms)..EntryTime(until_ms);
-        let runs = match found.journals(cluster).await? {
-            Some(saved) => run_blocking(|| saved.runs(given(&options.role), &options.step, &time)),
-            None => Runs { has_earlier: true, ..Runs::default() },
+        let runs_in = |saved: &Saved| saved.runs(given(&options.role), &options.step, &time);
+        let runs = if let Found::Unfinished(session, revision) = &found {
+            let runs_of = |it: &AppSession| runs_in(&Saved::copy(it, &revision.spec));
+            run_blocking(|| runs_of(&session.reopened_until(&revision.spec, |it| !runs_of(it).has_earlier)))
+        } else {
+            let saved = found.journals(cluster).await?;
+            saved.as_ref().map_or_else(|| Runs { has_earlier: true, ..Runs::default() }, runs_in)
         };
         if let Some(skipped) = reason_to_skip(&found, &runs) {
             return Ok(v1::AppRewindReply { skipped: skipped.to_owned(), ..Default::default() });
@@ -70,9 +76,7 @@ fn reason_to_skip(found: &Found, runs: &Runs) -> Option<&'static str> {
 fn aim(options: &mut v1::AppRewindRequest, found: &Found, runs: Runs) -> Result<Vec<String>, String> {
     let (names, mut calls) = (found.role_names(), runs.calls.into_iter());
     let Some((role, key)) = calls.next().filter(|_| !runs.has_earlier) else {
-        return Err("the step may have run before the session's last checkpoint, which a repair cannot pass\n\
-                    hint: with `keep_checkpoints`, a fork can go back further"
-            .to_owned());
+        return Err(format!("the step may have run before the session's earliest checkpoint\n{KEPT_JOURNALS_HINT}"));
     };
     let (roles, keys): (Vec<_>, Vec<_>) = calls.unzip();
     if roles.iter().any(|other| *other != role) {

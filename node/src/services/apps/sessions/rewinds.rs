@@ -1,5 +1,6 @@
 //! Plans a rewind or a fork from a session's journals, and proposes it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use rekindle_proto::convert::{request, rollbacks as convert};
@@ -13,7 +14,7 @@ use rekindle_statemachine::apps::forks::Fork;
 use rekindle_statemachine::apps::limits::{PREVIEW_BYTES, SAVED_BYTES, SUPPLIED_BYTES};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::Rollback;
-use rekindle_statemachine::apps::rollback::rewind::{Corrections, Repair, Rewind, RewindRequest};
+use rekindle_statemachine::apps::rollback::rewind::{Corrections, Repair, Rewind, RewindRequest, Target};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::summary::Summary;
@@ -78,30 +79,24 @@ pub(super) async fn go_back(
     if let Some(reply) = confirmation::of_retry(cluster, found, request, done) {
         return reply;
     }
-    let Some(session) = found.unfinished() else {
+    let Found::Unfinished(current, own) = found else {
         return Err(RequestError::invalid(format!(
             "session `{id}` has finished, so it cannot be {done}\nhint: `rekindle session fork` continues it under a new id"
         )));
     };
-    let saved = journals(cluster, found).await?;
-    let target = saved.target(given(&request.role), given(&request.step))?;
-    if target.is_none() {
-        return Err(RequestError::invalid(format!(
-            "the last step of session `{id}` has not failed: name a step or a role"
-        )));
-    }
+    let corrections = repair.as_mut().and_then(|it| it.corrections.as_mut());
+    let (session, target) = run_blocking(|| aim(current, &own.spec, request, corrections))?;
+    let saved = run_blocking(|| Saved::copy(&session, &own.spec));
     if let Some(repair) = repair.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Corrections)) {
         repair.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
     }
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
     let upgrade = network.filter(|_| session.revision != revision).map(|network| (revision, network));
-    let is_running = upgrade.is_none() && session.host().is_some();
     let rewind = Rewind { number: 1, target, is_fork: false, upgrade, repair };
-    let now = cluster.replica.state().time();
-    let plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
-    let mut reply =
-        v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles(&saved, &spec))), ..Default::default() };
+    let (is_running, now) = (!rewind.needs_release() && session.host().is_some(), cluster.replica.state().time());
+    let mut plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
+    let mut reply = v1::AppRewindReply::default();
     if let Some(Err(why)) = rewind.repair.as_ref().map(|it| it.check_confirmed(&plan, &saved.network)) {
         if !request.dry_run {
             return Err(RequestError::invalid(format!("session `{id}` was not {done}: {why}")));
@@ -111,7 +106,8 @@ pub(super) async fn go_back(
     if rewind.upgrade.is_some() && !request.force {
         // Whether the result decodes is a separate question.
         let cuts = Rollback { terms: None, ..plan.clone() };
-        let checked = compatibility::check_move(cluster, (session, Some(&cuts)), revision, renumbered.clone()).await?;
+        let checked =
+            compatibility::check_move(cluster, (&*session, Some(&cuts)), revision, renumbered.clone()).await?;
         reply.unchecked = checked.unchecked;
         if reply.warning.is_empty() {
             reply.warning = checked.warning;
@@ -119,20 +115,60 @@ pub(super) async fn go_back(
     }
     if request.result.is_some() && !request.force {
         // A trial has no instance of a nondeterministic role to continue with.
-        let plan = run_blocking(|| saved.plan(&spec, &rewind, false, now)).unwrap_or(plan);
-        check_result(cluster, (session, &plan), revision, renumbered, done).await?;
+        let lost = run_blocking(|| saved.plan(&spec, &rewind, false, now)).ok();
+        let tried = (&*session, lost.as_ref().or(Some(&plan)));
+        check_result(try_out(cluster, tried, revision, renumbered.clone()).await?)
+            .map_err(|problem| RequestError::invalid(format!("session `{id}` was not {done}: {problem}")))?;
     }
+    let is_repair = rewind.corrections().is_some();
     if !request.dry_run {
         let command = AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }));
         service.commit(caller, Some(request::request_id(&request.request_id)?), command).await?;
         let follower = Follower::of(Arc::clone(&service.cluster), caller.clone(), id, session.generation);
-        let limit = confirmation::time_limit(request);
-        if let Confirmation::Unanswered = confirmation::await_cut(follower, session, limit, done).await? {
+        let limit = confirmation::time_limit(request, is_repair);
+        if let Confirmation::Unanswered = confirmation::await_cut(follower, &session, limit, done).await? {
             let separator = if reply.warning.is_empty() { "" } else { "; it " };
             reply.warning.extend([separator, "has yet to go back, and its agent may refuse that: check its timeline"]);
         }
+    } else if is_repair
+        && !request.force
+        && let Some(copy) = run_blocking(|| session.rehearsal(&own.spec, &plan))
+    {
+        let warning = foresee(try_out(cluster, (&copy, None), revision, renumbered).await?, &mut plan);
+        if reply.warning.is_empty() {
+            reply.warning = warning.unwrap_or_default();
+        }
     }
-    Ok(reply)
+    Ok(v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles(&saved, &spec))), ..reply })
+}
+
+/// The target of a request, and the session with the journals that it needs. Only a repair passes checkpoints.
+fn aim<'a>(
+    session: &'a AppSession,
+    spec: &RevisionSpec,
+    request: &v1::AppRewindRequest,
+    corrections: Option<&mut Corrections>,
+) -> Result<(Cow<'a, AppSession>, Option<Target>), Refusal> {
+    let Some(corrections) = corrections else {
+        let target = Saved::copy(session, spec).target(given(&request.role), given(&request.step))?;
+        let missing = format!("the last step of session `{}` has not failed: name a step or a role", session.id);
+        return Ok((Cow::Borrowed(session), Some(target.ok_or(Refusal::Invalid(missing))?)));
+    };
+    let (reopened, target) = session.aim_repair(spec, given(&request.role), &request.step)?;
+    corrections.checkpoints = session.checkpoints_for(spec, &reopened);
+    Ok((reopened, target))
+}
+
+/// Makes a plan exact with the finding of its dry run, and returns a warning. Without a finding, the plan keeps its conditions.
+fn foresee(finding: Finding, plan: &mut Rollback) -> Option<String> {
+    match finding {
+        Finding::Rehearsed(prognosis) => {
+            prognosis.settle(plan);
+            prognosis.pauses_because.map(|cause| format!("would pause, because {cause}"))
+        }
+        Finding::Differs(why) => Some(format!("would fail: {why}")),
+        Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_) | Finding::Unchecked(_) => None,
+    }
 }
 
 /// Says who has asked for a rewind or a repair, and why.
@@ -173,28 +209,31 @@ fn repair(
     Err(RequestError::invalid(problem))
 }
 
-/// Rejects a supplied result unless a worker has decoded it in a trial.
-async fn check_result(
+/// Runs a trial of the session after this plan, with the code on which it continues.
+async fn try_out(
     cluster: &ClusterService,
-    (session, plan): (&AppSession, &Rollback),
+    (session, plan): (&AppSession, Option<&Rollback>),
     revision: RevisionId,
     network: Shared<Network>,
-    done: &str,
-) -> Result<(), RequestError> {
+) -> Result<Finding, RequestError> {
     let target = cluster.replica.state().apps().revision(revision).map(|it| Arc::clone(&it.spec));
     let target = target.ok_or_else(|| RequestError::invalid("the session's revision no longer exists".to_owned()))?;
     let binding =
         if revision == session.revision { session.binding.clone() } else { session.binding.without_versions() };
     let copy = session.with_binding(binding);
-    let problem = match compatibility::replay(cluster, (&copy, Some(plan)), (revision, &target), network).await? {
-        Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_) => return Ok(()),
-        Finding::Differs(why) => why,
-        Finding::Unchecked(why) => format!(
+    compatibility::replay(cluster, (&copy, plan), (revision, &target), network).await
+}
+
+/// Rejects a supplied result unless a worker has decoded it in a trial.
+fn check_result(finding: Finding) -> Result<(), String> {
+    match finding {
+        Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_) | Finding::Rehearsed(_) => Ok(()),
+        Finding::Differs(why) => Err(why),
+        Finding::Unchecked(why) => Err(format!(
             "no worker could decode the result in advance, because {why}\n\
              hint: `--force` skips that check, and the session then pauses if the result does not decode"
-        ),
-    };
-    Err(RequestError::invalid(format!("session `{}` was not {done}: {problem}", session.id)))
+        )),
+    }
 }
 
 async fn fork(

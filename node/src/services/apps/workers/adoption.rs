@@ -127,7 +127,9 @@ async fn adopt(cluster: &ClusterService, generation: Generation) {
     let reason = match outcome {
         Ok(Ok(Finding::Differs(reason) | Finding::Unchecked(reason))) => reason,
         Ok(Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_)))) => error.to_string(),
-        Ok(Ok(Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_)) | Err(_)) => return,
+        Ok(Ok(Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_) | Finding::Rehearsed(_)) | Err(_)) => {
+            return;
+        }
         Err(_) => "its trial replay timed out".to_owned(),
     };
     let reason = reason.split("\nhint: ").next().unwrap_or_default().to_owned();

@@ -314,6 +314,8 @@ pub enum Fate {
     Answered,
     /// Likewise, but the operator has yet to choose between that and asking again.
     Undecided,
+    /// The trial of a repair has found that an equal call keeps it.
+    Unchanged,
 }
 
 impl Fate {
@@ -338,6 +340,7 @@ impl Fate {
             Fate::Irreversible => "irreversible",
             Fate::Answered => "answered",
             Fate::Undecided => "undecided",
+            Fate::Unchanged => "unchanged",
         }
     }
 }

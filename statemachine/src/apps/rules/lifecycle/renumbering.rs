@@ -73,6 +73,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
             ranks: _,
             reports: _,
             resolutions: _,
+            is_rehearsal: _,
             discrepancies: _,
             originals: _,
             revocable: _,

@@ -1,4 +1,4 @@
-//! Keeps copies of a session from before its last checkpoints, so that earlier rounds can be forked.
+//! Keeps copies of a session from before its last checkpoints, so that earlier rounds can be repaired or forked.
 
 use std::collections::{BTreeMap, BTreeSet};
 

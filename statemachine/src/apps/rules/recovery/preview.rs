@@ -75,23 +75,26 @@ impl Preview<'_> {
         match (&repair.corrections, &rewind.target) {
             (None, _) => Ok(self.complete(rollback)),
             (Some(corrections), Some(Target { role, step: Some(key) })) => {
-                self.correct(rollback, (*role, key), corrections, &repair.confirmed)
+                self.correct(rollback, Some((*role, key)), corrections, &repair.confirmed)
             }
+            (Some(corrections), None) => self.correct(rollback, None, corrections, &repair.confirmed),
             (Some(_), _) => Err("a repair needs a step\nhint: name it with `--step`".to_owned()),
         }
     }
 
-    /// Completes the rollback of `session repair`.
+    /// Completes the rollback of `session repair`. It has no target if it only returns to earlier checkpoints.
     fn correct(
         &self,
         mut rollback: Rollback,
-        (role, key): (RoleId, &String),
+        target: Option<(RoleId, &String)>,
         corrections: &Corrections,
         confirmed: &[String],
     ) -> Result<Rollback, String> {
         let terms = rollback.terms.get_or_insert_default();
-        let wrong = terms.supply.is_none().then_some(key).into_iter().chain(&corrections.further_steps);
-        terms.wrong = wrong.map(|key| (role, key.clone())).collect();
+        if let Some((role, key)) = target {
+            let wrong = terms.supply.is_none().then_some(key).into_iter().chain(&corrections.further_steps);
+            terms.wrong = wrong.map(|key| (role, key.clone())).collect();
+        }
         let answers = self.decide_answers(corrections, &rollback.cuts, terms)?;
         let mut plan = self.complete(rollback);
         let is_confirmed = |step: &&AffectedStep| {
@@ -202,6 +205,6 @@ fn find_undone(name: &str, plan: &Rollback, network: &Network) -> Result<(RoleId
         .take(limits::SUMMARY_ENTRIES)
         .map(|step| format!("`{}:{}`", network.role_name(step.role), step.key))
         .collect();
-    let hint = if choices.is_empty() { "rewind without it".to_owned() } else { format!("use {}", choices.join(", ")) };
+    let hint = if choices.is_empty() { "leave it out".to_owned() } else { format!("use {}", choices.join(", ")) };
     Err(truncated(format!("`{}` names {problem} past the line\nhint: {hint}", excerpt(name, limits::NAME_BYTES))))
 }

@@ -121,7 +121,7 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
     let (rules, corrects) = (session.placement.rules(), request.rewind.corrections().is_some());
     if session.host().is_some() && ((has_options && !rules.repairs) || (corrects && !rules.corrections)) {
         return Err(Refusal::Invalid(format!(
-            "session `{id}` has been running since before the cluster's upgrade\nhint: pause it, and repeat the rewind"
+            "session `{id}` has been running since before the cluster's upgrade\nhint: pause it, and repeat the command"
         )));
     }
     remnants::check_vacated(context, session)?;
@@ -135,12 +135,43 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
         session.lifecycle.resume();
         session.notify(effects);
     })?;
-    upgrade(context, generation);
+    prepare(context, generation);
     Ok(AppReply::Done)
 }
 
+/// Does the part of a pending rewind that needs a session without an agent.
+pub(crate) fn prepare(context: &mut ApplyContext<'_>, generation: Generation) {
+    reopen(context, generation);
+    upgrade(context, generation);
+}
+
+/// Returns an unassigned session to the checkpoints that its pending repair names.
+fn reopen(context: &mut ApplyContext<'_>, generation: Generation) {
+    let session = context.state.session(generation).filter(|session| session.host().is_none());
+    let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.corrections());
+    let Some(positions) = pending.map(|it| it.checkpoints.clone()).filter(|it| !it.is_empty()) else { return };
+    let is_enough = |it: &AppSession| it.checkpoint_positions().iter().zip(&positions).all(|(own, its)| own <= its);
+    let now = context.now;
+    // The session exists: it was found above.
+    drop(context.change(generation, |session, spec, _| {
+        let reopened = session.reopened_until(spec, is_enough).into_owned();
+        if is_enough(&reopened) {
+            *session = reopened;
+            let repair = session.rollbacks_mut().request.as_mut().and_then(|it| it.repair.as_mut());
+            if let Some(corrections) = repair.and_then(|it| it.corrections.as_mut()) {
+                corrections.checkpoints.clear();
+            }
+        } else {
+            let text = "the repair was dropped, because a later checkpoint has replaced a journal that it needs";
+            session.log_line(RoleId(0), "error", text.to_owned(), now);
+            note_refusal(session);
+            session.rollbacks_mut().request = None;
+        }
+    }));
+}
+
 /// Moves an unassigned session to the revision that its pending rewind names.
-pub(crate) fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
+fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
     let session = context.state.session(generation).filter(|session| session.host().is_none());
     let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());
     let Some((revision, network)) = pending else { return };

@@ -205,6 +205,20 @@ impl<'a> Trace<'a> {
         own.find(|it| it.to == role && it.sent.is_some_and(|sent| sent >= line[it.from.index()]))
     }
 
+    /// For each role, the earliest position to which it can go back without undoing a message that has led to a checkpoint.
+    pub(crate) fn floors(&self) -> Vec<u64> {
+        let mut sent: Vec<Counts> = self.timelines.iter().map(|it| it.base.sent.clone()).collect();
+        let sends = self.exchanges.iter().filter_map(|it| Some((it, it.sent?, sent[it.from.index()].add(it.to))));
+        let mut floors: Vec<u64> = self.timelines.iter().map(|it| it.base.position).collect();
+        for (Exchange { from, to, received, .. }, position, number) in Vec::from_iter(sends).into_iter().rev() {
+            let is_saved = number <= self.timelines[to.index()].base.received.get(*from);
+            if is_saved || received.is_some_and(|at| at < floors[to.index()]) {
+                floors[from.index()] = floors[from.index()].max(position + 1);
+            }
+        }
+        floors
+    }
+
     /// For each role, its number of messages to each peer at the line.
     pub fn sent_at(&self, line: &[u64]) -> Vec<Counts> {
         let mut counts: Vec<Counts> = self.timelines.iter().map(|timeline| timeline.base.sent.clone()).collect();

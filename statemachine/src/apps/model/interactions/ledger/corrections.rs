@@ -5,7 +5,7 @@ use rekindle_protocol::image::RoleId;
 
 use super::{Booking, Class, Correction, Kind, LeftoverId, Precedence, Standing, Terms, Validity};
 use crate::apps::model::interactions::effects::Displaced;
-use crate::apps::model::{Consent, Fate, Origin, Rollbacks};
+use crate::apps::model::{Call, Consent, Effects, Fate, Origin, Rollbacks};
 
 impl Displaced {
     /// Set while a repair has yet to decide about it.
@@ -25,6 +25,36 @@ impl Displaced {
             (Validity::Wrong, Class::Irreversible) => Fate::Uncompensated,
             (_, Class::Irreversible) => Fate::Irreversible,
         })
+    }
+}
+
+impl Effects {
+    /// Takes back what the checkpoints up to this position have deleted, from an `older` copy. What they have listed stays listed.
+    pub(crate) fn reopen(&mut self, older: &Effects, position: u64) {
+        for (key, call) in older.calls().filter(|(_, call)| call.position < position) {
+            let passed = self.passed_doubts.remove(key);
+            let is_listed = passed.is_none() && call.is_unknown();
+            let mut call = Call { is_unreceived: false, ..passed.unwrap_or_else(|| call.clone()) };
+            if is_listed {
+                call.is_reported = true;
+                call.close_settlement();
+            }
+            self.calls.entry(key.clone()).or_insert_with(|| Box::new(call));
+        }
+        for (key, execution) in &older.callback_executions {
+            self.callback_executions.entry(key.clone()).or_insert_with(|| execution.clone());
+        }
+        let memos = older.replays.iter().flat_map(|it| it.memos.pairs());
+        for (key, memo) in memos.filter(|(_, memo)| memo.position.is_some_and(|at| at < position)) {
+            self.replays.get_or_insert_default().memos.get_or_insert_with(key.clone(), || memo.clone());
+        }
+        if let Some((own, earlier)) = self.draws.as_mut().zip(older.draws.as_ref()) {
+            let first = own.batches.first().map_or(u64::MAX, |it| it.number);
+            let passed = earlier.batches.iter().filter(|it| it.number < first && it.position < position);
+            own.batches.splice(..0, passed.copied());
+        }
+        // The messages of a later return are no longer stored, so the role has to send them again.
+        self.returned.take_if(|own| older.returned.as_ref() != Some(&*own));
     }
 }
 
@@ -73,6 +103,9 @@ impl Rollbacks {
         }
         if let Some(terms) = terms {
             self.book(terms, &withdrawn);
+            for (role, key) in terms.wrong.iter().chain(&terms.undone) {
+                self.of(*role).supplied.remove(key);
+            }
         }
     }
 

@@ -69,7 +69,7 @@ impl Rollbacks {
         if let Some(late) = detached.find(|it| it.call.has_compensation() && it.success().is_some()) {
             return Some(format!(
                 "step `{}` has succeeded late and is being compensated, so its receipt will no longer be valid\n\
-                 hint: rewind without `--result`, which runs the step again",
+                 hint: without `--result`, the step runs again",
                 excerpt(&late.call.name, limits::NAME_BYTES)
             ));
         }
@@ -78,7 +78,7 @@ impl Rollbacks {
         self.supplied(role, key, None).is_none().then(|| {
             format!(
                 "step `{}` has succeeded and has a compensation, which would undo the wrong thing with another result\n\
-                 hint: rewind without `--result`, which compensates the step and runs it again",
+                 hint: without `--result`, the step is compensated and runs again",
                 excerpt(&call.name, limits::NAME_BYTES)
             )
         })
