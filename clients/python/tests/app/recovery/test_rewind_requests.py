@@ -29,7 +29,7 @@ def test_a_rewind_of_a_role_stops_at_a_checkpoint_that_was_not_saved(cluster, ed
 
     @app.workflow(checkpoint_every="1h")
     async def bill(ctx):
-        for month in range(3):
+        for month in range(ctx.restored or 0, 3):
             await ctx.checkpoint(month)
             await ctx.step("charge", lambda month=month: charged.append(month), idempotent=True)
         if not waits_in_round:

@@ -169,15 +169,16 @@ def test_a_replay_that_differs_inside_a_timeout_pauses_without_waiting_for_it(ma
 
 
 def define_refund(app, pay, options):
-    """The first run crashes after its wait was withdrawn."""
+    """The first run crashes after its wait was withdrawn. `ctx.checkpoint` waits for that, and saves nothing beside a timer."""
     runs = []
 
-    @app.workflow(checkpoint_every="1h")
+    @app.workflow
     async def refund(ctx):
         async def payment():
             await ctx.signal("approve", **options)
             pay()
 
+        timer = asyncio.ensure_future(ctx.sleep(NEVER))
         runs.append(task := asyncio.ensure_future(payment()))
         await ctx.step("check", int, idempotent=True)
         if len(runs) == 1:
@@ -186,6 +187,7 @@ def define_refund(app, pay, options):
             await ctx.checkpoint()
             raise MemoryError
         await task
+        timer.cancel()
 
     return refund
 
