@@ -58,16 +58,6 @@ class Child(Generic[Result]):
         result: Result = decode(self._run, end.result(), self._type)
         return result
 
-    async def send(self, name: str, payload: Any = None, *, role: str | None = None) -> None:
-        """Sends it a signal, like `ctx.send_signal`."""
-        context: Any = self._run.context
-        await context.send_signal(self.id, name, payload, role=role)
-
-    async def cancel(self) -> None:
-        """Cancels it, like `ctx.cancel_child`. `result()` raises `SessionCancelled` after its cleanup."""
-        context: Any = self._run.context
-        await context.cancel_child(self.id)
-
     def __await__(self) -> Generator[Any, None, Result]:
         return self.result().__await__()
 

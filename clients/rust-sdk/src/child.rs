@@ -12,7 +12,6 @@ use crate::instance::matching::decodings::{self, Source};
 use crate::instance::matching::signatures::add_rank;
 use crate::instance::{Dropped, Instance, stop};
 use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
-use crate::post;
 
 /// A child session that has not started, from [`Context::child`](crate::Context::child).
 ///
@@ -210,22 +209,6 @@ impl Child {
     /// Its id, which begins with the parent's.
     pub fn id(&self) -> &str {
         &self.id
-    }
-
-    /// Like [`Context::send_signal`](crate::Context::send_signal).
-    #[track_caller]
-    pub fn send<T: Encode + ?Sized>(
-        &self,
-        name: &str,
-        payload: &T,
-    ) -> impl Future<Output = Result<(), Error>> + Send + use<T> {
-        post::signal(&self.requested.instance, (self.id.as_str(), None), name, payload)
-    }
-
-    /// Like [`Context::cancel_child`](crate::Context::cancel_child). [`result`](Self::result) fails after the child's cleanup.
-    #[track_caller]
-    pub fn cancel(&self) -> impl Future<Output = Result<(), Error>> + Send + use<> {
-        post::cancel(&self.requested.instance, &self.id)
     }
 
     /// Waits for the session and returns its result.

@@ -4,7 +4,6 @@ mod address;
 mod cleanup;
 mod conversation;
 mod family;
-mod posts;
 mod signals;
 mod source;
 #[cfg(test)]

@@ -20,7 +20,7 @@ pub(crate) mod matching;
 pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod prologue;
-mod pulse;
+pub(crate) mod pulse;
 mod requests;
 pub(crate) mod shared;
 pub(crate) mod steps;

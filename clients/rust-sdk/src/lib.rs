@@ -11,7 +11,6 @@ mod edition;
 mod error;
 mod frames;
 mod grants;
-mod heartbeat;
 mod host;
 mod instance;
 // Both Rust libraries reject the same values, and neither depends on the other: the file is a symbolic link.
@@ -39,9 +38,9 @@ pub use context::{Callback, CallbackRequest, Context, Family, Request, Signal, W
 pub use declared::StepDef;
 pub use error::{BoxError, CommandFailed, Error, ErrorKind, Result};
 pub use frames::Restart;
-pub use heartbeat::{Heartbeat, heartbeat};
 pub use instance::cancellation::Cancellation;
 pub use instance::mailbox::Message;
+pub use instance::pulse::Heartbeat;
 pub use limit::Limit;
 pub use logging::{SkipReplays, is_replaying};
 pub use payload::{Decode, Encode, Payload};
@@ -51,7 +50,7 @@ pub use role::{RoleFn, RoleSettings};
 pub use schedule::Schedule;
 pub use serving::options::ServeOptions;
 pub use serving::service::Serving;
-pub use step::{Step, attempt, cancellation, idempotency_key, remaining_time};
+pub use step::{Step, attempt, cancellation, heartbeat, idempotency_key, remaining_time};
 pub use workflow::{Workflow, WorkflowHandle};
 
 /// The items that the generated code of [`macro@step`] and [`macro@role`] needs.

@@ -19,6 +19,7 @@ use crate::instance::ledger::Signature;
 use crate::instance::matching::decodings::{self, Source};
 use crate::instance::matching::signatures;
 use crate::instance::plan::{Options, Plan};
+use crate::instance::pulse::Heartbeat;
 use crate::instance::{Dropped, Instance, State, attempt, steps, stop};
 use crate::json;
 use crate::payload::{Decode, Encode, Payload, canonical, digest};
@@ -172,7 +173,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
-    /// Like [`timeout`](Self::timeout), but counts from the last [`Heartbeat::report`](crate::Heartbeat::report).
+    /// Like [`timeout`](Self::timeout), but counts from the last [`Heartbeat::report`].
     pub fn heartbeat_timeout(mut self, timeout: Duration) -> Self {
         self.plan.options.heartbeat_timeout = Some(timeout);
         self
@@ -440,6 +441,11 @@ pub fn attempt() -> Result<u32, Error> {
 /// Returns `None` without any timeout, and outside a step. Only its own timeout applies to a step of a session that is stopping.
 pub fn remaining_time() -> Option<Duration> {
     attempt::CURRENT.try_with(|attempt| attempt.remaining()).ok().flatten()
+}
+
+/// The heartbeat of the running step. Outside the task of a step, its reports go nowhere.
+pub fn heartbeat() -> Heartbeat {
+    attempt::CURRENT.try_with(|attempt| attempt.pulse.clone()).unwrap_or_default()
 }
 
 /// A handle with which the running step, or a thread that it starts, can ask whether it should end.

@@ -97,10 +97,6 @@ export interface Child<T = unknown> {
   readonly id: string;
   /** @throws SessionError if it failed, timed out, or was cancelled or terminated. */
   result(): Promise<T>;
-  /** Like `ctx.sendSignal`. */
-  send(name: string, payload?: unknown, options?: { role?: string }): Promise<void>;
-  /** Like `ctx.cancelChild`. `result` throws `SessionCancelled` after the child's cleanup. */
-  cancel(): Promise<void>;
 }
 
 /** With `parse`, a child's result has the parser's type instead of the workflow's. */
@@ -274,21 +270,13 @@ export interface Context extends Signals {
   ): Promise<Child<T>>;
 
   /**
-   * Sends a signal to another session, exactly once, and returns when that has accepted it. It is the step "signal NAME", which no
-   * rollback undoes. It waits while the receiver's buffer is full.
+   * Like `handle.send`, but exactly once. It is the irreversible step "signal NAME", and waits while the receiver's buffer is full.
    *
-   * @param session The id of a child, or of a session that the tokens which started and deployed this one both reach.
-   * @throws UnknownSession if the session does not exist, has finished, or is out of reach.
-   * @throws InvalidRequest if it cannot receive this signal.
-   * @throws QueueFull if its buffer has stayed full for more than an hour.
+   * @throws UnknownSession if the session has finished, or is neither a child nor within the reach of this one's tokens.
    */
   sendSignal(session: string, name: string, payload?: unknown, options?: { role?: string }): Promise<void>;
 
-  /**
-   * Cancels a child, unless it has finished, and does not wait for its cleanup. It is the step "cancel child".
-   *
-   * @throws InvalidRequest if the session is not a child of this one.
-   */
+  /** Cancels a child, unless it has finished, and does not wait for it. Any other session throws `InvalidRequest`. */
   cancelChild(id: string): Promise<void>;
 
   /**

@@ -1,11 +1,10 @@
 import { JSON_TYPE } from "./codecs/envelope.js";
-import { decode } from "./codecs/plain.js";
+import { decode, encode } from "./codecs/plain.js";
 import type { StepFunction, StepOptions } from "./context.js";
-import { UsageError } from "./errors.js";
+import { PayloadError, UsageError } from "./errors.js";
 import type { Current } from "./hooks.js";
 import type { Parser } from "./parser.js";
 import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
-import { encodeProgress } from "./worker/steps/pulse.js";
 import { scope } from "./worker/steps/scope.js";
 import { checkVaries } from "./worker/steps/signing.js";
 
@@ -75,19 +74,16 @@ export function remainingTime(): number | undefined {
 }
 
 /**
- * Shows that the running step is alive, for its `heartbeatTimeout`, and reports its progress: JSON of at most 16 KiB. Without one, the
- * last one stays. Call it as often as you like: the cluster saves the latest about once per second, and when the attempt fails. Outside a
- * step, it does nothing.
+ * Shows that the running step is alive, and reports its progress: JSON of at most 16 KiB, or nothing to keep the last. The cluster saves
+ * the latest about once per second, and when the attempt fails. Outside a step, it does nothing.
  */
 export function heartbeat(progress?: unknown): void {
-  const json = progress === undefined || progress === null ? undefined : encodeProgress(progress);
-  scope.getStore()?.attempt?.pulse.beat(json);
+  const { contentType, body } = encode(progress ?? undefined);
+  if (!["", JSON_TYPE].includes(contentType) || body.length > 16 << 10) throw new PayloadError("the progress of a step must be JSON of at most 16 KiB");
+  scope.getStore()?.attempt?.pulse.beat(contentType === "" ? undefined : body.toString());
 }
 
-/**
- * The progress that this attempt or an earlier one has last reported. After a crash it may be older than the last call of `heartbeat`,
- * so the work that follows must be safe to repeat.
- */
+/** The last progress of this attempt or an earlier one. A crash may lose the latest reports, so their work must be safe to repeat. */
 export function lastHeartbeat<T = unknown>(parse?: Parser<T>): T | undefined {
   const json = scope.getStore()?.attempt?.pulse.progress;
   return json === undefined ? undefined : decode({ contentType: JSON_TYPE, body: Buffer.from(json) }, parse);

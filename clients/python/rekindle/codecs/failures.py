@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import builtins
+import json
 import sys
 
-from ..errors import StepError, TerminalError, printable, summary
+from ..errors import InvalidRequest, QueueFull, StepError, TerminalError, UnknownSession, printable, summary
 from ..tracebacks import short_traceback
 from . import exact
 from .envelope import Body, Encoded, join, size
@@ -14,6 +15,7 @@ from .limits import LOGGED_BYTES, check_size
 # The cluster keeps 4 KiB of a role's traceback, which includes that of the step.
 _ROLE_TRACEBACK_BYTES = 3900
 _STEP_TRACEBACK_BYTES = 2800
+_REFUSALS = {error.code: error for error in (QueueFull, UnknownSession)}
 
 
 class StepTraceback(Exception):
@@ -52,6 +54,9 @@ def encode(error: BaseException, retry: bool) -> Encoded:
 
 def decode(content_type: str, body: Body) -> tuple[Exception, bool]:
     """Returns the exception, and whether the step is attempted again."""
+    if content_type == "application/vnd.rekindle.refusal+json":
+        refusal = json.loads(bytes(body))
+        return _REFUSALS.get(refusal["code"], InvalidRequest)(refusal["message"]), refusal["retry"]
     record = exact.decode(content_type, body)
     error: Exception = record["error"]
     root: BaseException = error

@@ -13,7 +13,7 @@ from .families import Families
 from .messages import Messages
 from .outputs import Outputs
 from .patches import Patches
-from .posts import Posts
+from .steps import Steps
 
 if TYPE_CHECKING:
     from ..hooks import Recovery
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from ..worker.steps.step import StepTable
 
 
-class Context(Families, Messages, Children, Posts, Clock, Outputs, Checkpoints, Patches, Signals):
+class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, Patches, Signals):
     """A role's connection to its session.
 
     After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it

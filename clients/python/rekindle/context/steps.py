@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import json
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, overload
 
-from .. import flow
+from .. import codecs, flow
 from ..durations import Duration, seconds
 from ..errors import UsageError, printable
 from ..retry import Retry
@@ -144,10 +145,8 @@ class Steps(Base):
             call.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
         if timeout is not None:
             call.timeout = seconds(timeout)
-        if silence is not None:
-            call.heartbeat_timeout = seconds(silence)
-        if post is not None:
-            call.post = post
+        if post is not None or silence is not None:
+            call.post, call.heartbeat_timeout = post, None if silence is None else seconds(silence)
         if compensate is not None:
             call.compensation = Compensation(call.key, name, compensate, args, 0, "", b"", undo_keywords, fn)
             call.reading = reading
@@ -176,6 +175,33 @@ class Steps(Base):
             run.tasks.note_result(step.lose_caller)
         return result
 
+    async def send_signal(self, session: str, name: str, payload: Any = None, *, role: str | None = None) -> None:
+        """Like `handle.send`, but exactly once. It is the irreversible step "signal NAME", and waits while the buffer is full.
+
+        Raises:
+            UnknownSession: The session has finished, or is neither a child nor within the reach of this one's tokens.
+            InvalidRequest: It cannot receive this signal.
+        """
+        encoded = codecs.join(codecs.check_size(codecs.encode(payload), "a signal", codecs.LOGGED_BYTES))
+        address = {"session": session, "name": name, "role": role or "", "content_type": encoded[0]}
+        await self._post("send_signal", f"signal {name}" + (f" to {role}" if role else ""), address, bytes(encoded[1]), payload)
+
+    async def cancel_child(self, id: str) -> None:
+        """Cancels a child, unless it has finished, and does not wait for it. Any other session raises `InvalidRequest`."""
+        await self._post("cancel_child", "cancel child", {"session": id}, b"")
+
+    async def _post(self, call: str, step: str, address: dict[str, str], body: bytes, *payload: Any) -> None:
+        run = self._enter(call)
+        if not run.start.get("ledger", {}).get("posts"):
+            raise UsageError(f"`ctx.{call}` needs feature level 10\nhint: upgrade all nodes and agents")
+        if not all(isinstance(it, str) and len(it) < 1 << 14 and it == printable(it) for it in address.values()):
+            raise UsageError(f"`ctx.{call}` takes short strings as the id and the names, but got {address!r:.300}")
+        options: dict[str, Any] = {flow.DECORATED: (None, None)}
+        if run.resources.mocks is None or not run.resources.mocks.has(step):
+            # The cluster decides which refusals are retried, and how often.
+            options |= {flow.POST: (f',"post":{json.dumps(address)}', body), "retry": Retry()}
+        await self.step(step, _post, address["session"], *payload, idempotent=True, **options)
+
     async def cleanup(self, work: Awaitable[T] | Callable[[], Awaitable[T]]) -> T:
         """Awaits `work` to its end, with all its retries, even if the session stops or this task is cancelled meanwhile.
 
@@ -202,3 +228,7 @@ class Steps(Base):
         if cancellation is not None:
             raise cancellation
         return result
+
+
+def _post(session: str, payload: Any = None) -> None:
+    """Never runs. It names the arguments of a step that the cluster performs."""

@@ -13,11 +13,10 @@ from ..worker.steps import DirectCall, direct_call
 def step_context(idempotency_key: str | None = None, *, attempt: int = 1) -> Iterator[str]:
     """Fixes `rekindle.idempotency_key()` and `step_attempt()`, and yields the key, which is random by default.
 
-    A second call of a function in the block is thus like the repeat of its step after a crash, and gets the
-    last heartbeat.
+    A second call of a function in the block is thus like the repeat of its step after a crash.
     """
     key = idempotency_key or str(uuid.uuid4())
-    token = direct_call.set(DirectCall(key, attempt, may_repeat=True, reports=[]))
+    token = direct_call.set(DirectCall(key, attempt, may_repeat=True))
     try:
         yield key
     finally:

@@ -66,7 +66,7 @@ pub(crate) struct PostInfo {
     pub(crate) session: String,
     /// Of the signal. Without it, the step cancels the child `session`.
     pub(crate) name: Option<String>,
-    pub(crate) role: Option<String>,
+    pub(crate) role: String,
     pub(crate) content_type: String,
 }
 

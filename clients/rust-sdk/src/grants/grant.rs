@@ -45,7 +45,6 @@ struct State {
     counted: Vec<Arc<Lease>>,
     has_started: bool,
     is_repeating: bool,
-    heartbeat: Option<ToAgent>,
     /// The agent has no use for further frames.
     is_dismissed: bool,
     is_revoked: bool,
@@ -96,7 +95,6 @@ impl Grant {
             counted: vec![Arc::clone(lease)],
             has_started: false,
             is_repeating: false,
-            heartbeat: None,
             is_dismissed: false,
             is_revoked: false,
             is_interrupted: false,
@@ -177,16 +175,6 @@ impl Grant {
         });
     }
 
-    pub(crate) fn beat(&self, heartbeat: ToAgent) {
-        self.state.send_if_modified(|state| {
-            if state.outcome.is_none() {
-                state.heartbeat = Some(heartbeat.clone());
-                state.send(heartbeat, Payload::default());
-            }
-            false
-        });
-    }
-
     /// Reports that the step's function runs although an earlier attempt is in doubt.
     pub(crate) fn note_repeat(&self) {
         if self.is_reclaimable {
@@ -231,9 +219,6 @@ impl Grant {
             }
             if state.is_repeating {
                 port.write(ToAgent::Repeating { request });
-            }
-            if let Some(heartbeat) = state.heartbeat.clone() {
-                port.write(heartbeat);
             }
             if streamed < state.skipped_items {
                 port.write(ToAgent::Skipped { request, next: state.skipped_items });

@@ -1,7 +1,7 @@
 //! Runs one attempt of a step, and reports its outcome.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -16,7 +16,7 @@ use super::cancellation::{GivesUp, Threads};
 use super::compensations::Registry;
 use super::functions::{Action, Returned};
 use super::plan::{Failure, Plan};
-use super::pulse::Pulse;
+use super::pulse::Heartbeat;
 use super::{late, progress};
 use crate::error::{BoxError, Error, ErrorKind, Result, died_of_signal, is_marked, is_terminal, summary};
 use crate::frames::{Cause, Facts, LateSuccess, Lookup, Outcome, Port, Start, ToAgent};
@@ -29,9 +29,6 @@ use crate::payload::{Encode, Payload};
 const OVERRUN: Duration = Duration::from_secs(30);
 /// How much later than a subprocess the worker may react to a signal.
 const SIGNAL_DELAY: Duration = Duration::from_secs(1);
-
-/// Of heartbeats that the agent does not accept.
-static WARNED: Once = Once::new();
 
 tokio::task_local! {
     /// The attempt that this task runs.
@@ -53,7 +50,7 @@ pub(crate) struct Attempt {
     pub(crate) session_deadline: Option<Instant>,
     pub(crate) idempotency_key: String,
     pub(crate) has_read_key: Arc<AtomicBool>,
-    pub(crate) pulse: Arc<Pulse>,
+    pub(crate) pulse: Heartbeat,
     pub(crate) beginning: Beginning,
     /// Ends the content type of a successful outcome.
     pub(crate) undo_description: String,
@@ -142,7 +139,7 @@ impl Attempt {
                 },
                 reason = this.interruption() => (interrupted, Some(reason), Payload::default()),
                 () = this.abandonment() => return,
-                never = this.pulse.pace(|| this.send_heartbeat()) => never,
+                never = Heartbeat::pace(this.pulse.0.subscribe(), || this.send_heartbeat()) => never,
             }
         };
         if failure.is_some() {
@@ -179,18 +176,11 @@ impl Attempt {
         self.idempotency_key.clone()
     }
 
-    /// Sends the latest progress, unless the agent has it.
-    pub(crate) fn send_heartbeat(&self) {
-        self.pulse.flush(|json| {
-            let heartbeat = ToAgent::Heartbeat { request: self.request, json };
-            match &self.grant {
-                _ if !self.identity.start.ledger.as_ref().is_some_and(|ledger| ledger.heartbeats) => {
-                    WARNED.call_once(|| self.warn("reports progress, which is not saved below feature level 10"));
-                }
-                Some(grant) => grant.beat(heartbeat),
-                None => self.port.write(heartbeat),
-            }
-        });
+    fn send_heartbeat(&self) {
+        let is_accepted = self.identity.start.ledger.as_ref().is_some_and(|ledger| ledger.heartbeats);
+        if let Some(json) = self.pulse.0.borrow().clone().filter(|_| is_accepted) {
+            self.current_port().write(ToAgent::Heartbeat { request: self.request, json });
+        }
     }
 
     /// The time until the first timeout that applies to the calling task.
@@ -433,7 +423,7 @@ impl Attempt {
         let attempt = Arc::new(Attempt {
             idempotency_key: self.identity.derive(&format!("undo/{key}{suffix}"), &execution),
             session_deadline: None,
-            pulse: Arc::default(),
+            pulse: Heartbeat::default(),
             is_given_up: Arc::default(),
             threads: Arc::new(Threads::new(None)),
             grant: None,
@@ -469,10 +459,9 @@ impl Attempt {
                 (if is_terminal(&*error) { ErrorKind::Terminal } else { ErrorKind::Step }, error, true)
             }
             Miss::Timeout { may_retry } => {
-                let text = match options.heartbeat_timeout.filter(|_| self.pulse.is_silent()) {
-                    Some(limit) => format!("step `{name}` sent no heartbeat for {limit:?}"),
-                    None => format!("step `{name}` did not finish within {:?}", options.timeout.unwrap_or_default()),
-                };
+                let late = options.timeout.map(|limit| format!("did not finish within {limit:?}"));
+                let silent = options.heartbeat_timeout.map(|limit| format!("sent no heartbeat for {limit:?}"));
+                let text = format!("step `{name}` {}", Vec::from_iter(late.into_iter().chain(silent)).join(" or "));
                 (ErrorKind::StepTimeout, Error::new(ErrorKind::StepTimeout, text).into(), may_retry)
             }
         };

@@ -1,87 +1,55 @@
 //! The heartbeats of an attempt.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
+use crate::error::{Error, ErrorKind};
+use crate::payload::{Decode, Encode, Payload};
+
+const PROGRESS_BYTES: usize = 16 << 10;
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The first report is sent at once, and then the latest one per interval.
-#[derive(Default)]
-pub(crate) struct Pulse {
-    state: Mutex<State>,
-    delayed: Notify,
-}
+/// Reports for a running step, from [`heartbeat`](crate::heartbeat). It can be passed to a thread.
+#[derive(Clone, Debug, Default)]
+pub struct Heartbeat(pub(super) watch::Sender<Option<String>>);
 
-#[derive(Default)]
-struct State {
-    progress: Option<String>,
-    is_unsent: bool,
-    sent_at: Option<Instant>,
-    last_beat: Option<Instant>,
-    is_silent: bool,
-}
-
-impl Pulse {
-    /// `progress` is that of an earlier attempt.
-    pub(super) fn new(progress: Option<String>) -> Self {
-        Pulse { state: Mutex::new(State { progress, ..State::default() }), delayed: Notify::new() }
-    }
-
-    pub(crate) fn progress(&self) -> Option<String> {
-        self.state().progress.clone()
-    }
-
-    /// Returns whether the progress may be sent now. Without one, the last one stays.
-    pub(crate) fn beat(&self, progress: Option<String>) -> bool {
-        let mut state = self.state();
-        state.last_beat = Some(Instant::now());
-        if progress.is_some() && progress != state.progress {
-            (state.progress, state.is_unsent) = (progress, true);
+impl Heartbeat {
+    /// Shows that the step is alive, and reports its progress, unless that is `()`. The cluster saves the latest about once per second.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the progress is not JSON, and [`ErrorKind::Limit`] if it exceeds 16 KiB.
+    pub fn report<T: serde::Serialize + ?Sized>(&self, progress: &T) -> Result<(), Error> {
+        let json = String::from_utf8_lossy(&Encode::encode(progress)?.data).into_owned();
+        if json.len() > PROGRESS_BYTES {
+            return Err(Error::new(ErrorKind::Limit, format!("the progress of a step exceeds {PROGRESS_BYTES} bytes")));
         }
-        let is_due = state.sent_at.is_none_or(|at| at.elapsed() >= INTERVAL);
-        if state.is_unsent && !is_due {
-            self.delayed.notify_one();
-        }
-        is_due
+        self.0.send_modify(|last| *last = if json.is_empty() { last.take() } else { Some(json) });
+        Ok(())
     }
 
-    /// Holds the lock, so that the reports of several threads keep their order.
-    pub(super) fn flush(&self, send: impl FnOnce(String)) {
-        let mut state = self.state();
-        if std::mem::take(&mut state.is_unsent) {
-            state.sent_at = Some(Instant::now());
-            send(state.progress.clone().unwrap_or_default());
-        }
+    /// The last progress of this attempt or an earlier one. A crash may lose the latest reports, so their work must be safe to repeat.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if it does not match `T`.
+    pub fn last<T: Decode>(&self) -> Result<Option<T>, Error> {
+        self.0.borrow().as_deref().map(|json| Payload::from_json(json).decode()).transpose()
     }
 
-    /// Calls `flush` for the reports that have to wait. It never returns.
-    pub(super) async fn pace<T>(&self, flush: impl Fn()) -> T {
+    /// Calls `send` at most once per interval, after each heartbeat. It never returns.
+    pub(super) async fn pace<T>(mut beats: watch::Receiver<Option<String>>, send: impl Fn()) -> T {
         loop {
-            self.delayed.notified().await;
+            let _ = beats.changed().await;
             sleep(INTERVAL).await;
-            flush();
+            beats.mark_unchanged();
+            send();
         }
     }
 
     /// Returns once there was no heartbeat for `limit`.
     pub(super) async fn silence(&self, limit: Option<Duration>) {
-        let Some(limit) = limit else { return std::future::pending().await };
-        let mut left = limit;
-        while !left.is_zero() {
-            sleep(left).await;
-            left = self.state().last_beat.map_or(Duration::ZERO, |at| limit.saturating_sub(at.elapsed()));
-        }
-        self.state().is_silent = true;
-    }
-
-    pub(super) fn is_silent(&self) -> bool {
-        self.state().is_silent
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut beats = self.0.subscribe();
+        while timeout(limit.unwrap_or(Duration::MAX), beats.changed()).await.is_ok() {}
     }
 }

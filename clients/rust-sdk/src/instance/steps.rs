@@ -21,7 +21,7 @@ use super::compensations::{Compensation, Completed, take_input, take_undo};
 use super::forecast::Forecast;
 use super::plan::{CANCEL_GRACE, Failure, Plan};
 use super::progress::derive;
-use super::pulse::Pulse;
+use super::pulse::Heartbeat;
 use super::requests::Requests;
 use super::stop::Abandonment;
 use crate::edition::Rules;
@@ -269,18 +269,7 @@ impl Steps {
 
     /// Handles `run`.
     pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
-        let Run {
-            request,
-            unknown: interrupted,
-            timed_out,
-            reruns,
-            execution,
-            key,
-            supplied,
-            remaining_ms,
-            heartbeat,
-            ..
-        } = run;
+        let Run { request, unknown: interrupted, timed_out, reruns, execution, key, supplied, remaining_ms, .. } = run;
         let step = self.pending.get_mut(&request)?;
         step.has_run = true;
         let identity = Identity { start: Arc::clone(&instance.start), origin: key, execution };
@@ -319,7 +308,7 @@ impl Steps {
             session_deadline: remaining_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms))),
             idempotency_key,
             has_read_key: Arc::default(),
-            pulse: Arc::new(Pulse::new(heartbeat)),
+            pulse: Heartbeat(watch::Sender::new(run.heartbeat)),
             beginning,
             undo_description,
             identity,

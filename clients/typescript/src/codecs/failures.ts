@@ -53,6 +53,9 @@ interface Recorded {
   scope?: string;
 }
 
+/** The error of a step that the cluster performs. */
+const REFUSAL_TYPE = "application/vnd.rekindle.refusal+json";
+
 /** The decision to `retry` is recorded too, because a substitute would not match the policy. */
 export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses): Payload {
   return exact.encode({ error: new Recorder(classes).root(thrown), retry });
@@ -63,12 +66,17 @@ export function decode(
   classes: ErrorClasses,
   onUnknown: Lookup["onUnknown"] = () => undefined,
 ): { error: Error; retry: boolean } {
+  if (payload.contentType === REFUSAL_TYPE) {
+    const { code, message, retry } = JSON.parse(payload.body.toString()) as { code: string; message: string; retry: boolean };
+    return { error: new ([errors.QueueFull, errors.UnknownSession].find((it) => it.code === code) ?? errors.InvalidRequest)(message), retry };
+  }
   const { error, retry } = exact.decode(payload) as { error: Recorded; retry: boolean };
   return { error: revive(error, { classes, onUnknown }), retry };
 }
 
 export function isRetried(payload: Payload): boolean {
-  return (exact.decode(payload) as { retry: boolean }).retry;
+  const record: unknown = payload.contentType === REFUSAL_TYPE ? JSON.parse(payload.body.toString()) : exact.decode(payload);
+  return (record as { retry: boolean }).retry;
 }
 
 /** The name of the class for which `instanceof` fails on this recorded error, if there is one. */

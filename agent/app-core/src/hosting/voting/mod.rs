@@ -98,25 +98,7 @@ impl Voter {
             ToWorker::Restore { .. } => self.transcript.base.restore = Some((header, body)),
             ToWorker::Adopt { .. } => self.transcript.base.adopted.push((header, body)),
             ToWorker::Start { .. } => self.start = Some((header, body)),
-            ToWorker::Run {
-                request,
-                unknown,
-                execution,
-                key,
-                reruns,
-                assigned,
-                supplied,
-                remaining_ms,
-                heartbeat,
-                ..
-            } => {
-                self.steps.grant(
-                    request,
-                    unknown,
-                    (execution, key, reruns, assigned, supplied, remaining_ms),
-                    heartbeat,
-                );
-            }
+            ToWorker::Run { .. } => self.steps.grant(header),
             ToWorker::Credit { bytes } => self.return_credit(bytes),
             ToWorker::Abort { .. } => {
                 self.steps.clear();
@@ -171,13 +153,8 @@ impl Voter {
                 self.actions.push(Action::Accept(header, body));
             }
             FromWorker::Log { .. } if self.steps.runs_in(seat) => self.actions.push(Action::Accept(header, body)),
-            _ if !is_voting
-                || matches!(
-                    header,
-                    FromWorker::Complete { .. }
-                        | FromWorker::Heartbeat { .. }
-                        | FromWorker::Stream { step: Some(_), .. }
-                ) => {}
+            FromWorker::Complete { .. } | FromWorker::Heartbeat { .. } | FromWorker::Stream { step: Some(_), .. } => {}
+            _ if !is_voting => {}
             header => replica.accept(header, body),
         }
     }

@@ -45,15 +45,17 @@ enum State {
 
 impl Steps {
     pub(super) fn request(&mut self, request: u64, begin: bool, is_compensation: bool) {
-        self.0.insert(
-            request,
-            Step { begin, is_compensation, identity: <_>::default(), heartbeat: None, state: State::Requested },
-        );
+        let (identity, state) = (<_>::default(), State::Requested);
+        self.0.insert(request, Step { begin, is_compensation, identity, heartbeat: None, state });
     }
 
-    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: Identity, heartbeat: Option<String>) {
-        if let Some(step) = self.0.get_mut(&request) {
-            (step.state, step.identity, step.heartbeat) = (State::Granted { unknown }, identity, heartbeat);
+    pub(super) fn grant(&mut self, mut run: ToWorker) {
+        let heartbeat = if let ToWorker::Run { heartbeat, .. } = &mut run { heartbeat.take() } else { None };
+        if let ToWorker::Run { request, unknown, execution, key, reruns, assigned, supplied, remaining_ms, .. } = run
+            && let Some(step) = self.0.get_mut(&request)
+        {
+            step.identity = (execution, key, reruns, assigned, supplied, remaining_ms);
+            (step.state, step.heartbeat) = (State::Granted { unknown }, heartbeat);
         }
     }
 

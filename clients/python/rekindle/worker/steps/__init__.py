@@ -9,8 +9,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ... import codecs
-from ...errors import UsageError
-from . import heartbeats
+from ...errors import PayloadError, UsageError
 
 if TYPE_CHECKING:
     from .attempt import Attempt
@@ -24,8 +23,6 @@ class DirectCall(NamedTuple):
     key: str
     attempt: int = 1
     may_repeat: bool = False
-    reports: list[str] | None = None
-    """The JSON of its heartbeats, if they are kept."""
 
 
 direct_call: ContextVar[DirectCall | None] = ContextVar("rekindle_direct_call", default=None)
@@ -89,31 +86,18 @@ def remaining_time() -> float | None:
 
 
 def heartbeat(progress: Any = None) -> None:
-    """Shows that the running step is alive, for its `heartbeat_timeout`, and reports its progress.
+    """Shows that the running step is alive, and reports its progress: JSON of at most 16 KiB, or None to keep the last.
 
-    It does not wait, so call it as often as you like. The cluster saves the latest progress about once per second, and
-    when the attempt fails. Outside a step, it does nothing.
-
-    Args:
-        progress: JSON of at most 16 KiB. With None, the last one stays.
-
-    Raises:
-        PayloadError: `progress` is too large, or is not JSON.
+    The cluster saves the latest about once per second, and when the attempt fails. Outside a step, it does nothing.
     """
-    text = None if progress is None else heartbeats.encode(progress)
+    content_type, body = codecs.join(codecs.encode(progress))
+    if content_type not in ("", codecs.JSON) or len(body) > 16 << 10:
+        raise PayloadError("the progress of a step must be JSON of at most 16 KiB")
     if (attempt := current_attempt.get()) is not None:
-        attempt.pulse().beat(text)
-    elif text is not None and (call := direct_call.get()) is not None and call.reports is not None:
-        call.reports[:] = [text]
+        attempt.pulse().beat(None if progress is None else bytes(body).decode())
 
 
 def last_heartbeat(type: Any = None) -> Any:
-    """Returns the progress that this attempt or an earlier one has last reported, decoded by `type`, or None.
-
-    After a crash it may be older than the last call of `heartbeat`, so the work that follows must be safe to repeat.
-    """
-    if (attempt := current_attempt.get()) is not None:
-        text = attempt.pulse().progress
-    else:
-        text = call.reports[-1] if (call := direct_call.get()) is not None and call.reports else None
+    """Returns the last progress of this attempt or an earlier one, or None. A crash may lose the latest reports."""
+    text = None if (attempt := current_attempt.get()) is None else attempt.pulse().progress
     return None if text is None else codecs.decode(codecs.JSON, text.encode(), type)

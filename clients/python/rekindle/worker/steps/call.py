@@ -11,7 +11,6 @@ from ...retry import Retry
 from ...roles import Reading
 from ..transport.introspection import Answer
 from .compensations import Compensation
-from .posts import Post
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
@@ -30,7 +29,8 @@ class Call:
     )
 
     # Few calls have these.
-    post: Post | None = None
+    post: tuple[str, bytes] | None = None
+    """If the cluster performs it, the field that says so and the signal's payload."""
     heartbeat_timeout: float | None = None
 
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):

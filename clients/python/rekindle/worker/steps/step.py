@@ -21,7 +21,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import changed_objects, intents, posts, readings, signatures
+from . import changed_objects, intents, readings, signatures
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -289,7 +289,7 @@ class Step:
             fields += f',"compensates":{call.compensates}'
         elif call.compensation is None:
             fields += f',"grace_ms":{self._table.attempts.grace_ms}'
-        body = () if call.post is None else (call.post.body,)
+        body = () if call.post is None else call.post[1:]
         if number > 1:
             # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
             self._enter("requested", run.request("step", fields + self._description, body))
@@ -331,7 +331,7 @@ class Step:
         if run.recorded.is_replaying and call.place is not None:
             fields += f',"place":{quote(call.place)}'
         if call.post is not None:
-            fields += call.post.field()
+            fields += call.post[0]
         if call.is_optional:
             fields += ',"optional":true'
         if call.is_marker:
@@ -397,8 +397,6 @@ class Step:
             self._was_rejoined = False
             if not call.answer.done():
                 self._request_attempt()
-        elif content_type == posts.REFUSAL:
-            self._retry_or_raise(*posts.decode_refusal(body), is_replayed)
         elif content_type:
             self._retry_or_raise(*failures.decode(content_type, body), is_replayed)
         else:

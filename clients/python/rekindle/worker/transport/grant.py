@@ -63,7 +63,6 @@ class Grant(Fence):
         self._leases = [lease]
         self._has_cancelled_task = False
         self._is_repeating = False
-        self._heartbeat = ""
         self._stream: _Stream | None = None
         self._outcome: _Frame | None = None
         lease.grants.add(self)
@@ -106,9 +105,8 @@ class Grant(Fence):
         self._stream.add(header, body)
         self._send(header, (body,))
 
-    def beat(self, header: str) -> None:
-        """Sends a `heartbeat` frame."""
-        self._heartbeat = header
+    def send(self, header: str) -> None:
+        """Sends a frame that is not kept."""
         self._send(header, ())
 
     def note_repeat(self) -> None:
@@ -142,8 +140,6 @@ class Grant(Fence):
             self.has_ended = False
         if self._is_repeating:
             self.note_repeat()
-        if self._heartbeat:
-            send(self._heartbeat, ())
         stream = self._stream or _Stream()
         if streamed < stream.skipped:
             send(f'{{"type":"skipped","request":{self.request},"next":{stream.skipped}}}', ())

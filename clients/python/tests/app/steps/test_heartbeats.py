@@ -47,13 +47,9 @@ def test_a_silent_step_times_out_and_a_function_keeps_a_parameter_of_that_name()
     assert testing.run(silent) == ["step `hang` sent no heartbeat for 0.02 s", "mine"]
 
 
-def test_only_a_step_context_keeps_progress_outside_a_session() -> None:
+def test_a_heartbeat_does_nothing_outside_a_step() -> None:
     rekindle.heartbeat(1)
     assert rekindle.last_heartbeat() is None
-    with testing.step_context():
-        rekindle.heartbeat(2)
-        rekindle.heartbeat()
-        assert count() == 3
 
 
 @pytest.mark.parametrize("progress", [b"binary", "x" * (16 << 10), object()], ids=["binary", "large", "object"])

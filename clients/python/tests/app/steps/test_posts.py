@@ -25,13 +25,13 @@ async def pair(ctx: rekindle.Context) -> list[object]:
 @app.workflow
 async def parent(ctx: rekindle.Context) -> list[object]:
     child, idle = await ctx.start(pair), await ctx.start(pair)
-    await child.send("add", b"one")
-    await child.send("add")
-    await idle.cancel()
+    await ctx.send_signal(child.id, "add", b"one")
+    await ctx.send_signal(child.id, "add")
+    await ctx.cancel_child(idle.id)
     with pytest.raises(rekindle.SessionCancelled, match="its parent `test` has cancelled it"):
         await idle
     numbers = await child
-    await child.cancel()
+    await ctx.cancel_child(child.id)
     return [repr(it) for it in numbers]
 
 

@@ -20,7 +20,7 @@ import { lineOf } from "../../source/sites.js";
 import { recordArguments } from "../steps/arguments.js";
 import { boundCall } from "../steps/declarations.js";
 import { describeCall } from "../steps/ledger.js";
-import type { Post } from "../steps/posts.js";
+import type { StepPlan } from "../steps/plan.js";
 import { preview } from "../steps/previews.js";
 import { argumentsDigest } from "../steps/released.js";
 import { scope } from "../steps/scope.js";
@@ -206,7 +206,7 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   start<T>(app: App | string, input?: unknown, options: ChildOptions<T> = {}): Promise<Child<T>> {
-    return perform(this.#instance, "start", (instance) => startChild(this, instance, app, input, options), nameOf(app));
+    return perform(this.#instance, "start", (instance) => startChild(instance, app, input, options), nameOf(app));
   }
 
   step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T> = {}): Promise<T> {
@@ -214,28 +214,26 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   async sendSignal(session: string, name: string, payload?: unknown, { role }: { role?: string } = {}): Promise<void> {
-    if ([session, name, role ?? ""].some((it) => typeof it !== "string")) {
-      throw new UsageError('`ctx.sendSignal` needs a session and a name: write `ctx.sendSignal(id, "name", payload)`');
-    }
     const post = { session, name, role, payload: checkSize(plain.encode(payload), "a signal", STREAM_BYTES) };
     await this.#post("sendSignal", `signal ${name}${role ? ` to ${role}` : ""}`, post, [session, payload]);
   }
 
   async cancelChild(id: string): Promise<void> {
-    if (typeof id !== "string") throw new UsageError("`ctx.cancelChild` needs the id of a child");
     await this.#post("cancelChild", "cancel child", { session: id }, [id]);
   }
 
-  #post(call: string, step: string, post: Post, args: unknown[]): Promise<void> {
+  #post(call: string, step: string, post: NonNullable<StepPlan["post"]>, args: unknown[]): Promise<void> {
     rejectInStep(call);
     const { start, environment } = this.#instance;
     if (!start.ledger?.posts) throw new UsageError(`\`ctx.${call}\` needs feature level 10\nhint: upgrade all nodes and agents`);
+    const texts = "name" in post ? [post.session, post.name, post.role ?? ""] : [post.session];
+    if (texts.some((it) => typeof it !== "string")) throw new UsageError(`\`ctx.${call}\` takes strings as the id and the names`);
     const isMocked = environment.mock?.({ kind: "nested", step, values: () => args }) !== undefined;
     // The cluster decides which refusals are retried, and how often.
     return this.#step(step, () => undefined, { args, idempotent: true, retry: isMocked ? undefined : Infinity }, isMocked ? undefined : post);
   }
 
-  #step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T>, post: Post | undefined): Promise<T> {
+  #step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T>, post: StepPlan["post"]): Promise<T> {
     const name = String(key).slice(0, NAME_CHARACTERS);
     const request = (instance: Caller): Promise<T> => {
       const { retry, timeout, heartbeatTimeout, idempotent, readonly, unknown, compensate, args, varies, limit, limitKey, ...rest } = options;

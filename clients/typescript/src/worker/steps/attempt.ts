@@ -145,7 +145,6 @@ export class RunningAttempt implements Running {
       .catch((error: unknown) => instance.interrupt(error))
       .finally(() => {
         this.#observation?.ending.resolve();
-        this.#clearSilence?.();
         noteEnd();
         this.#free();
         this.#release?.();
@@ -273,16 +272,14 @@ export class RunningAttempt implements Running {
 
   #sendHeartbeat(json: string): void {
     const { start, link, activity } = this.instance;
-    if (!start.ledger?.heartbeats) return link.warnOnce("the progress of steps is not saved: that needs feature level 10");
-    if (!activity.has(this)) return;
+    if (!start.ledger?.heartbeats || !activity.has(this)) return;
     const header = { type: "heartbeat", request: this.request, json } as const;
-    if (this.grant === undefined) link.write(header);
-    else this.grant.beat(header);
+    return this.grant ? this.grant.send(header) : link.write(header);
   }
 
   #watchPulse(limitMs: number): void {
-    this.#clearSilence = after(Math.max(0, limitMs - this.pulse.silenceMs), () => {
-      if (this.pulse.silenceMs < limitMs) this.#watchPulse(limitMs);
+    this.#clearSilence = after(Math.max(0, this.pulse.lastBeat + limitMs - performance.now()), () => {
+      if (performance.now() < this.pulse.lastBeat + limitMs) this.#watchPulse(limitMs);
       else this.#timeOut(new StepTimeout(`step \`${this.plan.name}\` sent no heartbeat for ${limitMs} ms`));
     });
   }

@@ -1,9 +1,9 @@
+import type { Payload } from "../../codecs/envelope.js";
 import type { Compensate, StepFunction } from "../../context.js";
 import type { StepLimit } from "../../flow.js";
 import type { RetryPolicy } from "../../retry.js";
 import type { LedgerCall, Signature } from "../transport/frames.js";
 import type { Effect } from "./environment.js";
-import type { Post } from "./posts.js";
 
 export interface StepPlan {
   readonly key: string;
@@ -13,7 +13,8 @@ export interface StepPlan {
   readonly retry?: RetryPolicy;
   readonly timeoutMs?: number;
   readonly heartbeatTimeoutMs?: number;
-  readonly post?: Post;
+  /** The cluster performs the step. Without a name, it cancels the child `session`. */
+  readonly post?: { session: string; name?: string; role?: string; payload?: Payload };
   readonly idempotent?: boolean;
   readonly unknown?: StepFunction<unknown>;
   readonly compensate?: Compensate<never>;

@@ -14,7 +14,6 @@ import { RunningAttempt, type StepOwner, describeChange, unknownError } from "./
 import { CHANGED, splitUndo } from "./compensations.js";
 import type { Forecast } from "./forecast.js";
 import type { StepPlan } from "./plan.js";
-import { REFUSAL_TYPE, decodeRefusal } from "./posts.js";
 
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
 export class Step {
@@ -207,11 +206,9 @@ export class Step {
   #failed(payload: Payload): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
     if (this.plan.compensates !== undefined && !this.#hasRun) return this.#beginAttempt();
-    const refusal = payload.contentType === REFUSAL_TYPE ? decodeRefusal(payload) : undefined;
-    const isRetried = refusal?.retry ?? failures.isRetried(payload);
     // After a doubt, an equal call must look the effect up instead of starting afresh.
-    this.#isSpent = !isRetried && !this.#isInDoubt;
-    if (!isRetried || this.answer.done || this.plan.retry === undefined) return refusal ? this.#throw(refusal.error) : this.#reject(payload);
+    this.#isSpent = !failures.isRetried(payload) && !this.#isInDoubt;
+    if (!failures.isRetried(payload) || this.answer.done || this.plan.retry === undefined) return this.#reject(payload);
     const { environment, progress } = this.instance;
     const key = `${this.plan.key}/${this.#attempt}/wait`;
     // Replays and the copies of a role ask for the same wait. The simulated time of a test is the same in every run.

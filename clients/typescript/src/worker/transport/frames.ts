@@ -233,9 +233,7 @@ export type Request =
       compensates: number | undefined;
       grace_ms: number | undefined;
       timeout_ms: number | undefined;
-      call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature; place?: string; ahead?: true; foreseen?: true } & LedgerCall & {
-        post?: { session: string; name?: string; role?: string; content_type?: string };
-      };
+      call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature; place?: string; ahead?: true; foreseen?: true; post?: object } & LedgerCall;
       preview?: string;
       limit?: { name: string; key: string };
     }

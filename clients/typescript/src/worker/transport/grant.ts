@@ -34,13 +34,12 @@ export class Grant {
   #skipped = 0;
   #hasStarted = false;
   #isRepeating = false;
-  #heartbeat: FromWorker | undefined;
   #outcome: Parameters<Send> | undefined;
 
   constructor(
     run: RunFrame,
     public owner: Owner,
-    private send: Send,
+    public send: Send,
   ) {
     this.request = run.request;
     this.#takeoverMs = run.takeover_ms ?? Infinity;
@@ -79,10 +78,6 @@ export class Grant {
     this.send({ type: "stream", step: this.request }, payload);
   }
 
-  beat(header: FromWorker): void {
-    this.send((this.#heartbeat = header));
-  }
-
   /** Reports that the step's function runs although an earlier attempt is in doubt. */
   noteRepeat(): void {
     this.#isRepeating = true;
@@ -111,7 +106,6 @@ export class Grant {
     this.send = send;
     this.isAnswered = false;
     if (this.#isRepeating) this.noteRepeat();
-    if (this.#heartbeat !== undefined) send(this.#heartbeat);
     if (streamed < this.#skipped) send({ type: "skipped", request, next: this.#skipped });
     for (const [number, item] of this.#items) if (number >= streamed) send({ type: "stream", step: request }, item);
     if (this.#outcome !== undefined) send(...this.#outcome);
