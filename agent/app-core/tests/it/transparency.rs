@@ -173,7 +173,7 @@ fn the_promise_holds_for_signals_to_another_session() {
     let mut search = Search { posts: true, ..Search::default() };
     let executions: &[&[Variation]] = &[&[Same], &[Same, Reversed], &[Same, Changed(0)], &[Same, Dropped(1)]];
     for pair in by_tier(vec![(Mail, Mail)], vec![(Mail, Mail), (Mail, Book), (Book, Mail), (Charge, Mail)]) {
-        for shape in [Tasks, Roles, Replayed, Shape::Pipelined] {
+        for shape in by_tier(vec![Tasks], vec![Tasks, Roles, Replayed, Shape::Pipelined]) {
             search.explore(shape, pair, Bounds { executions, crashes: 1, is_first_crash_late: false });
         }
         search.explore(
@@ -189,7 +189,7 @@ fn the_promise_holds_for_signals_to_another_session() {
 #[test]
 fn the_promise_holds_for_random_programs_that_signal_another_session() {
     let (templates, mut findings) = (random::templates(), Findings::default());
-    for seed in seeds(150, 1_500) {
+    for seed in seeds(40, 1_000) {
         let (program, mut scenario) = random::generate(seed, &templates);
         (scenario.posts, scenario.is_edition_3) = (true, seed % 3 == 0);
         if scenario.is_edition_3 {

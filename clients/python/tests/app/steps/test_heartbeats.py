@@ -64,9 +64,9 @@ def test_the_heartbeats_of_a_session_cost_one_log_entry_per_second(tmp_path: Pat
         cluster.deploy(APP)
 
         def entries_for(seconds: float) -> float:
-            before = cluster.metrics(1)["rekindle_raft_applied_index"]
+            before = cluster.metrics(1)["rekindle_applied_index"]
             client.start("posts.busy", seconds).result(TIMEOUT)
-            return cluster.metrics(1)["rekindle_raft_applied_index"] - before
+            return cluster.metrics(1)["rekindle_applied_index"] - before
 
         overhead, began = entries_for(0), time.monotonic()
         # A slower machine only raises the bound. Each step may begin and end in an entry of its own.

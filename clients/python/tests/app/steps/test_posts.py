@@ -2,6 +2,7 @@
 
 import importlib
 import re
+import secrets
 from pathlib import Path
 from types import ModuleType
 
@@ -9,7 +10,7 @@ import pytest
 
 import rekindle
 from rekindle import testing
-from tools.cluster import TIMEOUT, Cluster, until
+from tools.cluster import TIMEOUT, Cluster, Dev, until
 
 APP = Path(__file__).parents[1] / "apps" / "posts" / "posts.py"
 RECIPES = Path(__file__).parents[5] / "docs" / "guides" / "writing" / "recipes.md"
@@ -119,19 +120,21 @@ def test_the_export_recipe_resumes_after_a_failure_at_every_row(tmp_path: Path, 
     assert testing.run(export.export, 4, crash="everywhere") == 4
 
 
-def test_a_signal_stays_within_the_reach_of_the_starting_token(cluster: Cluster, client: rekindle.Client, tmp_path: Path) -> None:
-    cluster.deploy(APP)
-    near, far = (client.start("posts.inbox", id=id) for id in ("team/inbox", "other/inbox"))
-    cluster.cli("cluster", "token", "create", "team", tmp_path / "token", "--permission", "operate", "--sessions", "team/")
-    with cluster.client(token=(tmp_path / "token").read_text().strip()) as team:
-        for workflow in ("sender", "delegate"):
-            for inbox, outcome in ((near, "sent"), (far, "UNKNOWN_SESSION")):
-                handle = team.start(f"posts.{workflow}", (inbox.id, 1), id=f"team/{workflow}-{outcome}")
-                assert handle.result(TIMEOUT) == outcome
-    for inbox, numbers in ((near, [0, 0]), (far, [])):
-        inbox.send("add", -1)
-        inbox.send("open")
-        assert inbox.result(TIMEOUT) == numbers
+def test_a_signal_stays_within_the_reach_of_the_starting_token(tmp_path: Path) -> None:
+    (secret := tmp_path / "secret").touch(mode=0o600)
+    secret.write_text(secrets.token_hex(32))
+    with Dev(APP, REKINDLE_SECRET_FILE=str(secret)) as cluster, cluster.client(secret_file=secret) as admin:
+        near, far = (admin.start("posts.inbox", id=id) for id in ("team/inbox", "other/inbox"))
+        cluster.cli("cluster", "token", "create", "team", tmp_path / "token", "--permission", "operate", "--sessions", "team/")
+        with cluster.client(token_file=tmp_path / "token") as team:
+            for workflow in ("sender", "delegate"):
+                for inbox, outcome in ((near, "sent"), (far, "UNKNOWN_SESSION")):
+                    handle = team.start(f"posts.{workflow}", (inbox.id, 1), id=f"team/{workflow}-{outcome}")
+                    assert handle.result(TIMEOUT) == outcome
+        for inbox, numbers in ((near, [0, 0]), (far, [])):
+            inbox.send("add", -1)
+            inbox.send("open")
+            assert inbox.result(TIMEOUT) == numbers
 
 
 @pytest.mark.slow
