@@ -23,9 +23,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_RECEIPT_BYTES: u64 = 1 << 30;
 /// The unfinished sessions that the refusal names.
 const NAMED: usize = 5;
-const ALWAYS_OUT_OF_REACH: [&str; 4] = [
+const ALWAYS_OUT_OF_REACH: [&str; 5] = [
     "backups, session snapshots and exports, and sessions that were started from those",
-    "traces, the output of workers, and the sessions' ids wherever they are logged",
+    "unless listed above: earlier runs of a reused id, and the descendants of a deleted child or fork",
+    "traces, the output of workers, the sessions' ids, and the keys of limits",
     "the disks of removed nodes, snapshots of disks, and the blob store's older versions and directories of earlier clusters",
     "your own database, and whatever else the steps wrote to",
 ];
