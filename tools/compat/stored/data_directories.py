@@ -93,12 +93,15 @@ def pack(cluster: Scratch, names: list[str], file: Path) -> None:
             archive.add(cluster.directory / name, name, filter=_essential)
 
 
-def check(commit: str, binary: Path) -> list[str]:
+def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
     """Opens the archive of a release, completes its running session, and describes what went wrong."""
     with _reserve_endpoint(), scratch(binary) as cluster:
         _prepare(cluster, commit)
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
             archive.extractall(cluster.directory)
+        if encrypts:
+            cluster.cli("cluster", "key", "create", "key")
+            cluster.environment["REKINDLE_KEY_FILE"] = str(cluster.directory / "key")
         cluster.write("finish", "")
         web = cluster.ports.reserve()
         # The long lease protects the count of app steps. Older data may have to wait until the killed agent's lease expires.

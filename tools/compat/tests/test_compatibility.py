@@ -18,9 +18,10 @@ def test_the_recorded_facts_hold(surface):
     assert not breaks, "\n".join(breaks)
 
 
+@pytest.mark.parametrize("encrypts", [pytest.param(False, id="plain"), pytest.param(True, id="encrypted", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("release", data_directories.releases())
-def test_the_stored_sessions_of_a_release_finish(release):
-    breaks = data_directories.check(release, BINARY)
+def test_the_stored_sessions_of_a_release_finish(release, encrypts):
+    breaks = data_directories.check(release, BINARY, encrypts=encrypts)
     assert not breaks, "\n".join(breaks)
 
 
