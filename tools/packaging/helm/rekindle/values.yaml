@@ -10,6 +10,8 @@ imagePullSecrets: []
 # Set it if you deploy with `helm template`, as Argo CD does: each rendering would create a new one.
 # The certificate must be valid for clients and servers, and name *.NAME-node.NAMESPACE.svc and *.NAME-agent.NAMESPACE.svc.
 existingSecret: ""
+# A Secret whose key `key` is from `rekindle cluster key create`. It turns encryption at rest on, which cannot be undone.
+encryptionKeySecret: ""
 # Further names in the certificate that the chart creates, for clients outside Kubernetes.
 extraHosts: []
 

@@ -1,5 +1,6 @@
 # Takes the branches of the templates that the defaults leave out.
 extraHosts: [rekindle.example.org]
+encryptionKeySecret: root-key
 publicUrl: https://hooks.example.org
 nodes:
   join: true

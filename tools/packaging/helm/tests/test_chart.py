@@ -61,6 +61,18 @@ def test_the_reused_values_of_a_release_give_the_same_worker_without_a_probe(def
     assert worker(render(chart=chart)) == worker(render("workers: {shop: {healthPort: 0, maxSteps: 0}}"))
 
 
+def test_only_nodes_and_agents_get_the_encryption_key():
+    objects = render("encryptionKeySecret: root-key")
+    holders = {name: spec["template"]["spec"] for (_, name), spec in objects.items() if "root-key" in str(spec)}
+    assert holders.keys() == {"rekindle-node", "rekindle-agent"}
+    for pod in holders.values():
+        [container] = pod["containers"]
+        assert {"name": "encryption-key", "secret": {"secretName": "root-key", "defaultMode": 0o440}} in pod["volumes"]
+        assert {"name": "encryption-key", "mountPath": "/etc/rekindle-key", "readOnly": True} in container["volumeMounts"]
+        assert {"name": "REKINDLE_KEY_FILE", "value": "/etc/rekindle-key/key"} in container["env"]
+    assert "REKINDLE_KEY_FILE" not in str(render())
+
+
 def test_a_worker_is_probed_where_it_listens():
     _, container = pod_and_container(render())
     assert container["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": "health"}

@@ -75,6 +75,9 @@ env:
   - {name: REKINDLE_TLS_CA, value: /etc/rekindle/ca.crt}
   - {name: REKINDLE_TLS_CERT, value: /etc/rekindle/tls.crt}
   - {name: REKINDLE_TLS_KEY, value: /etc/rekindle/tls.key}
+  {{- if $root.Values.encryptionKeySecret }}
+  - {name: REKINDLE_KEY_FILE, value: /etc/rekindle-key/key}
+  {{- end }}
 {{- end }}
 
 {{- define "rekindle.volumes" -}}
@@ -83,12 +86,18 @@ env:
     secretName: {{ .Values.existingSecret | default (include "rekindle.name" .) }}
     defaultMode: 0440
 - {name: tmp, emptyDir: {}}
+{{- with .Values.encryptionKeySecret }}
+- {name: encryption-key, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+{{- end }}
 {{- end }}
 
 {{- define "rekindle.mounts" -}}
 - {name: data, mountPath: /data}
 - {name: trust, mountPath: /etc/rekindle, readOnly: true}
 - {name: tmp, mountPath: /tmp}
+{{- if .Values.encryptionKeySecret }}
+- {name: encryption-key, mountPath: /etc/rekindle-key, readOnly: true}
+{{- end }}
 {{- end }}
 
 {{/* Takes a component's `storage`. */}}
