@@ -10,6 +10,7 @@ use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Sta
 use rekindle_statemachine::ids::EntryTime;
 
 use super::CallLog;
+use super::corrections::is_equal;
 use super::index::{ByRole, rank};
 use super::matching::acceptance;
 use crate::journal::Env;
@@ -374,6 +375,8 @@ impl CallLog {
     fn is_offered(&self, request: &Request, role: RoleId, leftover: &Displaced, env: &Env) -> bool {
         let (likeness, index) = (request.compare(leftover), self.index());
         let is_alike = match likeness {
+            // Under the key of a repair's orphan, a provider would answer with the effect of the wrong value.
+            _ if leftover.correction.is_some() => is_equal(request, leftover),
             Likeness::Equal => true,
             Likeness::Unverified => request.call.is_idempotent() && role == request.role,
             Likeness::Different => false,

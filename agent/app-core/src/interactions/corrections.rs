@@ -76,7 +76,7 @@ pub(crate) fn is_comparable(call: &Call) -> bool {
     }
 }
 
-fn is_equal(request: &Request, leftover: &Displaced) -> bool {
+pub(super) fn is_equal(request: &Request, leftover: &Displaced) -> bool {
     let (own, its) = (&request.call, &leftover.call);
     let has_digests = own.request.zip(its.request).or(own.arguments.zip(its.arguments)).is_some();
     let is_complete = |it: &Signature| !it.opaque && it.varies.is_empty();

@@ -70,6 +70,6 @@ export function diagnosis({ status, reason, recoveries }, error) {
     html("h2", {}, heading),
     html("p", { class: "reason" }, withCode(cause)),
     isFailure && error && html("pre", { class: "value", tabindex: 0, "aria-label": "Traceback" }, error.text),
-    html("p", {}, html("b", {}, "Next: "), withCode(hint?.replaceAll("\nhint: ", ". ") ?? next)),
+    html("p", {}, html("b", {}, "Next: "), withCode(hint?.replace(/\n(hint: )?/g, ". ") ?? next)),
   );
 }

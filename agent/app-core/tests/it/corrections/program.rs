@@ -162,6 +162,8 @@ pub(super) struct Provider {
     pub(super) compensations: usize,
     /// Effects do not commute, so only the latest one can be compensated.
     pub(super) is_corrupt: bool,
+    /// A request has come with the idempotency key of another one that is in effect.
+    pub(super) has_reused_key: bool,
 }
 
 impl Provider {
@@ -172,6 +174,8 @@ impl Provider {
     /// A read returns what it sees, and an effect a receipt that no other call uses.
     pub(super) fn perform(&mut self, key: String, request: Request, is_wrong: bool) -> u64 {
         if let Some(receipt) = self.results.get(&key).filter(|_| request.kind != Kind::Read) {
+            let mut standing = self.accounts.iter().flatten();
+            self.has_reused_key |= standing.any(|(its, (earlier, ..))| its == receipt && *earlier != request);
             return *receipt;
         }
         let text = format!("{:?} {}", self.ledger()[request.account], request.argument);

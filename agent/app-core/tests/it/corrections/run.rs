@@ -7,7 +7,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::{AppCommand, Host};
+use rekindle_statemachine::apps::command::{Action, AppCommand, Host};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::inbox::Delivery;
 use rekindle_statemachine::apps::journal::{Event, Record, Report};
@@ -85,6 +85,8 @@ pub(super) struct Run {
     crashes: usize,
     /// The number of idempotency keys that the provider had seen at the repair.
     keys_before: usize,
+    /// The operator has accepted a pause, so the session no longer equals the reference.
+    has_paused: bool,
     /// The agent of the children, for which the run itself reports.
     child_host: Host,
     /// The unfinished children, with their results.
@@ -124,6 +126,7 @@ impl Run {
             is_early,
             crashes,
             keys_before: 0,
+            has_paused: false,
             child_host,
             children: VecDeque::new(),
         }
@@ -145,7 +148,10 @@ impl Run {
         for _ in 0..MAX_MOVES {
             let Some(session) = self.cluster.machine.apps().session(self.generation) else { return self.judge_end() };
             if session.lifecycle.phase == Phase::Paused {
-                return self.judge_pause();
+                if !std::mem::replace(&mut self.has_paused, true) {
+                    self.judge_pause()?;
+                }
+                self.cluster.control(SESSION, Action::Resume).expect("a paused session");
             }
             if self.cluster.now.0 - start >= CLAIM_TIMEOUT_MS {
                 return Err("a call has waited for the timeout".to_owned());
@@ -311,7 +317,7 @@ impl Run {
         !self.is_early && program.is_supplied && program.run(false).2 == program.run(true).2
     }
 
-    fn judge_pause(&self) -> Result<End, String> {
+    fn judge_pause(&self) -> Result<(), String> {
         let reason = self.cluster.get(SESSION).expect("it exists").0.reason;
         let effect = reason.strip_prefix("the repair would leave behind ").unwrap_or_default();
         let is_named = |kind, name| {
@@ -323,7 +329,7 @@ impl Run {
         } else if self.world.provider.compensations > 0 {
             Err("a paused repair has compensated".to_owned())
         } else {
-            Ok(End::Paused)
+            Ok(())
         }
     }
 
@@ -333,7 +339,11 @@ impl Run {
         let (expected, values, _) = program.run(true);
         let without_receipts =
             |values: &Values| Vec::from_iter(values.iter().map(|(call, it)| (*call, FIRST_RECEIPT.min(*it))));
-        if provider.is_corrupt {
+        if provider.has_reused_key {
+            Err("a changed call has got the idempotency key of an effect that stays".to_owned())
+        } else if self.has_paused {
+            Ok(End::Paused)
+        } else if provider.is_corrupt {
             Err("an effect is compensated before a later one".to_owned())
         } else if provider.ledger() != expected.ledger() {
             Err(format!("the ledger differs from {expected:?}"))

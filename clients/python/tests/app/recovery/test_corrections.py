@@ -18,6 +18,7 @@ app = rekindle.App(f"mend-{uuid.uuid4().hex}", edition=3, max_restarts=0)
 CALLS = defaultdict(list)
 """What has reached the provider, by session."""
 URLS = defaultdict(list)
+KEYS = defaultdict(set)
 RATES = defaultdict(lambda: 90)
 DOWN = set()
 
@@ -51,6 +52,7 @@ async def book(what: int) -> str:
 @rekindle.step(idempotent=True)
 async def mail(text: str, url: str = "") -> None:
     URLS[rekindle.current().session].append(url)
+    KEYS[rekindle.current().session].add(rekindle.idempotency_key())
     note(f"mail {text}")
 
 
@@ -138,7 +140,8 @@ def served(shared_cluster):
 
 
 @pytest.fixture
-def admin(served, cluster):
+def admin(served, cluster, monkeypatch):
+    monkeypatch.setenv("REKINDLE_PUBLIC_URL", "http://127.0.0.1")
     return served
 
 
@@ -191,7 +194,7 @@ def test_an_old_approval_does_not_count_for_a_changed_mail(admin):
     assert "would leave behind step `mail(" in pause(handle)
     assert len(URLS[handle.id]) == 1
     handle.resume()
-    assert mailed(handle, 2) != url
+    assert mailed(handle, 2) != url and len(KEYS[handle.id]) == 2
     approve(handle, False)
     assert finish(handle, [5, 5, 1]) == [[5, 5, 1], False]
     assert [it.name for it in handle.status().orphaned_steps] == ["mail"]
@@ -224,7 +227,7 @@ def test_a_dry_run_tells_which_calls_are_kept_and_runs_none(cluster, admin):
     assert [fates[f"0/step/book/{number}"] for number in (1, 2, 3)] == ["unchanged", "compensated", "compensated"]
     assert {it.fate for it in handle.repair("rate", result=90, dry_run=True).steps} == {"supplied", "unchanged"}
     shown = cluster.cli("session", "repair", mailing.id, "--step", "rate", "--result", "9", "--dry-run")
-    assert "would pause, because role `invoice` now calls step `mail('9'" in shown.stderr
+    assert "would pause, because role `invoice` now calls step `mail(" in shown.stderr
     assert CALLS[handle.id] + CALLS[mailing.id] == before and handle.status().rollbacks == []
 
 
@@ -269,6 +272,7 @@ def test_a_confirmed_effect_causes_no_pause_and_is_not_listed(admin):
     handle.repair("rate", result=9, confirm=["mail"])
     finish(handle, 9)
     assert (CALLS[handle.id], handle.status().orphaned_steps) == (["rate", "mail 90", "mail 9"], [])
+    assert len(KEYS[handle.id]) == 2
 
 
 def test_resolved_steps_leave_the_list_also_in_the_history(cluster, admin):

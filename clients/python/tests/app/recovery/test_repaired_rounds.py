@@ -68,7 +68,7 @@ async def subscription(ctx, months: int):
     return total
 
 
-@app.role
+@app.role("chair")
 async def chair(ctx):
     await ctx.send("judge[*]", "draft")
     is_good = min(it.payload for it in await ctx.gather("judge")) > 5
@@ -78,7 +78,7 @@ async def chair(ctx):
     return is_good
 
 
-@app.role(count=2)
+@app.role("judge", count=2)
 async def judge(ctx):
     while (await ctx.receive("chair")).label == "draft":
         await ctx.send("chair", "verdict", await price(ctx.index))
@@ -92,7 +92,8 @@ def served(shared_cluster):
 
 
 @pytest.fixture
-def admin(served, cluster):
+def admin(served, cluster, monkeypatch):
+    monkeypatch.setenv("REKINDLE_PUBLIC_URL", "http://127.0.0.1")
     return served
 
 

@@ -193,7 +193,7 @@ pub struct Displaced {
     /// An operator has accepted new code with another order, so an equal request claims it at any point.
     pub is_loose: bool,
     pub booking: Option<Booking>,
-    /// Set from the cut of a repair until its conclusion.
+    /// Set from the cut of a repair until its conclusion, and after that for its orphans.
     pub correction: Option<Correction>,
 }
 

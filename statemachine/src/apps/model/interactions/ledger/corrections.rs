@@ -134,7 +134,8 @@ impl Rollbacks {
         let (mut effects, mut repeated, mut void) = (Vec::new(), Vec::new(), Vec::new());
         for id in self.select(|_, it| it.open_correction().is_some()) {
             let Some(leftover) = self.leftover_mut(&id) else { continue };
-            let (correction, class) = (leftover.correction.take().unwrap_or_default(), leftover.class());
+            let (correction, class) = (leftover.correction.unwrap_or_default(), leftover.class());
+            leftover.correction.take_if(|_| class != Class::Irreversible);
             if correction.is_confirmed && class == Class::Irreversible {
                 (leftover.consent, leftover.call.is_reported) = (Consent::Given, true);
             }
