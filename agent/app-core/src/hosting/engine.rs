@@ -551,6 +551,9 @@ impl Engine {
             notices = Notices { version, fired, signals, ..notices };
         }
         let generation = assignment.generation;
+        if !self.host.sessions.contains_key(&generation) {
+            self.host.disown_aborted(generation);
+        }
         self.assign(
             Assignment { notices, loss: None, grants: <_>::default(), deaths: BTreeMap::new(), ..assignment },
             now,

@@ -33,6 +33,7 @@ const SUSPECT_CRASH_THRESHOLD: u32 = 2;
 const SUSPECT_SPLIT_PROCESSES: usize = 4;
 /// By default, the pool of a family has a process for each member, up to this many.
 const DEFAULT_MAX_FAMILY_PROCESSES: usize = 8;
+const NO_SESSION: Generation = Generation(u64::MAX);
 
 #[derive(Debug, Default)]
 pub(super) struct Host {
@@ -68,6 +69,15 @@ impl Host {
         self.capacity.forget_instance(placed.process, id);
         self.abort_deadlines.insert((deadline, id));
         self.write(id, abort, Bytes::new());
+    }
+
+    /// Separates the instances of an ended trial from the session's next one, whose protocol may lack their roles.
+    pub(super) fn disown_aborted(&mut self, session: Generation) {
+        for (_, id) in &self.abort_deadlines {
+            if let Some(placed) = self.instances.get_mut(id).filter(|placed| placed.session == session) {
+                placed.session = NO_SESSION;
+            }
+        }
     }
 
     pub(super) fn write(&mut self, instance: InstanceId, header: ToWorker, body: Bytes) {

@@ -70,6 +70,8 @@ async def editor(ctx):
     if is_vetted:
         await ctx.send("legal", "vet")
         await ctx.receive("legal")
+    await ctx.step("announce", str)
+    await stay(ctx, "announcing")
     await ctx.send("owner", "ask")
     answer = (await ctx.receive("owner")).label
     await ctx.send("cashier", "settle" if answer == "yes" else "repay")
@@ -105,16 +107,18 @@ async def legal(ctx):
     await ctx.step("vet", note, "vet", ctx.session)
     await ctx.send("editor", "vetted")
 """
-# The role that waits at each place. The last two are past the change.
+# The role that waits at each place. The last three are past the change, which at `announcing` only a trial shows.
 PLACES = {
     "billing": "cashier",
     "reading": "critic[1]",
     "revising": "editor",
     "finishing": "editor",
+    "announcing": "editor",
     "asking": None,
     "repaying": "cashier",
 }
-PASSED = {"asking", "repaying"}
+PASSED = {"announcing", "asking", "repaying"}
+ENDINGS = ("yes", "no", "cancel")
 RELEASES = {
     "old": ("", "False"),
     "bare": (CHANGE, "True"),
@@ -157,7 +161,7 @@ class Service:
             worker.kill()
             worker.wait()
 
-    def start(self, endings=("yes", "no", "cancel"), copies=1):
+    def start(self, endings=ENDINGS, copies=1):
         """Returns the ids of sessions that wait at each place, one for each way to end."""
         kinds = [(place, ending) for place in PLACES for ending in endings if (place, ending) != ("repaying", "yes")]
         ids = [f"{self.name}-{place}-{ending}-{copy}" for place, ending in kinds for copy in range(copies)]
@@ -224,17 +228,25 @@ def make_service(cluster, client, tmp_path):
         )
 
 
-@pytest.mark.parametrize("saves", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_a_patch_strands_no_session_and_the_check_names_those_that_need_it(cluster, make_service, saves):
-    service = make_service("saving" if saves else "review", saves=saves)
+@pytest.mark.parametrize(
+    ("name", "saves", "endings"),
+    [
+        ("quick", False, ["no"]),
+        pytest.param("review", False, ENDINGS, marks=pytest.mark.slow),
+        pytest.param("saving", True, ENDINGS, marks=pytest.mark.slow),
+    ],
+)
+def test_a_patch_strands_no_session_and_the_check_names_those_that_need_it(cluster, make_service, name, saves, endings):
+    service = make_service(name, saves=saves)
     old = service.serve("old")
-    ids = service.start()
+    ids = service.start(endings)
     stop(old)
 
     report = cluster.json("worker", service.write("bare"), "--check", status=1)
     stranded = {each["session"]: each["reason"] for each in report["incompatible_sessions"]}
     assert set(stranded) == {id for id in ids if not is_early(id)}
-    assert all("`editor`" in reason and "`ask" in reason for reason in stranded.values()), stranded
+    assert all("`editor`" in reason for reason in stranded.values()), stranded
+    assert all("`ask" in reason for id, reason in stranded.items() if place_of(id) != "announcing"), stranded
     [patch] = report["suggested_patches"]
     assert f"patch legal {{ {CHANGE} }}" in " ".join(patch.split())
 
@@ -262,12 +274,12 @@ def test_sessions_that_fit_move_without_a_patch(cluster, client, make_service, s
     ids = service.start(["yes"])
     stop(old)
     service.serve("bare")
-    until(lambda: service.sessions_by_version() == {"old": 1, "bare": len(ids) - 1})
+    until(lambda: service.sessions_by_version() == {"old": 2, "bare": len(ids) - 2})
     for id in filter(is_early, ids):
         client.session(id).send("continue", role=PLACES[place_of(id)])
         client.session(id).signal("owner", "yes")
         assert client.session(id).result(TIMEOUT) == ["yes", True, "bare"]
-    [late] = [client.session(id) for id in ids if not is_early(id)]
+    [late] = [client.session(id) for id in ids if place_of(id) == "asking"]
     until(lambda: "role `editor`" in late.status().reason)
     with pytest.raises(rekindle.ClientError, match="role `editor`"):
         late.upgrade()
