@@ -1,12 +1,14 @@
 """Sessions on attached workers move to a protocol with a patch. ../README.md describes the app."""
 
+import json
+
 import pytest
-from suites import reaches, result, served
+from suites import APPS, reaches, result, served
 
-from tools.cluster import Cluster
+from tools.cluster import Cluster, cli
 
-# Whether a session that waits there gets the patch. `within` fits with it, but its replay would differ.
-PLACES = {"before": True, "within": False, "after": False}
+# Whether a session that waits there gets the patch. At `within`, the role has done nothing since the patch's place.
+PLACES = {"before": True, "within": True, "after": False}
 
 
 @pytest.mark.slow
@@ -26,9 +28,16 @@ def test_all_roles_of_a_moved_session_get_the_same_answer(tmp_path, extension):
             reaches(handle, "waiting")
         cluster.stop("1")
         [group] = cluster.json("worker", file, "--check", RELEASE="2")["patches_off"]
-        assert (group["name"], sorted(group["sessions"])) == ("legal", ["after", "within"])
+        assert (group["name"], group["sessions"]) == ("legal", ["after"])
         serve("2")
         for place, handle in handles.items():
             handle.send("go")
             assert result(handle) == [PLACES[place]] * 2, place
         assert result(client.start("patches", "nowhere")) == [True, True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("extension", ["py", "ts"])
+def test_the_crash_test_turns_a_patch_off(extension):
+    flags = ["--input", '"nowhere"', "--events", "1", "--patch-off", "legal", "--env", "RELEASE=2", "-o", "json"]
+    assert json.loads(cli("test", APPS / f"patches.{extension}", *flags).stdout)["result"] == [False, False]

@@ -8,6 +8,7 @@ import os
 import re
 import sys
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from . import codecs, workflows
 from .app import App
@@ -15,6 +16,9 @@ from .codecs.plain import JsonText
 from .errors import PayloadError, RekindleError, UsageError
 from .loader import load
 from .tracebacks import user_traceback
+
+if TYPE_CHECKING:
+    import argparse
 
 _CLIENT_OPTIONS = ("endpoints", "token_file", "secret_file", "tls_ca", "tls_dir")
 
@@ -68,6 +72,7 @@ def _dispatch(arguments: list[str]) -> None:
     )
     test.add_argument("--workflow", metavar="NAME", help="the workflow to run, if the app has several")
     test.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
+    test.add_argument("--patch-off", metavar="NAME", action="append", default=[], help="a patch that the session has off")
     test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
     test.add_argument("--events", metavar="N", type=int, default=200, help="the most crash points per role or family")
     test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")
@@ -116,7 +121,7 @@ def _dispatch(arguments: list[str]) -> None:
         from . import lint
 
         lint.warn(app.parent or app)
-        _test(app, options.input, options.signal, options.crash, options.size, options.app, options.events)
+        _test(app, options)
     elif "REKINDLE_WORKER_FD" in os.environ:
         _worker(options.file, options.module, options.variable)
     else:
@@ -133,16 +138,14 @@ def _worker(file: str, module: str | None = None, variable: str | None = None) -
     serve(file, module, variable)
 
 
-def _test(
-    app: App, input: str | None, signals: list[str], crash: str, sizes: list[str], apps: list[str], events: int
-) -> None:
+def _test(app: App, options: argparse.Namespace) -> None:
     from .testing import Send, Signal, runner
     from .testing.progress import ProgressPrinter
 
-    if events < 1:
-        raise UsageError(f"--events must be at least 1, but is {events}")
+    if options.events < 1:
+        raise UsageError(f"--events must be at least 1, but is {options.events}")
     scripted: list[Send | Signal] = []
-    for signal in signals:
+    for signal in options.signal:
         name, payload = [*re.split("[=:]", signal, maxsplit=1), ""][:2]
         if app.is_plain or signal.startswith(f"{name}="):
             scripted.append(Send(name, _json("--signal", payload)))
@@ -151,13 +154,14 @@ def _test(
         scripted.append(Signal(role, label, _json("--signal", payload)))
     plan = runner.prepare(
         app,
-        _json("--input", input),
+        _json("--input", options.input),
         signals=scripted,
-        sizes=dict(map(_size, sizes)),
-        apps=map(load, apps),
+        sizes=dict(map(_size, options.size)),
+        apps=map(load, options.app),
+        patches_off=options.patch_off,
         command_line=True,
     )
-    report = runner.execute(plan, crash, events, progress=ProgressPrinter())
+    report = runner.execute(plan, options.crash, options.events, progress=ProgressPrinter())
     content_type, body = codecs.join(codecs.encode(report.result))
     print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
     for run, names in {"no crash is injected": report.orphaned_steps, **report.crash_orphans}.items():
