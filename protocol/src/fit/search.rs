@@ -65,9 +65,9 @@ pub(super) fn reach<'a>(network: &'a Network, target: &'a Position<'a>) -> Resul
         let position = Rc::clone(&positions[index]);
         let behind = search.behind(&position);
         let Some(&first) = behind.first() else { return Ok(()) };
-        nearest = nearest.min((behind.len(), first));
+        nearest = nearest.min((behind.len(), first.0));
         let mut moves = Vec::new();
-        search.demand(&position, (first, None), &mut BTreeSet::new(), &mut moves);
+        search.demand(&position, first, &mut BTreeSet::new(), &mut moves);
         for (role, transition) in moves {
             let next = Rc::new(search.after(&position, role, transition));
             let size = next.cursors.len() + next.channels.values().map(|it| 1 + it.queue.len()).sum::<usize>();
@@ -101,8 +101,8 @@ fn ancestors(role: &Participant, target: StateId) -> BTreeSet<StateId> {
 }
 
 impl<'a> Search<'a> {
-    /// For each difference from the target, a role that has to move to remove it.
-    fn behind(&self, position: &Position<'a>) -> Vec<RoleId> {
+    /// For each difference from the target, a role that has to move to remove it, and its peer if a channel differs.
+    fn behind(&self, position: &Position<'a>) -> Vec<(RoleId, Option<RoleId>)> {
         let target = self.target;
         let differs = |role: &RoleId| {
             if target.crashed.contains(role) {
@@ -111,7 +111,7 @@ impl<'a> Search<'a> {
                 position.cursors[role.index()] != target.cursors[role.index()]
             }
         };
-        let mut roles: Vec<RoleId> = self.network.role_ids().filter(differs).collect();
+        let mut roles: Vec<_> = self.network.role_ids().filter(differs).map(|role| (role, None)).collect();
         let idle = Channel::default();
         let missing = target.channels.keys().filter(|key| !position.channels.contains_key(key));
         for key in position.channels.keys().chain(missing) {
@@ -119,7 +119,8 @@ impl<'a> Search<'a> {
                 (position.channels.get(key).unwrap_or(&idle), target.channels.get(key).unwrap_or(&idle));
             if own != wanted {
                 let is_prefix = own.queue.iter().eq(wanted.queue.iter().take(own.queue.len()));
-                roles.push(if is_prefix && own.discards >= wanted.discards { key.0 } else { key.1 });
+                let must_send = is_prefix && own.discards >= wanted.discards;
+                roles.push(if must_send { (key.0, Some(key.1)) } else { (key.1, Some(key.0)) });
             }
         }
         roles
