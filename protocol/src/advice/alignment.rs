@@ -54,8 +54,8 @@ enum Kind<'a> {
     Messages(Vec<Message<'a>>),
     /// The first point of each branch, and the differences if the whole branch is new.
     Choice(Vec<(usize, Differences)>),
-    /// A loop or a `par`, with its first point.
-    Block(usize),
+    /// A loop or a `par`, with its label and its first point.
+    Block(&'a str, usize),
     Continue(&'a str),
 }
 
@@ -86,7 +86,8 @@ fn with(rest: &Differences, difference: Difference, size: usize) -> Differences 
 impl<'a> Aligner<'a> {
     /// Adds the points of a block that `next` follows, and returns the first.
     fn block(&mut self, nodes: &[NodeId], next: Option<usize>) -> Option<usize> {
-        let global = self.global;
+        let (global, program) = (self.global, self.program);
+        let label = |id: &NodeId| global.loops.get(id).map_or("", |name| program.names.text(*name));
         self.points.push(Point::End { last: global.node(*nodes.last()?).span, next });
         let mut next = self.points.len() - 1;
         for statement in self.statements(nodes).into_iter().rev() {
@@ -103,11 +104,12 @@ impl<'a> Aligner<'a> {
                 }
                 NodeKind::Rec { .. } | NodeKind::Par { .. } => {
                     let mut blocks = node.kind.blocks().iter().rev();
-                    Kind::Block(blocks.try_fold(next, |next, block| self.block(block, Some(next)))?)
+                    Kind::Block(
+                        label(&statement[0]),
+                        blocks.try_fold(next, |next, block| self.block(block, Some(next)))?,
+                    )
                 }
-                NodeKind::Continue { target } => {
-                    Kind::Continue(global.loops.get(target).map_or("", |name| self.program.names.text(*name)))
-                }
+                NodeKind::Continue { target } => Kind::Continue(label(target)),
                 _ => Kind::Messages(statement.iter().map(|id| self.message(*id)).collect::<Option<_>>()?),
             };
             self.points.push(Point::Statement { span: node.span, kind, size: self.size(statement), next });
@@ -163,7 +165,9 @@ impl<'a> Aligner<'a> {
     fn kept(&mut self, point: usize, cursors: &Cursors, depth: usize) -> Option<Differences> {
         match &self.points[point] {
             Point::End { next: None, .. } => self.old.has_ended(cursors).then(Differences::default),
-            Point::End { next: Some(next), .. } | Point::Statement { kind: Kind::Block(next), .. } => {
+            // A message that was before the loop must not be counted as removed inside it.
+            Point::Statement { kind: Kind::Block(label, _), .. } if !self.old.is_at_head(cursors, label) => None,
+            Point::End { next: Some(next), .. } | Point::Statement { kind: Kind::Block(_, next), .. } => {
                 self.align(*next, cursors.clone(), depth)
             }
             Point::Statement { kind: Kind::Continue(label), .. } => {

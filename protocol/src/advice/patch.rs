@@ -96,7 +96,7 @@ impl Program {
                 Some(last)
                     if self.text_at(Span { start: last.span.end, end: span.start, ..span }).trim().is_empty() =>
                 {
-                    last.span.end = span.end;
+                    last.span.end = if removed.is_some() { last.span.end } else { span.end };
                     last.removed.extend(removed);
                 }
                 _ => places.push(Place { span, removed: Vec::from_iter(removed) }),

@@ -86,6 +86,10 @@ pub fn text(checked: &DeployCheckReply) -> String {
         }
         lines.extend((more > 0).then(|| format!("  and {more} more")));
     }
+    let is_misfit = |session: &CheckedSession| session.reason.starts_with("the protocol has changed");
+    if checked.suggested_patches.is_empty() && checked.incompatible_sessions.iter().any(is_misfit) {
+        lines.push("hint: keep the old messages as `patch NAME { NEW } else { OLD }`, and guard the code".to_owned());
+    }
     for patch in &checked.suggested_patches {
         lines.push("hint: put the change under a patch, and guard its code with `ctx.patched`:".to_owned());
         lines.extend(patch.lines().map(|line| format!("  {}", shown(line))));

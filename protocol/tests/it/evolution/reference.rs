@@ -160,7 +160,9 @@ fn check_edit(seed: u64, counts: &mut Counts) -> Result<(), String> {
             let (verdict, outcome) = match fit(&old, &new, &past) {
                 Ok(moved) => (target.check_move(&session, &moved), "moved".to_owned()),
                 // The search for the earliest position is bounded. The test limits how often that may refuse a session.
-                Err(misfit) if misfit.kind == MisfitKind::Unreachable && !is_patch_off && target.must_move(&session) => {
+                Err(misfit)
+                    if misfit.kind == MisfitKind::Unreachable && !is_patch_off && target.must_move(&session) =>
+                {
                     (Ok(()), "not proved".to_owned())
                 }
                 Err(misfit) if is_patch_off || target.must_move(&session) => {
