@@ -67,8 +67,8 @@ def revise(draft: Draft, notes: list[str]) -> Draft:
 
 
 @rekindle.step(readonly=True, retry=3, timeout="2m")
-def vet(draft: Draft) -> Verdict:
-    return Verdict(0, "That is a promise.") if "guarantee" in draft.text else Verdict(10, "No objection.")
+def vet(draft: Draft) -> Draft:
+    return Draft(draft.order, draft.round, draft.text.replace("guarantee", "expect"))
 
 
 @rekindle.step(idempotent=True, retry=3, timeout="2m")

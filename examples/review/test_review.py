@@ -1,4 +1,5 @@
 import pytest
+import review_v2
 from review import app
 from steps import Order
 
@@ -29,3 +30,10 @@ def test_a_cancellation_refunds_once(stored):
     with pytest.raises(rekindle.SessionCancelled):
         run(app, SHORT, cancel_after="1d")
     assert stored("ledger", "a1") == ["-500", "500"]
+
+
+@pytest.mark.parametrize(("off", "verb"), [([], "expect"), (["legal"], "guarantee")])
+def test_the_second_release_asks_legal_unless_the_session_has_passed_the_patch(stored, off, verb):
+    order = Order("a1", "acme", "We guarantee that you will like this tea.")
+    result = run(review_v2.app, order, signals={"approver": "approve"}, patches_off=off)
+    assert result["text"] == f"We {verb} that you will like this tea."
