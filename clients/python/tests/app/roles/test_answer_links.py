@@ -118,17 +118,28 @@ def test_after_a_rollback_the_same_question_keeps_its_link(client, tmp_path):
     assert (job.result(), job.mail()) == ([["approve", None]], [url])
 
 
+def test_after_a_rollback_the_same_question_keeps_its_answer(client, tmp_path):
+    job = Job(client, tmp_path, "First?", "Second?")
+    http(first := job.link(1), {"label": "remark", "payload": "once"})
+    second = job.link(2)
+    job.crash(steps=3)
+    assert "Already answered" in http(first)[1]
+    http(job.link(2), APPROVE)
+    assert (job.result(), job.mail()) == ([["remark", "once"], ["approve", None]], [first, second])
+
+
 @pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
 def test_after_a_rollback_another_question_has_another_link(client, tmp_path):
-    job = Job(client, tmp_path, "Pay 5?")
-    old = job.link(1)
+    job = Job(client, tmp_path, "Pay 5?", "Sure?")
+    http(job.link(1), APPROVE)
+    old = job.link(2)
     (tmp_path / "question").write_text("Pay 500?")
-    job.crash()
+    job.crash(steps=3)
     paused = until(lambda: (info := job.handle.status()).status == "paused" and info)
     assert "rolled back across step `mail(" in paused.reason
-    assert http(old, APPROVE)[0] == 404
+    assert http(old, APPROVE)[0] == 503
     job.handle.resume()
-    new = job.link(2)
+    new = job.link(3)
     assert http(old, APPROVE)[0] == 404 and "Pay 500?" in http(new)[1]
     http(new, {"label": "remark", "payload": "too much"})
     assert job.result() == [["remark", "too much"]]
@@ -158,7 +169,7 @@ def test_a_rewind_asks_again_and_a_fork_borrows_only_an_answered_link(cluster, c
 @pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
 @pytest.mark.parametrize("seed", range(3))
 def test_after_random_answers_and_crashes_only_the_open_question_has_a_working_link(client, tmp_path, seed):
-    """All questions are equal, and each crash asks them again from the first."""
+    """All questions are equal, and each crash repeats them from the first, with their answers."""
     draws, count = random.Random(seed), 4
     job, answers, links, crashes = Job(client, tmp_path, *["Pay?"] * count), [], {}, 0
     while len(answers) < count:
@@ -169,7 +180,7 @@ def test_after_random_answers_and_crashes_only_the_open_question_has_a_working_l
         action = draws.choice(["link", "signal", "crash"][: 3 if crashes < 2 else 2])
         if action == "crash":
             job.crash(steps=2 * len(answers) + 1)
-            answers, crashes = [], crashes + 1
+            crashes += 1
         elif action == "link":
             http(url, APPROVE)
             answers.append(["approve", None])
@@ -177,6 +188,79 @@ def test_after_random_answers_and_crashes_only_the_open_question_has_a_working_l
             job.handle.signal("manager", "remark", "direct")
             answers.append(["remark", "direct"])
     assert job.result() == answers
+
+
+def test_the_page_says_when_it_omits_the_details(client, tmp_path):
+    assert "cannot show the question's details" in http(Job(client, tmp_path, "long " * 20_000).link(1))[1]
+
+
+TWO_QUESTIONS = '''
+import rekindle
+
+PROTOCOL = """global protocol Two(role shop, role manager) {
+  count(int) from shop to manager; reply(int) from manager to shop;
+  name(int) from shop to manager; reply(str) from manager to shop;
+  confirm(int) from shop to manager; reply() from manager to shop;
+}"""
+app = rekindle.App("two", protocol=rekindle.Protocol(PROTOCOL), edition=3)
+app.external("manager")
+
+@rekindle.step(readonly=True)
+def price() -> int:
+    return 5
+
+@rekindle.step(idempotent=True)
+def mail(directory, url):
+    with open(f"{directory}/mail", "a") as file:
+        print(url, file=file)
+
+@app.role()
+async def shop(ctx, job):
+    cents, answers = await price(), []
+    for label in ("count", "name", "confirm"):
+        await mail(job["directory"], await ctx.link("manager", label, cents))
+        answers.append((await ctx.receive("manager")).payload)
+    return [cents, *answers]
+'''
+
+
+@pytest.fixture(scope="module")
+def two(cluster, tmp_path_factory):
+    file = tmp_path_factory.mktemp("two") / "two.py"
+    file.write_text(TWO_QUESTIONS)
+    return cluster.deploy(file)
+
+
+def reply(url, payload=None):
+    return http(url, {"label": "reply", "payload": payload})[0]
+
+
+def test_each_question_has_the_payload_type_of_its_own_answer(client, tmp_path, two):
+    job = Job(client, tmp_path, app=two)
+    assert [reply(job.link(1), it) for it in ("many", 3)] == [400, 200]
+    assert [reply(job.link(2), it) for it in ([], "tea")] == [400, 200]
+    assert "<input" not in http(job.link(3))[1]
+    assert [reply(job.link(3), it) for it in ("tea", None)] == [400, 200]
+    assert job.result() == [5, 3, "tea", None]
+
+
+@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+@pytest.mark.parametrize(("cents", "choice"), [(5, "--keep"), (5, "--ask-again"), (9, "--ask-again")])
+def test_after_a_repair_the_operator_decides_on_the_answer_and_a_changed_question_has_a_new_link(
+    cluster, client, tmp_path, two, cents, choice
+):
+    job = Job(client, tmp_path, app=two)
+    reply(first := job.link(1), 3)
+    job.link(2)
+    until(lambda: [step.succeeded for step in job.handle.status().steps] == [True] * 3)
+    repair = ["session", "repair", job.handle.id, "--step", "price", "--result", str(cents), "--confirm", "mail"]
+    assert "--ask-again" in cluster.run(*repair).stderr
+    cluster.cli(*repair, choice, "reply")
+    for answer in [4, "tea", None][choice == "--keep" :]:
+        [url] = until(lambda: [url for url in set(job.mail()) if "<form" in http(url)[1]])
+        assert (url == first) == (cents == 5 and answer == 4)
+        assert reply(url, answer) == 200
+    assert job.result() == [cents, 3 if choice == "--keep" else 4, "tea", None]
 
 
 def test_a_cancelled_session_takes_no_answer(client, tmp_path):

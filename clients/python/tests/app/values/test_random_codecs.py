@@ -68,6 +68,19 @@ def test_it_is_refused_as_the_subject_of_a_question(secret):
     assert testing.run(main) == "refused"
 
 
+def test_it_is_refused_in_the_question_of_a_link(secret, make_app):
+    app = make_app("ask(Any) from a to b; yes() from b to a;", edition=3)
+    app.external("b")
+
+    @app.role()
+    async def a(ctx):
+        with pytest.raises(rekindle.UsageError, match="each replay would make another link"):
+            await ctx.link("b", "ask", {"pin": secret("1234")})
+        return (await ctx.ask("b", "ask")).label
+
+    assert testing.run(app, signals={"b": "yes"}) == "yes"
+
+
 def test_a_compensation_runs(secret):
     undone = []
 
