@@ -140,13 +140,12 @@ fn failures(
         _ => blame(host, app, instances),
     };
     let cause = host.stalls.verdict(process).map_or(&disconnection.cause, |verdict| &verdict.cause);
-    // The roles whose steps may still run fail later, but are affected already.
+    // Some of the worker's roles fail later, as when their steps may still run, but all are affected already.
     let absences = host.attached.absences.instances.iter().filter(|(_, it)| it.connection == Some(process));
-    let in_step = instances.iter().filter_map(|id| host.instances.get(id));
-    let in_step =
-        in_step.filter(|it| host.sessions.get(&it.session).is_some_and(|own| own.session.runs_a_step(it.role)));
+    let remaining = host.pools.get(process).into_iter().flat_map(|it| &it.instances);
+    let all = absences.map(|(id, _)| id).chain(remaining).chain(instances);
     let mut absent: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-    for placed in absences.filter_map(|(id, _)| host.instances.get(id)).chain(in_step) {
+    for placed in all.filter_map(|id| host.instances.get(id)).filter(|it| it.seat.is_none()) {
         absent.entry(placed.session).or_default().insert(placed.role, false);
     }
     let failure = |id: &InstanceId| {

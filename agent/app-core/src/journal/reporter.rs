@@ -56,6 +56,8 @@ pub(crate) struct Reporter {
     early: VecDeque<Ticket>,
     /// The record of the last cut. Stream items wait for it, because the state machine may refuse the cut.
     cut: Ticket,
+    /// The worker whose death was reported last.
+    dead_worker: Option<u64>,
     /// The return value of the result role, for the last record.
     pub(crate) result: Payload,
 }
@@ -310,7 +312,14 @@ impl Reporter {
         (stays_down, death): (bool, Option<Death>),
         env: &Env,
     ) {
-        let death = death.filter(|_| env.rules.shared_recoveries).map(|it| Box::new(Death { epoch: self.epoch, ..it }));
+        let mut death =
+            death.filter(|_| env.rules.shared_recoveries).map(|it| Box::new(Death { epoch: self.epoch, ..it }));
+        // Only the first recovery needs the other roles, of which a family may have thousands.
+        if let Some(death) = &mut death
+            && self.dead_worker.replace(death.worker) == Some(death.worker)
+        {
+            death.others.clear();
+        }
         let recovery = Recovery { time: env.real_time(), cause: truncated(cause), role: Some(role), stays_down, death };
         self.push_soon(Record::Recovery(recovery), env.now);
     }
