@@ -25,7 +25,7 @@ CALLS = defaultdict(list)
 URLS = defaultdict(list)
 PRICES = defaultdict(lambda: 10)
 UNREADABLE = set()
-"""The sessions that cannot continue from the checkpoint of their last month."""
+"""The sessions that cannot continue from the checkpoint of their last month, until they have saved it again."""
 
 
 def note(text):
@@ -53,17 +53,20 @@ async def mail(url: str) -> None:
     URLS[rekindle.current().session].append(url)
 
 
-@app.workflow
+@app.workflow(checkpoint_every=1)
 async def subscription(ctx, months: int):
     month, total = ctx.restored or (0, 0)
     if month == months and ctx.session in UNREADABLE:
         raise ValueError("unreadable")
-    while month < months:
+    UNREADABLE.discard(ctx.session)
+    while True:
+        await ctx.checkpoint((month, total))
+        if month == months:
+            break
+        await ctx.signal("next", about=month)
         cents = await price(month)
         await charge(month, cents)
         month, total = month + 1, total + cents
-        await ctx.checkpoint((month, total))
-        await ctx.signal("next", about=month)
     await ctx.signal("end", about=total)
     return total
 
@@ -78,7 +81,7 @@ async def chair(ctx):
     return is_good
 
 
-@app.role("judge", count=2)
+@app.role("judge", count=2, checkpoint_every=1)
 async def judge(ctx):
     while (await ctx.receive("chair")).label == "draft":
         await ctx.send("chair", "verdict", await price(ctx.index))
@@ -103,7 +106,7 @@ def asks(handle, label, about, after=0):
 
 def subscribe(admin, months):
     handle = admin.start(subscription, months)
-    for month in range(1, months + 1):
+    for month in range(months):
         handle.send("next", question=asks(handle, "next", month).number)
     asks(handle, "end", 10 * months)
     CALLS[handle.id].clear()
@@ -144,9 +147,9 @@ def test_a_bad_release_is_repaired_in_every_round(cluster, admin):
 
 def test_a_session_continues_from_before_an_unusable_checkpoint(admin):
     handle = subscribe(admin, 2)
-    UNREADABLE.add(handle.id)
     handle.pause()
     until(lambda: handle.status() == "paused")
+    UNREADABLE.add(handle.id)
     handle.resume()
     until(lambda: "unreadable" in handle.status().reason)
     handle.repair("checkpoint")
@@ -160,12 +163,12 @@ def test_a_verdict_before_a_checkpoint_is_corrected_alone(admin, verdict):
     until(lambda: URLS[handle.id] and all(it.succeeded for it in handle.status().steps))
     with pytest.raises(InvalidRequest, match="name a role"):
         handle.repair("price", result=verdict)
-    handle.repair("price", role="judge[0]", result=verdict)
+    handle.repair("price", role="judge[1]", result=verdict)
     if verdict == 1:
         until(lambda: "would leave behind step `mail(" in handle.status().reason)
         handle.resume()
         until(lambda: len(URLS[handle.id]) == 2)
     handle.signal("manager", "approve", question=asks(handle, "ask", verdict > 5, question.number).number)
     assert handle.result(TIMEOUT) == (verdict > 5)
-    assert (len(set(URLS[handle.id])), sorted(CALLS[handle.id])) == (1 + (verdict == 1), ["price 0", "price 1"])
+    assert (len(set(URLS[handle.id])), sorted(CALLS[handle.id])) == (1 + (verdict == 1), ["price 1", "price 2"])
     assert len(URLS[handle.id]) == len(set(URLS[handle.id]))
