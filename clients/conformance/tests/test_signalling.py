@@ -19,7 +19,7 @@ def test_the_last_heartbeat_survives_an_error_a_silence_and_a_crash(cluster: Dev
     handle = cluster.admin.start(f"{app}.export", str(tmp_path))
 
     def steps() -> list[dict[str, str]]:
-        return [entry for entry in cluster.json("session", "timeline", handle.id)["entries"] if entry["kind"] == "step"]
+        return [entry for entry in cluster.json("session", "show", handle.id, "--steps")["timeline"]["entries"] if entry["kind"] == "step"]
 
     until(lambda: any('"row"' in step.get("progress", "") for step in steps()))
     (tmp_path / "kill").touch()

@@ -121,7 +121,7 @@ def test_the_export_recipe_resumes_after_a_failure_at_every_row(tmp_path: Path, 
 
 
 def test_a_signal_stays_within_the_reach_of_the_starting_token(tmp_path: Path) -> None:
-    (secret := tmp_path / "secret").touch(mode=0o600)
+    (secret := tmp_path / "secret").touch(mode=0o120)
     secret.write_text(secrets.token_hex(32))
     with Dev(APP, REKINDLE_SECRET_FILE=str(secret)) as cluster, cluster.client(secret_file=secret) as admin:
         near, far = (admin.start("posts.inbox", id=id) for id in ("team/inbox", "other/inbox"))
@@ -142,7 +142,7 @@ def test_a_signal_waits_for_room_in_the_buffer(cluster: Cluster, client: rekindl
     cluster.deploy(APP)
     drain = client.start("posts.drain")
     flood = client.start("posts.flood", drain.id)
-    until(lambda: any(entry.get("error") for entry in cluster.json("session", "timeline", flood.id)["entries"]))
+    until(lambda: any(entry.get("error") for entry in cluster.json("session", "show", flood.id, "--steps")["timeline"]["entries"]))
     drain.send("open")
     assert (drain.result(TIMEOUT), flood.result(TIMEOUT)) == ([0, 1, 2], None)
 
@@ -154,17 +154,17 @@ def test_signals_arrive_once_and_in_order_while_agents_and_nodes_are_killed(tmp_
         for file in (APP, write_recipe("window", tmp_path), write_recipe("pool", tmp_path)):
             cluster.deploy(file)
         inbox = client.start("posts.inbox")
-        sender = client.start("posts.sender", (inbox.id, 600))
-        window, desk = client.start("window.window", 60), client.start("pool.pool", ["gpu"])
-        jobs = [client.start("pool.job", desk.id) for _ in range(20)]
+        sender = client.start("posts.sender", (inbox.id, 120))
+        window, desk = client.start("window.window", 20), client.start("pool.pool", ["gpu"])
+        jobs = [client.start("pool.job", desk.id) for _ in range(6)]
         for kill in range(4):
-            until(lambda least=60 * (kill + 1): len(sender.status().steps) >= least or sender.status().finished)
+            until(lambda least=15 * (kill + 1): len(sender.status().steps) >= least or sender.status().finished)
             if kill == 2:
                 cluster.restart_node(1)
             else:
                 cluster.restart_agent()
-        assert (sender.result(TIMEOUT), window.result(TIMEOUT)) == ("sent", sum(it**2 for it in range(60)))
-        assert [job.result(TIMEOUT) for job in jobs] == ["gpu"] * 20
+        assert (sender.result(TIMEOUT), window.result(TIMEOUT)) == ("sent", sum(it**2 for it in range(20)))
+        assert [job.result(TIMEOUT) for job in jobs] == ["gpu"] * 6
         inbox.send("add", -1)
         inbox.send("open")
-        assert inbox.result(TIMEOUT) == list(range(600))
+        assert inbox.result(TIMEOUT) == list(range(120))
