@@ -6,7 +6,7 @@ use rekindle_protocol::image::{Action, Direction};
 use rekindle_protocol::network::{Network, Node, Participant};
 
 /// A sender waits while a channel holds this many messages.
-const CAPACITY: usize = 4;
+pub(super) const CAPACITY: usize = 4;
 const MAX_CONFIGURATIONS: usize = 30_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

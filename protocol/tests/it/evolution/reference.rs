@@ -8,7 +8,7 @@ use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::network::{Network, Participant};
 
 use super::edits::{self, Edited, Version};
-use super::interpreter::{Configuration, Explored, State, explore};
+use super::interpreter::{CAPACITY, Configuration, Explored, State, explore};
 use super::sessions::{self, Role, Session};
 use super::sizes;
 use crate::frontend::load;
@@ -156,6 +156,11 @@ fn check_edit(seed: u64, counts: &mut Counts) -> Result<(), String> {
         }
         for _ in 0..if is_patch_off { SESSIONS_PER_EDIT / 6 } else { SESSIONS_PER_EDIT } {
             let session = Session::generate(rng, &old);
+            let channels = session.channels_at(&session.earliest_cut());
+            if (Configuration { states: Vec::new(), channels }).load() > CAPACITY {
+                *counts.entry("sessions with channels too long to explore".to_owned()).or_default() += 1;
+                continue;
+            }
             let past = session.past(&old);
             let (verdict, outcome) = match fit(&old, &new, &past) {
                 Ok(moved) => (target.check_move(&session, &moved), "moved".to_owned()),
