@@ -53,9 +53,12 @@ class Job:
         until(lambda: "<form" in http(url)[1])
         return url
 
+    def wait_for_steps(self, count):
+        until(lambda: [step.succeeded for step in self.handle.status().steps] == [True] * count)
+
     def crash(self, steps=1):
         """Kills the worker once its last step is recorded."""
-        until(lambda: [step.succeeded for step in self.handle.status().steps] == [True] * steps)
+        self.wait_for_steps(steps)
         earlier = len(self.handle.status().rollbacks)
         os.kill(int((self.directory / "pid").read_text()), signal.SIGKILL)
         until(lambda: self.handle.status().rollbacks[earlier:])
@@ -153,6 +156,7 @@ def test_a_rewind_asks_again_and_a_fork_borrows_only_an_answered_link(cluster, c
     job = Job(client, tmp_path, "First?", "Second?", app=cluster.deploy(tmp_path / "app" / "steady.py"))
     http(first := job.link(1), APPROVE)
     second = job.link(2)
+    job.wait_for_steps(3)
     fork = job.handle.fork(role="shop", step="0/step/mail/2")
     own = job.link(3)
     assert f"/{fork.id}/" in own and http(second.replace(job.handle.id, fork.id), APPROVE)[0] == 404
@@ -252,7 +256,7 @@ def test_after_a_repair_the_operator_decides_on_the_answer_and_a_changed_questio
     job = Job(client, tmp_path, app=two)
     reply(first := job.link(1), 3)
     job.link(2)
-    until(lambda: [step.succeeded for step in job.handle.status().steps] == [True] * 3)
+    job.wait_for_steps(3)
     repair = ["session", "repair", job.handle.id, "--step", "price", "--result", str(cents), "--confirm", "mail"]
     assert "--ask-again" in cluster.run(*repair).stderr
     cluster.cli(*repair, choice, "reply")
