@@ -186,7 +186,8 @@ impl Agent {
                 match effect {
                     Effect::Spawn { process, .. } => {
                         self.processes.insert(process, BTreeMap::new());
-                        self.emit(process, InstanceId(0), FromWorker::Hello { protocol: VERSION }, Bytes::new());
+                        let hello = FromWorker::Hello { protocol: VERSION, editions: <_>::default() };
+                        self.emit(process, InstanceId(0), hello, Bytes::new());
                     }
                     Effect::Kill(process) => self.kill(process),
                     Effect::Write(process, frame) => self.write(process, &frame)?,
