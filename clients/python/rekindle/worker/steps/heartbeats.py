@@ -28,7 +28,7 @@ class Pulse:
             self._is_scheduled = True
             # The code of an attempt may outlive the loop.
             with contextlib.suppress(RuntimeError):
-                self._run.loop.call_soon_threadsafe(self._run.loop.call_later, _INTERVAL, self.flush)
+                self._run.loop.call_soon_threadsafe(lambda: self._run.loop.call_later(_INTERVAL, self.flush))
 
     def silence(self) -> float:
         """The seconds since the last heartbeat, without those at breakpoints."""
