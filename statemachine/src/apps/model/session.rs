@@ -173,12 +173,14 @@ impl AppSession {
     }
 
     /// The time of a buffered signal, if it came after its role's last timer or wait had run out, and the role has begun nothing else since.
-    pub fn late_since(&self, number: u64) -> Option<EntryTime> {
+    /// With `skips_sends`, the messages and outputs that it has sent since do not count.
+    pub fn late_since(&self, number: u64, skips_sends: bool) -> Option<EntryTime> {
         let signal = self.signals.buffered.iter().find(|signal| signal.number == number)?;
         let journal = &self.roles[signal.role.index()].journal;
         let timers = || self.timers.iter().filter(|timer| timer.role == signal.role);
-        let has_timed_out =
-            timers().next().is_some() || matches!(journal.events.last(), Some(Event::Fired(_) | Event::Withdrawn(_)));
+        let is_skipped = |event: &&Event| skips_sends && matches!(event, Event::Sent { .. } | Event::Output);
+        let last = journal.events.iter().rev().find(|event| !is_skipped(event));
+        let has_timed_out = timers().next().is_some() || matches!(last, Some(Event::Fired(_) | Event::Withdrawn(_)));
         let may_return = has_timed_out
             && timers().all(|timer| timer.due <= signal.time)
             && journal.begun.is_empty()

@@ -141,7 +141,7 @@ pub(crate) async fn confirm(
     loop {
         let since = match follower.look().await? {
             Found::Finished(record) if record.1.unread.contains(&signal) => return Err(Refusal::Finished(id).into()),
-            found => found.unfinished().and_then(|session| session.late_since(signal)),
+            found => found.unfinished().and_then(|session| session.late_since(signal, true)),
         };
         let Some(since) = since else { return Ok(()) };
         let left_ms = (since.0 + RETURN_TIMEOUT_MS).saturating_sub(service.cluster.replica.now().0);

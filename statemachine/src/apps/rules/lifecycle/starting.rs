@@ -184,7 +184,7 @@ fn signal_existing(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppR
         let signal = session.signals.count;
         if start.reuses_finished {
             context.change(session.generation, |session, _, _| note_successor(session, start))?;
-        } else if session.late_since(signal).is_some() {
+        } else if session.late_since(signal, context.level.has(Feature::ExactReplay)).is_some() {
             return Ok(AppReply::Late { session: session.generation, signal });
         }
     }
