@@ -186,7 +186,7 @@ impl Evidence<'_> {
                 self.is_edition_3
                     && client.has_cancelled
                     && it.request.text == request.text
-                    && !outside.known_to_cleanup.contains(other)
+                    && (!outside.known_to_cleanup.contains(other) || outside.beside_abandoned.contains(other))
             };
             let abandoned = outside.effects.iter().enumerate().filter(is_unreceived).count();
             require!(

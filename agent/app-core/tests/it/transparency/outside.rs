@@ -91,6 +91,8 @@ pub(super) struct Outside {
     pub(super) ends: BTreeMap<usize, usize>,
     /// The effects whose outcomes a role had when it began its cleanup.
     pub(super) known_to_cleanup: BTreeSet<usize>,
+    /// Those of them that did not precede a call which the stop abandoned. They may be lost with its block.
+    pub(super) beside_abandoned: BTreeSet<usize>,
     /// The number of outcomes that each role had at its last stop.
     pub(super) seen_before_stop: BTreeMap<usize, usize>,
     /// The roles that have reached the end of their scripts.

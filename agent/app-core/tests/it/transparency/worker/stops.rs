@@ -34,6 +34,8 @@ impl Instance {
             if let Pending::Call(Call { key, attempt, request, .. })
             | Pending::Backoff(Call { key, attempt, request, .. }) = &pending
             {
+                let effects = self.life.outcomes.iter().map(|(_, effect)| *effect);
+                outside.beside_abandoned.extend(effects.filter(|effect| !request.after.contains(effect)));
                 let attempt = if request.action.kind == Kind::Child { 0 } else { *attempt };
                 self.emit(
                     FromWorker::Abandon { key: key.clone(), attempt, grace_ms: Some(GRACE_MS), after_failure: false },
