@@ -112,11 +112,14 @@ async fn a_client_that_cannot_reach_the_leader_is_served_through_another_node() 
 #[tokio::test]
 async fn a_call_is_relayed_once_and_only_if_allowed() {
     let cluster = hidden();
-    let follower = follower(&cluster).await;
-    let mut node = ClusterClient::new(channel(&cluster, follower).await);
-    node.register_protocol(v1::RegisterProtocolRequest { request_id: vec![1; 16], ..ping("Simple") })
-        .await
-        .expect("a simple client needs to know nothing");
+    // The first election may not be the last.
+    let (follower, mut node) = wait_until("a relayed call of a client that knows nothing", async || {
+        let follower = follower(&cluster).await;
+        let mut node = ClusterClient::new(channel(&cluster, follower).await);
+        let request = v1::RegisterProtocolRequest { request_id: vec![1; 16], ..ping("Simple") };
+        node.register_protocol(request).await.ok().map(|_| (follower, node))
+    })
+    .await;
     let mut itself = Request::new(v1::ListProtocolsRequest { stale: false });
     disable_relay(&mut itself);
     let refused = node.list_protocols(itself).await.expect_err("it does not lead");
