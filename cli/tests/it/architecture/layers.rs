@@ -42,7 +42,7 @@ const LAYERS: &[(&str, &str, &str)] = &[
     ),
     ("statemachine", "apps::", "model history state rules views"),
     ("agent/app-core", "", "journal channels interactions recovery session hosting"),
-    ("agent", "", "error apps json_lines dispatch link agent"),
+    ("agent", "", "error heap apps json_lines dispatch link agent"),
     (
         "protocol",
         "recovery::",

@@ -4,8 +4,20 @@ use rekindle_protocol::image::RoleId;
 
 use crate::apps::model::interactions::ledger;
 use crate::apps::model::session::timeline::{Kind, cut, preview};
-use crate::apps::model::{AppSession, Change, Decision, Entry, Event, Note, Payload, Record, Rollback, Status, limits};
+use crate::apps::model::{
+    AppSession, Change, Decision, Entry, Event, Note, Payload, Record, Rewind, Rollback, Status, limits,
+};
 use crate::ids::EntryTime;
+
+/// Keeps the reason why the pending rewind is dropped, which is the last line of the session's log.
+pub(crate) fn note_refusal(session: &mut AppSession) {
+    let reason = session.activity.log.after(0).last().filter(|(_, line)| line.level == "error");
+    let reason = reason.map(|(_, line)| line.text.clone()).unwrap_or_default();
+    let rollbacks = session.rollbacks_mut();
+    if let Some(request) = rollbacks.request.as_ref().and_then(Rewind::request_id) {
+        rollbacks.refusal = Some((request, reason));
+    }
+}
 
 /// Adds the timeline entries for a record. Called before the record is applied.
 pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryTime, records_arguments: bool) {

@@ -13,7 +13,7 @@ use crate::apps::model::{
 use crate::apps::rules::children::{drop_child, transfer_child};
 use crate::apps::rules::signals::links;
 use crate::apps::rules::signals::waits::{release_reply, withdraw_waits};
-use crate::apps::rules::timeline::note_rollback;
+use crate::apps::rules::timeline::{note_refusal, note_rollback};
 
 pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Change, effects: &mut Vec<AppEffect>) {
     if matches!(change, Change::Refused) {
@@ -48,16 +48,6 @@ pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Chan
             session.notify(effects);
         }
         Change::Ledger(_) | Change::Forget { .. } | Change::Blocked { .. } | Change::Refused => {}
-    }
-}
-
-/// Keeps the reason why the pending rewind is dropped, which is the last line of the session's log.
-pub(super) fn note_refusal(session: &mut AppSession) {
-    let reason = session.activity.log.after(0).last().filter(|(_, line)| line.level == "error");
-    let reason = reason.map(|(_, line)| line.text.clone()).unwrap_or_default();
-    let rollbacks = session.rollbacks_mut();
-    if let Some(request) = rollbacks.request.as_ref().and_then(Rewind::request_id) {
-        rollbacks.refusal = Some((request, reason));
     }
 }
 

@@ -6,7 +6,6 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 
-use super::cuts::note_refusal;
 use super::plan::Bound;
 use super::trace::{Timeline, Trace};
 use crate::apps::model::{AppSession, Event, Reason, Recovery, Rewind, RewindRequest, Rollbacks, Saved, Target};
@@ -14,7 +13,7 @@ use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::lifecycle::reshaping;
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
-use crate::apps::rules::timeline::note_rollback;
+use crate::apps::rules::timeline::{note_refusal, note_rollback};
 use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};
 

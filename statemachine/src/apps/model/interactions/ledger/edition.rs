@@ -1,9 +1,5 @@
 //! Turns the edition that a role has entered into named rules. No other file of the engine compares editions.
 
-use rekindle_protocol::image::RoleId;
-
-use crate::apps::model::Rollbacks;
-
 /// The key of the lasting memo with which a role enters edition 3. Its value tells the SDK from which checkpoint on.
 const EDITION_3_MEMO: &str = "edition/3";
 
@@ -44,11 +40,9 @@ impl EditionRules {
     pub fn entered_by(key: &str) -> Option<Self> {
         (key == EDITION_3_MEMO).then_some(Self::CURRENT)
     }
-}
 
-impl Rollbacks {
-    pub fn edition_rules(&self, role: RoleId) -> EditionRules {
-        let has_entered = self.replays_of(role).is_some_and(|it| it.memos.contains_key(EDITION_3_MEMO));
-        if has_entered { EditionRules::CURRENT } else { EditionRules::default() }
+    /// Those of a role, given whether it has the memo with a key.
+    pub(super) fn by_memos(has_memo: impl Fn(&str) -> bool) -> Self {
+        if has_memo(EDITION_3_MEMO) { Self::CURRENT } else { Self::default() }
     }
 }

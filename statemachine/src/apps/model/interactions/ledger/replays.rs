@@ -3,7 +3,7 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use super::{Standing, Transition};
+use super::{EditionRules, Standing, Transition};
 use crate::apps::model::interactions::signature::Deviation;
 use crate::apps::model::{AffectedStep, Call, Consent, Fate, Rollbacks, limits};
 use crate::shared::SmallMap;
@@ -72,6 +72,10 @@ impl ReplayNote {
 }
 
 impl Rollbacks {
+    pub fn edition_rules(&self, role: RoleId) -> EditionRules {
+        EditionRules::by_memos(|key| self.replays_of(role).is_some_and(|it| it.memos.contains_key(key)))
+    }
+
     pub fn replays_of(&self, role: RoleId) -> Option<&Replays> {
         self.effects_of(role)?.replays.as_deref()
     }
