@@ -93,7 +93,7 @@ def test_a_rewind_and_its_dry_run_name_a_running_step(play, cluster):
     else:
         completes(handle)
         assert len({line for line in scripts.effects() if line.startswith("debit")}) == 1, "it keeps its idempotency key"
-        assert fates == {"lock": "compensated", "debit": "repeated"}
+        assert fates == {"lock": "compensated", "debit": "retried"}
 
 
 @pytest.mark.slow

@@ -131,10 +131,10 @@ impl<'a> Search<'a> {
         &self,
         position: &Position<'a>,
         (role, asker): (RoleId, Option<RoleId>),
-        asked: &mut BTreeSet<RoleId>,
+        visited: &mut BTreeSet<RoleId>,
         moves: &mut Vec<Move<'a>>,
     ) {
-        if position.crashed.contains(&role) || !asked.insert(role) {
+        if position.crashed.contains(&role) || !visited.insert(role) {
             return;
         }
         if self.target.crashed.contains(&role) {
@@ -162,7 +162,7 @@ impl<'a> Search<'a> {
                 match self.is_enabled(position, role, transition) {
                     Some(true) => moves.push((role, Some(*transition))),
                     Some(false) => {}
-                    None => self.demand(position, (peer, Some(role)), asked, moves),
+                    None => self.demand(position, (peer, Some(role)), visited, moves),
                 }
             }
             let is_ordered = |fork: &usize| !may_stop && machine.node(cursor.state()).forks[*fork].quorum.is_none();

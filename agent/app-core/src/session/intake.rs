@@ -182,6 +182,7 @@ fn stream_of_step(
 }
 
 /// Records the frame, or queues it as an action or a request.
+#[expect(clippy::too_many_lines, reason = "one arm for each frame")]
 fn dispatch(
     role: &mut Role,
     track: &mut Track,

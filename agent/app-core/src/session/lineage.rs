@@ -62,7 +62,7 @@ pub(super) fn recorded(track: &Track, end: u64, network: &Network, prompts: &Pro
     for (position, event) in track.numbered_from(track.progress.position).take_while(|(position, _)| *position < end) {
         match event {
             Event::Received { .. } | Event::Step(_) | Event::Fired(_) | Event::Signal(_) | Event::Withdrawn(_) => {
-                answers += 1
+                answers += 1;
             }
             Event::Sent { to, .. } if !prompts.contains(&(track.role, position)) => receivers.push(*to),
             _ => {}

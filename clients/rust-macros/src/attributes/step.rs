@@ -37,7 +37,7 @@ impl Options {
             "lookup" => self.lookup = Some(option.value()?.parse()?),
             "idempotent" | "readonly" => self.calls.extend(quote!(.#key())),
             "retry" | "timeout" | "heartbeat_timeout" | "cancel_grace" | "limit" => {
-                self.calls.extend(value().map(|it| quote!(.#key(#it)))?)
+                self.calls.extend(value().map(|it| quote!(.#key(#it)))?);
             }
             "varies" => self.calls.extend(value().map(|it| quote!(.#key(&#it)))?),
             _ => return Err(option.error(UNKNOWN_OPTION)),

@@ -461,7 +461,7 @@ impl Attempt {
             Miss::Timeout { may_retry } => {
                 let late = options.timeout.map(|limit| format!("did not finish within {limit:?}"));
                 let silent = options.heartbeat_timeout.map(|limit| format!("sent no heartbeat for {limit:?}"));
-                let text = format!("step `{name}` {}", Vec::from_iter(late.into_iter().chain(silent)).join(" or "));
+                let text = format!("step `{name}` {}", late.into_iter().chain(silent).collect::<Vec<_>>().join(" or "));
                 (ErrorKind::StepTimeout, Error::new(ErrorKind::StepTimeout, text).into(), may_retry)
             }
         };

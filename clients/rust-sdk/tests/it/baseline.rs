@@ -556,6 +556,9 @@ async fn reserve(stock: &u64, item: String) -> rekindle_sdk::Result<u8> {
     std::future::ready(Ok(u8::from(*stock > 0 && item.is_empty()))).await
 }
 
+type ReserveMock = fn(String) -> Done<u8>;
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "a compensation takes the arguments of its step")]
 fn release(_: &u64, _: String, _: u8) -> Done<()> {
     std::future::ready(Ok(()))
 }
@@ -573,7 +576,7 @@ const _: fn(&Context, Step<u8>, Report<u8>, rekindle_sdk::testing::Outcome) = |c
         Step::compensate_with => fn(Step<u8>, UndoWith) -> Step<u8>;
         Rewind::default().result(&1) => Res<Rewind>;
         [Rewind::confirm, Rewind::undone] => [fn(Rewind, &str) -> Rewind; 2];
-        Kit::mock_step => fn(Kit, Reserve, fn(String) -> Done<u8>) -> Kit;
+        Kit::mock_step => fn(Kit, Reserve, ReserveMock) -> Kit;
         Kit::cancel_everywhere => fn(Kit) -> Kit;
         Kit::check => fn(Kit, fn(&rekindle_sdk::testing::Outcome)) -> Kit;
         Kit::replay => fn(Kit, bool) -> Kit;

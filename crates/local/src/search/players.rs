@@ -16,7 +16,6 @@ use super::plan::Plan;
 use super::replays::Replays;
 
 /// One role of one session.
-#[expect(clippy::struct_excessive_bools, reason = "independent facts about a role")]
 pub(super) struct Player {
     /// See [`Plan::name_of`].
     pub(super) name: String,

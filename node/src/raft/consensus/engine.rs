@@ -58,6 +58,7 @@ pub(crate) struct Engine {
 
 /// Recovers the log and state from disk. Participation and bootstrap are decided elsewhere. `clients` is the runtime
 /// that serves client requests.
+#[expect(clippy::too_many_lines, clippy::similar_names, reason = "one sequence, which opens each store in turn")]
 pub(crate) async fn start(
     config: NodeConfig,
     environment: Environment,

@@ -69,7 +69,8 @@ impl Generator<'_> {
     fn fresh(&mut self, from: &'static str, to: &'static str) -> Statement {
         self.labels += 1;
         let from = if from == "w[*]" && self.rng.chance(30) { "1 of w[*]" } else { from };
-        Statement::Message { label: format!("m{}", self.labels), payload: *self.rng.pick(&TYPES), from, to }
+        let &payload = self.rng.pick(&TYPES);
+        Statement::Message { label: format!("m{}", self.labels), payload, from, to }
     }
 
     fn message(&mut self, peers: &[&'static str]) -> Statement {

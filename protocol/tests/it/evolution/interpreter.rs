@@ -161,7 +161,7 @@ pub(super) fn explore<'a>(
             }
         }
         let have_ended = configuration.states.iter().zip(&network.roles).all(|(state, role)| state.may_rest(role));
-        if !can_move && !(have_ended && configuration.channels.is_empty()) {
+        if !(can_move || (have_ended && configuration.channels.is_empty())) {
             return Explored::Fault(format!("a deadlock or a stray message at {configuration:?}"));
         }
         if safe.len() > MAX_CONFIGURATIONS {

@@ -89,8 +89,8 @@ impl<'a> Target<'a> {
         }
     }
 
-    fn check_move(&self, session: &Session<'a>, moved: &Fit) -> Result<(), String> {
-        let roles = || session.roles.iter().zip(&self.new.roles).zip(&moved.roles);
+    fn check_move(&self, session: &Session<'a>, fitted: &Fit) -> Result<(), String> {
+        let roles = || session.roles.iter().zip(&self.new.roles).zip(&fitted.roles);
         let start = |((_, machine), fit): ((_, &Participant), &rekindle_protocol::fit::RoleFit)| {
             fit.checkpoint.as_ref().map_or(State::at(machine.initial.0), |cursor| sessions::state(machine, cursor))
         };

@@ -109,7 +109,7 @@ impl Saved {
     /// Whether no checkpoint stands in the way of a repair of this step.
     fn reaches(&self, spec: &RevisionSpec, role: Option<&str>, step: &str) -> bool {
         let Ok(target) = self.target(role, Some(step)) else { return true };
-        let (rewind, journals) = (Rewind { target, ..Rewind::default() }, Vec::from_iter(self.journals()));
+        let (rewind, journals) = (Rewind { target, ..Rewind::default() }, self.journals().collect::<Vec<_>>());
         let trace = Trace::of(spec, &self.network, &journals);
         let Ok(bounds) = self.bounds(spec, &trace, &rewind, false) else { return true };
         self.line(spec, &trace, &bounds, (&rewind, EntryTime::default())).is_ok()

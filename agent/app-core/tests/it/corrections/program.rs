@@ -71,7 +71,9 @@ impl Block {
     pub(super) fn tasks(&self, values: &Values) -> Vec<Vec<Call>> {
         let mut tasks = self.tasks.clone();
         if self.reversed_by.is_some_and(|it| is_odd(values, it)) {
-            tasks.iter_mut().for_each(|task| task.reverse());
+            for task in &mut tasks {
+                task.reverse();
+            }
         }
         tasks
     }

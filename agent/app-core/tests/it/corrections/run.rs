@@ -338,7 +338,7 @@ impl Run {
             (&self.world, self.cluster.get(SESSION).expect("in the history"));
         let (expected, values, _) = program.run(true);
         let without_receipts =
-            |values: &Values| Vec::from_iter(values.iter().map(|(call, it)| (*call, FIRST_RECEIPT.min(*it))));
+            |values: &Values| values.iter().map(|(call, it)| (*call, FIRST_RECEIPT.min(*it))).collect::<Vec<_>>();
         if provider.has_reused_key {
             Err("a changed call has got the idempotency key of an effect that stays".to_owned())
         } else if self.has_paused {

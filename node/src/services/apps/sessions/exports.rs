@@ -169,13 +169,13 @@ impl SessionTrials {
     /// Takes the finding of the previous trial, if there was one. Returns the next trial, or else the verdict.
     pub fn advance(&mut self, mut finding: Option<Finding>) -> Result<Assignment, Box<Verdict>> {
         loop {
-            if let Some(verdict) = finding.and_then(|finding| self.prospects.judge(finding)) {
+            if let Some(verdict) = finding.take().and_then(|finding| self.prospects.judge(finding)) {
                 return Err(Box::new(verdict));
             }
             let Some(candidate) = self.prospects.candidate() else {
                 return Err(Box::new(self.prospects.last_resort()));
             };
-            finding = self.unreplayable.clone();
+            finding.clone_from(&self.unreplayable);
             if finding.is_none() {
                 let Circumstances { generation, epoch, children, follows_eviction, stop } =
                     self.exported.circumstances.clone();

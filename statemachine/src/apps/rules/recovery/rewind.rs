@@ -27,12 +27,11 @@ impl Rewind {
         let mut bounds: Vec<Bound> = stopped.collect();
         if let Some(Target { role, step }) = &self.target {
             let timeline = trace.timelines.get(role.index()).ok_or("the protocol no longer has the role")?;
-            let position = match step {
-                Some(key) => first_attempt(timeline, key).or(is_open(*role, key).then(|| timeline.end())),
-                None => {
-                    let start = self.repair.as_ref().and_then(|it| it.round_start).unwrap_or(0);
-                    Some(start.min(timeline.end()).max(timeline.base.position))
-                }
+            let position = if let Some(key) = step {
+                first_attempt(timeline, key).or(is_open(*role, key).then(|| timeline.end()))
+            } else {
+                let start = self.repair.as_ref().and_then(|it| it.round_start).unwrap_or(0);
+                Some(start.min(timeline.end()).max(timeline.base.position))
             };
             let name = trace.network.role_name(*role);
             if timeline.base.down {

@@ -210,7 +210,7 @@ impl<'a> Trace<'a> {
         let mut sent: Vec<Counts> = self.timelines.iter().map(|it| it.base.sent.clone()).collect();
         let sends = self.exchanges.iter().filter_map(|it| Some((it, it.sent?, sent[it.from.index()].add(it.to))));
         let mut floors: Vec<u64> = self.timelines.iter().map(|it| it.base.position).collect();
-        for (Exchange { from, to, received, .. }, position, number) in Vec::from_iter(sends).into_iter().rev() {
+        for (Exchange { from, to, received, .. }, position, number) in sends.collect::<Vec<_>>().into_iter().rev() {
             let is_saved = number <= self.timelines[to.index()].base.received.get(*from);
             if is_saved || received.is_some_and(|at| at < floors[to.index()]) {
                 floors[from.index()] = floors[from.index()].max(position + 1);

@@ -66,9 +66,9 @@ pub(crate) fn cut(session: &mut AppSession, rollback: &Rollback) {
 }
 
 /// The answer to a question past the line. One that names no question returns to the buffer anyway.
-fn answer_past(session: &AppSession, link: &AnswerLink, line: u64) -> Option<Signal> {
+fn answer_past(session: &AppSession, link: &AnswerLink, position: u64) -> Option<Signal> {
     let is_bound = |signal: &Signal| signal.role == link.to && signal.question.is_some();
-    match link.events_after(&session.roles.get(link.to.index())?.journal, line)?.first() {
+    match link.events_after(&session.roles.get(link.to.index())?.journal, position)?.first() {
         Some(Event::Signal(signal)) => Some(Signal::clone(signal)).filter(is_bound),
         Some(_) => None,
         None => session.signals.buffered.iter().find(|signal| is_bound(signal)).cloned(),

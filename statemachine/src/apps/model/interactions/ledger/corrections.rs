@@ -67,7 +67,7 @@ impl Rollbacks {
     /// Whether it needs `Feature::Corrections`.
     pub(crate) fn uses_corrections(&self) -> bool {
         !self.resolutions.is_empty()
-            || self.request.as_ref().is_some_and(|it| it.uses_corrections())
+            || matches!(&self.request, Some(request) if request.uses_corrections())
             || self.refusal.is_some()
             || self.history.iter().any(|it| it.origin == Origin::Repair || it.request.is_some())
             || self.leftovers().any(|(.., it)| it.correction.is_some())
