@@ -44,7 +44,9 @@ def test_one_fix_makes_the_protocol_run(protocol):
 
 
 def test_the_protocol_of_an_app_is_fixed(protocol):
-    (app := protocol.with_name("press.py")).write_text("import rekindle\napp = rekindle.App('press', 'print.scr')\napp.external('chief')")
+    roles = "".join(f"@app.role('{role}')\nasync def {role}(ctx):\n    await play(ctx)\n" for role in ("author", "editor", "bank"))
+    header = "import rekindle\napp = rekindle.App('press', 'print.scr')\napp.external('chief')\nplay = None\n"
+    (app := protocol.with_name("press.py")).write_text(header + roles)
     assert "`rekindle check --fix` makes this edit" in cli("check", app, status=1).stderr
     assert "valid protocols: Print" in cli("check", app, "--fix").stdout
     assert protocol.read_text() == FIXED

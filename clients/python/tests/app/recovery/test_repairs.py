@@ -168,7 +168,8 @@ def test_a_child_that_is_not_requested_again_is_listed(case):
 def test_a_hint_names_the_effects_after_the_error_and_advises_no_rewind_to_it(case):
     case.start("repairs.locked", "charge.reset")
     reason = case.pause()
-    assert "followed the error of step `charge`: `unlock`" in reason and "rewind" not in reason
+    assert "followed the error of step `charge`: `unlock`" in reason
+    assert reason.count("rewind") == 1 and reason.endswith("--role locked --dry-run`")
 
 
 def test_the_hint_for_a_step_in_doubt_names_the_repair_and_stays_out_of_the_list(case, cluster):
