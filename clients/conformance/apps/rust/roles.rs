@@ -1,4 +1,4 @@
-//! The roles that play the scenarios. ../../README.md describes each. `scenarios check-client DIRECTORY` tests the client.
+//! The roles that play the scenarios. ../scenarios.py specifies each. `scenarios check-client DIRECTORY` tests the client.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Workflows without a protocol. ../../README.md describes each.
+//! Workflows without a protocol. ../workflows.py specifies each.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
