@@ -1,7 +1,7 @@
 """Which UUIDs and idempotency keys a rollback renews. ../README.md describes the workflows."""
 
 import pytest
-from suites import LANGUAGES, Scripts, completes, orphans, reaches
+from suites import EDITION, LANGUAGES, Scripts, completes, orphans, reaches
 
 from tools.cluster import until
 
@@ -117,6 +117,10 @@ def test_a_repair_keeps_the_uuids(draws):
 
 def test_a_repair_pauses_before_it_reuses_the_uuid_of_a_compensated_step(draws):
     handle, _ = repair(draws, "draw charge read draw reserve", False)
+    if EDITION == 1:
+        # Its apps list a discrepancy by default, and do not pause.
+        assert until(lambda: handle.status().orphaned_steps)
+        return
     assert "UUID" in reaches(handle, "paused").reason
     assert draws.story() == "charge:a read:a reserve:b undo-reserve:b read:a"
     handle.terminate()
