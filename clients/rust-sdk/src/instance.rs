@@ -2,6 +2,7 @@
 //!
 //! A call waits on a one-shot channel. Dropping the sender fails the call as cancelled; dropping the receiver abandons it.
 
+mod answers;
 pub(crate) mod attempt;
 pub(crate) mod cancellation;
 pub(crate) mod checkpoint;
@@ -36,14 +37,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::channel::oneshot;
 use tokio::sync::RwLock;
 
-use self::attempt::Attempt;
-use self::cancellation::{Stage, Threads};
+use self::cancellation::Threads;
 use self::checkpoint::Unsent;
 use self::children::Children;
 use self::choices::Choices;
 use self::compensations::{Compensation, Registry};
 use self::credit::Credit;
-use self::forecast::Forecast;
 use self::inbox::Inbox;
 use self::lineage::Lineage;
 use self::mailbox::Mailbox;
@@ -52,13 +51,13 @@ use self::matching::memos::Memos;
 use self::matching::setup::Setup;
 use self::matching::signatures::{self, Signer, WaitEnd};
 use self::requests::Requests;
-use self::steps::{Conclusion, Steps, Success};
+use self::steps::{Steps, Success};
 use self::stop::{Abandonment, Stop};
 use self::uuids::Uuids;
 use self::wakers::Wakers;
 use crate::edition::Rules;
-use crate::error::{Error, ErrorKind, shortened, summary};
-use crate::frames::{Frame, FromAgent, Port, RequestSignature, Run, Start, ToAgent};
+use crate::error::{Error, ErrorKind, shortened};
+use crate::frames::{Port, RequestSignature, Start, ToAgent};
 
 const LOG_LINE_BYTES: usize = 16_000;
 /// The memo of a role that a timer or I/O of its process has resumed.
@@ -429,115 +428,6 @@ impl Instance {
                 link: None,
             });
         }
-    }
-
-    /// Handles a frame other than `abort`. Returns an attempt that must now run.
-    pub(crate) fn handle(&self, Frame { kind, now_ms, payload, .. }: Frame) -> Option<Attempt> {
-        let state = &mut *self.state();
-        state.now_ms = state.now_ms.max(now_ms);
-        state.lineage.note_frame(&kind);
-        state.requests.backlog.note_frame(&kind);
-        if kind.is_answer() {
-            state.requests.begin_turn(false);
-        }
-        if let FromAgent::Run(Run { request, assigned: Some(key), .. })
-        | FromAgent::Result { request, assigned: Some(key), .. } = &kind
-        {
-            state.requests.backlog.note_key(key);
-            state.steps.assign(*request, key);
-        }
-        match kind {
-            FromAgent::Message(delivery) => {
-                state.requests.progress.note_taken(delivery.taken);
-                state.mailbox.deliver(delivery, payload);
-            }
-            FromAgent::Child(child) => state.children.deliver(child, payload),
-            FromAgent::Run(run) => return state.steps.run(self, run),
-            FromAgent::Result { request, outcome, order, .. } => {
-                // The simulated time of a test is the same in every run.
-                let jitter = self.registry.mocks.is_none().then_some(&*self.start);
-                match state.steps.conclude(&mut state.requests, request, (outcome, order), payload, state.rules, jitter)
-                {
-                    Conclusion::None => {}
-                    Conclusion::Reversible(compensation) => state.compensations.push(compensation),
-                    Conclusion::Compensated(order, Ok(())) => state.compensations.retain(|it| it.step.order != order),
-                    Conclusion::Compensated(_, Err(error)) => state.failure = Some(summary(&error)),
-                }
-            }
-            FromAgent::Forecast { after, steps } => {
-                // A timer or I/O that has overtaken a step needs the time of a round trip to do so again.
-                state.steps.forecast =
-                    state.memos.get(RACED).is_none().then(|| Forecast::new(after, steps, payload.data));
-            }
-            FromAgent::Signal { request, number } => state.inbox.deliver(&self.port, request, Some((number, payload))),
-            FromAgent::Fired { request } if state.inbox.has(request) => state.inbox.deliver(&self.port, request, None),
-            FromAgent::Fired { request } => match state.timers.remove(&request) {
-                Some(timer) => _ = timer.fired.send(()),
-                None => state.steps.fire(&mut state.requests, request),
-            },
-            FromAgent::Due { stop } => {
-                state.checkpoint_due = true;
-                state.stops_at_checkpoint |= stop;
-            }
-            FromAgent::Credit { bytes } => state.credit.grant(bytes),
-            FromAgent::Stop { reason } => self.stop(state, reason),
-            FromAgent::Cancel { reason } => self.cancel(state, reason),
-            FromAgent::Restore
-            | FromAgent::Adopt(_)
-            | FromAgent::Start(_)
-            | FromAgent::Abort { .. }
-            | FromAgent::Stopping { .. }
-            | FromAgent::Undo(_)
-            | FromAgent::Attached(_)
-            | FromAgent::Renewed { .. }
-            | FromAgent::Part
-            | FromAgent::Reserve { .. }
-            | FromAgent::Unreserve { .. }
-            | FromAgent::Reclaim { .. }
-            | FromAgent::Recorded { .. }
-            | FromAgent::Close(_)
-            | FromAgent::Probe(_)
-            | FromAgent::Unknown => {}
-        }
-        None
-    }
-
-    /// Fails the calls that are outside a cleanup.
-    fn stop(&self, state: &mut State, reason: String) {
-        self.port.write(ToAgent::Stopped);
-        self.threads.advance(Stage::Stopping);
-        state.requests.begin_turn(false);
-        // A restored role may not have seen an abandoned timer fire, and the frame carries no time.
-        state.now_ms = state.now_ms.max(state.started_ms);
-        state.rules = Rules::CURRENT;
-        state.stop.reason.get_or_insert(reason);
-        let timers = state.timers.values().filter(|timer| !timer.fired.is_canceled()).count();
-        state.stop.branches += timers + state.steps.awaited() + state.children.awaited() + state.inbox.awaited();
-        let rules = self.abandonment(state);
-        state.steps.stop(rules);
-        state.children.abandon_all(true, rules, state.steps.grace_ms());
-        state.timers.retain(|_, timer| timer.is_protected);
-        state.inbox.stop(&self.port);
-        state.credit.stop();
-        state.mailbox = Mailbox::default();
-        state.stopped = None;
-    }
-
-    /// Fails all calls.
-    fn cancel(&self, state: &mut State, reason: String) {
-        self.port.write(ToAgent::Cancelled);
-        self.threads.advance(Stage::CleaningUp);
-        state.now_ms = state.now_ms.max(state.started_ms);
-        if state.cancelled.is_some() {
-            return;
-        }
-        if state.rules.settles_calls {
-            state.stop.reason.get_or_insert_with(|| reason.clone());
-        } else {
-            state.cancel_unreported = !state.waits_for_agent() && state.stopped.is_none();
-        }
-        state.cancelled = Some(reason);
-        state.forget_requests();
     }
 }
 
