@@ -61,7 +61,11 @@ impl Context {
         self.save(state, None).await
     }
 
-    pub(super) async fn save<T: Encode + ?Sized>(&self, state: &T, dispatching: Option<&Dispatching>) -> Result<(), Error> {
+    pub(super) async fn save<T: Encode + ?Sized>(
+        &self,
+        state: &T,
+        dispatching: Option<&Dispatching>,
+    ) -> Result<(), Error> {
         // The requests of dropped waits would prevent the checkpoint. The driver polls after every frame.
         self.instance.send_checkpoint(&mut *self.instance.state_for("checkpoint")?);
         poll_fn(|_| if self.instance.state().inbox.is_withdrawing() { Poll::Pending } else { Poll::Ready(()) }).await;
