@@ -1,5 +1,6 @@
 //! Leads a repair from its cut to its conclusion: gives the claims their turns, and then pauses or gives up what is unclaimed.
 
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::directive::Prognosis;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced, Fate};
@@ -14,6 +15,8 @@ use crate::journal::Env;
 
 /// The number of calls that a pause describes.
 const SHOWN_CALLS: usize = 4;
+const CALLBACK_HINT: &str = "\nhint: the URL of a callback is in such a call, and is still valid; to replace it, repeat the repair with `--ask-again callback`";
+const UUID_HINT: &str = "\nhint: a provider may answer that UUID with the cancelled effect; repeat the command with `rewind` in place of `repair`, which renews the UUIDs that are drawn after the step";
 
 /// Takes the next decision of a repair, and returns whether there was one. `is_finished` is set if every role has returned.
 pub(super) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_finished: bool) -> bool {
@@ -106,34 +109,47 @@ fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
     })
 }
 
-/// The reason for a pause, unless every unclaimed effect can be compensated or has an operator's consent.
+/// The reason for a pause, unless every unclaimed effect can be compensated and safely repeated, or has an operator's consent.
 fn objection(cause: &str, env: &Env, calls: &CallLog) -> Option<String> {
     let is_held = |it: &Displaced| holds_token(it, calls) && it.class().is_effect();
+    let is_unconfirmed = |it: &Displaced| it.correction.is_some_and(|it| !it.is_confirmed);
     let stays = |role, it: &Displaced| {
         let fate = it.corrected_fate(calls.edition_rules(role, env).keeps_failed_keys);
-        matches!(fate, Some(Fate::Irreversible | Fate::Uncompensated))
-            && it.correction.is_some_and(|it| !it.is_confirmed)
+        matches!(fate, Some(Fate::Irreversible | Fate::Uncompensated)) && is_unconfirmed(it)
     };
-    let mut lasting: Vec<_> = calls.state.leftovers().filter(|(.., it)| it.open_correction().is_some()).collect();
-    lasting.retain(|(role, _, it)| it.consent != Consent::Given && (stays(*role, it) || is_held(it)));
-    if lasting.is_empty() || Mutant::RepairNeverPauses.is_injected() {
+    let mut open: Vec<_> = calls.state.leftovers().filter(|(.., it)| it.open_correction().is_some()).collect();
+    open.retain(|(.., it)| it.consent != Consent::Given);
+    open.sort_by_key(|(.., it)| it.call.place.rank);
+    let (lasting, mut reused): (Vec<_>, Vec<_>) =
+        open.into_iter().partition(|(role, _, it)| stays(*role, it) || is_held(it));
+    reused.retain(|(.., it)| it.may_rely_on_uuid() && is_unconfirmed(it));
+    let (mut risks, mut hints) = (Vec::new(), String::new());
+    if !lasting.is_empty() {
+        risks.push(format!("leave behind {}", describe_all(&lasting)));
+    }
+    if lasting.iter().any(|(.., it)| is_held(it)) {
+        hints.push_str(CALLBACK_HINT);
+    }
+    if !reused.is_empty() {
+        risks.push(format!("compensate {}, whose repeat may pass the same `ctx.uuid()`", describe_all(&reused)));
+        hints.push_str(UUID_HINT);
+    }
+    if risks.is_empty() || Mutant::RepairNeverPauses.is_injected() {
         return None;
     }
-    lasting.sort_by_key(|(.., it)| it.call.place.rank);
-    let mut shown: Vec<String> = lasting.iter().take(SHOWN_CALLS).map(|(.., it)| describe(it)).collect();
-    shown.extend(lasting.len().checked_sub(SHOWN_CALLS).filter(|more| *more > 0).map(|more| format!("{more} more")));
-    let renewal = if lasting.iter().any(|(.., it)| is_held(it)) {
-        "\nhint: the URL of a callback is in such a call, and is still valid; to replace it, repeat the repair with `--ask-again callback`"
-    } else {
-        ""
-    };
     Some(format!(
-        "the repair would leave behind {}, because {cause}; nothing has been compensated{renewal}\n\
+        "the repair would {}, because {cause}; nothing has been compensated{hints}\n\
          hint: `rekindle session resume {}` compensates what it can, and lists the rest in `orphaned_steps`{}",
-        shown.join(", "),
+        risks.join(", and "),
         env.id_for_shell(),
         discrepancies::undone_hint(&unclaimed_effects(calls), env, calls)
     ))
+}
+
+fn describe_all(leftovers: &[(RoleId, &String, &Displaced)]) -> String {
+    let mut shown: Vec<String> = leftovers.iter().take(SHOWN_CALLS).map(|(.., it)| describe(it)).collect();
+    shown.extend((leftovers.len() > SHOWN_CALLS).then(|| format!("{} more", leftovers.len() - SHOWN_CALLS)));
+    shown.join(", ")
 }
 
 fn describe(leftover: &Displaced) -> String {

@@ -98,7 +98,7 @@ impl Preview<'_> {
         let answers = self.decide_answers(corrections, &rollback.cuts, terms)?;
         let mut plan = self.complete(rollback);
         let is_confirmed = |step: &&AffectedStep| {
-            matches!(step.fate, Fate::Irreversible | Fate::Uncompensated)
+            matches!(step.fate, Fate::Irreversible | Fate::Uncompensated | Fate::Reversible | Fate::Compensated)
                 && confirmed.iter().any(|name| is_named(name, step, self.trace.network))
         };
         let keys = plan.steps.iter().filter(is_confirmed).map(|step| (step.role, step.key.clone())).collect();

@@ -136,8 +136,9 @@ impl Rollbacks {
             let Some(leftover) = self.leftover_mut(&id) else { continue };
             let (correction, class) = (leftover.correction.unwrap_or_default(), leftover.class());
             leftover.correction.take_if(|_| class != Class::Irreversible);
-            if correction.is_confirmed && class == Class::Irreversible {
-                (leftover.consent, leftover.call.is_reported) = (Consent::Given, true);
+            if correction.is_confirmed {
+                leftover.consent = Consent::Given;
+                leftover.call.is_reported |= class == Class::Irreversible;
             }
             if correction.validity == Validity::Wrong || (class == Class::Inert && leftover.call.kind() == Kind::Step) {
                 leftover.is_discarded = true;
@@ -150,6 +151,7 @@ impl Rollbacks {
             }
         }
         self.book(&Terms::default(), &repeated);
+        self.effects.values_mut().flat_map(|it| &mut it.draws).for_each(|draws| draws.kept.clear());
         // A question that follows other effects is a new one.
         for own in self.effects.values_mut().filter(|_| !effects.is_empty()) {
             own.deadlines.clear();

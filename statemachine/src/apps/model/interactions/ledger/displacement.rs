@@ -105,6 +105,9 @@ impl Rollbacks {
             self.follow_terms();
         }
         self.trace_draws();
+        if origin == Origin::Repair {
+            self.release_draws();
+        }
         self.note_cut_senders(&rollback.cuts);
         rollback.steps = self.fates();
         if origin == Origin::Fork {

@@ -24,6 +24,9 @@ pub struct Draws {
     pub(super) batches: Vec<Batch>,
     /// Those past a line, until the pivot.
     pub(super) displaced: Vec<Batch>,
+    /// Those past the line of an open repair, which it could not renew. From feature level 10 on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept: Vec<Batch>,
     /// The last batch that an effect may hold which has left the ledger without a compensation.
     pub(super) held: u64,
     /// The compensated steps whose UUIDs could not be renewed.

@@ -1,9 +1,11 @@
 //! Renews the values of `ctx.uuid()` past a line, except those that an uncompensated effect may hold.
 
+use std::collections::BTreeSet;
+
 use rekindle_protocol::image::RoleId;
 
 use super::draws::{Batch, Draws, Holdings};
-use super::{Booking, Class, Doubt, Standing};
+use super::{Booking, Class, Doubt, LeftoverId, Standing, Validity};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::{Cut, Origin, Rollbacks};
 
@@ -13,6 +15,10 @@ impl Draws {
             |it: &Batch| it.position < cut.to || (it.position == cut.to && it.is_saved && origin != Origin::Fork);
         let past = self.batches.split_off(self.batches.partition_point(stays));
         self.displaced.splice(..0, past);
+        // The leftovers of an open repair also hold the draws that the role has not repeated yet. No newer call has seen those.
+        let last = self.displaced.last().or(self.batches.last()).map_or(0, |it| it.number);
+        let undrawn = self.kept.drain(..).filter(|it| it.number > last && it.position >= cut.to);
+        self.displaced.extend(undrawn.map(|it| Batch { position: u64::MAX, sent: u64::MAX, ..it }));
     }
 }
 
@@ -81,6 +87,22 @@ impl Rollbacks {
         }
     }
 
+    /// Lets a repair renew all UUIDs, if only reversible steps may hold one, and these run again or follow a step that does.
+    pub(super) fn release_draws(&mut self) {
+        let wrong = self.select(|_, it| it.correction.is_some_and(|it| it.validity == Validity::Wrong));
+        let redone: BTreeSet<LeftoverId> = self.successors(wrong.iter()).into_iter().chain(wrong).collect();
+        let is_undone = |it: &Displaced| it.cut == self.count && it.is_reversible_success();
+        let holders = self.select(|_, it| !it.holdings.is_empty());
+        if self.all_draws().all(|(_, draws)| draws.batches.is_empty() && draws.held == 0)
+            && holders.iter().all(|id| redone.contains(id) && self.leftover(id).is_some_and(is_undone))
+        {
+            for id in &holders {
+                let Some(leftover) = self.leftover_mut(id) else { continue };
+                (leftover.holdings, leftover.call.is_unkeyed) = (Holdings::new(), false);
+            }
+        }
+    }
+
     /// Remembers the draws of an effect that leaves the ledger without a compensation.
     pub(super) fn hold_draws(&mut self, leftover: &Displaced) {
         for (role, number) in leftover.holdings.iter().filter(|_| leftover.keeps_draws()) {
@@ -99,9 +121,11 @@ impl Rollbacks {
     }
 
     pub(super) fn renew_draws(&mut self) {
+        let is_correcting = self.is_correcting();
         for (role, held) in self.held_draws() {
             let execution = self.of(role).execution.clone();
             let draws = self.draws_mut(role);
+            draws.kept.extend(draws.displaced.iter().filter(|it| is_correcting && it.number <= held));
             if let Some(first) = std::mem::take(&mut draws.displaced).into_iter().find(|it| it.number > held) {
                 draws.renew(first.number, &execution);
             }
@@ -110,6 +134,16 @@ impl Rollbacks {
 }
 
 impl Displaced {
+    fn is_reversible_success(&self) -> bool {
+        self.class() == Class::Reversible && self.success().is_some()
+    }
+
+    /// Whether its provider may know it by a UUID that a repair keeps, and so may answer a repeat with the compensated effect.
+    pub fn may_rely_on_uuid(&self) -> bool {
+        self.is_reversible_success()
+            && (self.call.is_unkeyed || !(self.holdings.is_empty() || self.call.is_idempotent()))
+    }
+
     /// Whether its role must be able to make the same request again. An equal request retries a failed step under its old key.
     fn keeps_draws(&self) -> bool {
         match self.class() {

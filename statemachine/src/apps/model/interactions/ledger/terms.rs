@@ -80,7 +80,7 @@ pub enum Booking {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Correction {
     pub validity: Validity,
-    /// The operator accepts that the effect stays, even if no call claims it.
+    /// The operator accepts that no call may claim it: the effect then stays, or is repeated with its UUID.
     pub is_confirmed: bool,
 }
 
