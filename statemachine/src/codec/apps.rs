@@ -26,7 +26,7 @@ layout! {
         pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps,
         pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set, recovery_table if is_set,
         attached if is_set, confines_children if is_set, sessions if is_set,
-        is_pipelined if is_set, takeover_ms if is_set;
+        is_pipelined if is_set, takeover_ms if is_set, keeps_no_checkpoints if is_set;
 }
 
 layout! {
@@ -139,6 +139,9 @@ impl AppCommand {
         match self {
             AppCommand::Deploy(spec) if spec.has_patches() => Some(Feature::Moves),
             AppCommand::Deploy(spec) if !spec.sessions.is_empty() => Some(Feature::Posts),
+            AppCommand::Deploy(spec) if spec.protocols().chain([&**spec]).any(|it| it.keeps_no_checkpoints) => {
+                Some(Feature::Corrections)
+            }
             AppCommand::Start(start) if !start.sessions.is_empty() => Some(Feature::Posts),
             AppCommand::Move(_) => Some(Feature::Moves),
             AppCommand::Resolve(_) => Some(Feature::Corrections),

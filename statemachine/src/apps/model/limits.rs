@@ -81,6 +81,10 @@ pub const DISPLACED_CALLS: usize = 1_024;
 pub const PASSED_DOUBTS: usize = 32;
 /// The journals that a finished session keeps for forks, and that a fork or a snapshot starts with.
 pub const SAVED_BYTES: usize = 7 << 20;
+/// Without `keep_checkpoints`, a session is copied before a checkpoint only up to this size, which bounds the cost of each checkpoint.
+pub const DEFAULT_COPY_BYTES: usize = 64 << 10;
+/// All such copies of a session. Each role needs the one from before its own checkpoint.
+pub const DEFAULT_COPIES_BYTES: usize = 256 << 10;
 /// Entries of a session's timeline. A step has one for the start and one for the end of each attempt.
 pub const TIMELINE_ENTRIES: usize = 2_048;
 pub const TIMELINE_BYTES: usize = 256 << 10;

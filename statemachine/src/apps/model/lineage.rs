@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::interactions::shown::Overwritten;
 use super::{Payload, RevisionId, read_bytes, write_bytes};
 use crate::ids::{EntryTime, Generation, SessionId};
 
@@ -48,6 +49,9 @@ pub(crate) struct EarlierCopy {
     pub(crate) ends: Vec<u64>,
     /// The positions from which later rollbacks have undone its events.
     pub(crate) cuts: BTreeMap<RoleId, u64>,
+    /// The labels and published values that the checkpoints since have passed. From feature level 10 on.
+    #[serde(default, skip_serializing_if = "Overwritten::is_empty")]
+    pub(crate) overwritten: Overwritten,
     /// Its references to blobs.
     pub(crate) blobs: Vec<Payload>,
     /// A [`Saved`](super::Saved) without the session's input.

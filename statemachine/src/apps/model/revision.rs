@@ -129,8 +129,10 @@ pub struct RevisionSpec {
     pub claim_timeout_ms: Option<u64>,
     /// See [`RevisionSpec::takeover_ms`].
     pub takeover_ms: Option<u64>,
-    /// The number of superseded checkpoints that a session keeps for forks.
+    /// The number of superseded checkpoints that a session keeps for repairs and forks. At 0, it keeps one small copy, for repairs only.
     pub kept_checkpoints: u32,
+    /// The app has asked for 0, so not even that copy is kept. Both apply from feature level 10 on.
+    pub keeps_no_checkpoints: bool,
     /// A role may see a step's outcome before it is durable.
     pub is_pipelined: bool,
     /// The table of `network`. `None` if the revision was deployed below feature level 7.

@@ -100,9 +100,10 @@ impl Saved {
         }
     }
 
-    /// Copies a session with the kept checkpoints that its code can replay.
+    /// Copies a session with the checkpoints that its app keeps for forks, and that its code can replay.
     pub fn for_forks(session: &AppSession, spec: &RevisionSpec) -> Self {
-        let earlier = session.earlier.iter().filter(|copy| copy.revision == session.revision).cloned().collect();
+        let is_kept = |copy: &&EarlierCopy| spec.kept_checkpoints > 0 && copy.revision == session.revision;
+        let earlier = session.earlier.iter().filter(is_kept).cloned().collect();
         Saved { earlier, keeps_blobs: true, ..Saved::copy(session, spec) }
     }
 

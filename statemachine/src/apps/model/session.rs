@@ -139,17 +139,21 @@ impl AppSession {
     pub(crate) fn measure(&mut self) {
         let roles = self.roles.iter().map(|role| ROLE_BYTES + role.journal.bytes());
         let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
-        let signals = self.signals.buffered.iter().map(|signal| signal.payload.size());
         // Only moves turn patches off, and the sessions of a rollout share their protocol.
         let network = self.network.as_ref().filter(|network| network.patches.values().all(|is_on| *is_on));
         let network = network.map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
-        let own = SESSION_BYTES + self.input.size() + network;
-        let own = own + self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
-        let own = own + self.signals.inbox().map_or(0, Inbox::bytes);
+        let own = SESSION_BYTES + self.input.size() + network + self.interaction_bytes();
         let own = own + self.signals.successor.as_ref().map_or(0, |successor| successor.bytes());
         let own = own + self.activity.timeline.bytes();
-        let own = own + self.earlier.iter().map(|copy| copy.encoded.len()).sum::<usize>();
-        self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.activity.log.bytes;
+        let own = own + self.earlier.iter().map(|copy| copy.encoded.len() + copy.overwritten.bytes()).sum::<usize>();
+        self.bytes = (own + roles.chain(outputs).sum::<usize>()) as u64 + self.activity.log.bytes;
+    }
+
+    /// The estimated memory of its ledger, its inbox and its buffered signals.
+    pub(crate) fn interaction_bytes(&self) -> usize {
+        let signals: usize = self.signals.buffered.iter().map(|signal| signal.payload.size()).sum();
+        let ledger = self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
+        signals + ledger + self.signals.inbox().map_or(0, Inbox::bytes)
     }
 
     /// The id that a child gets, and the one that it gets if an earlier session holds the first.

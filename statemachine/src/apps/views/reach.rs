@@ -18,8 +18,9 @@ pub struct Reach<'a> {
 }
 
 impl<'a> Reach<'a> {
-    pub fn of_session(session: &'a AppSession) -> Self {
-        let reach = Reach::of(session.roles.iter().map(|role| &role.journal), !session.earlier.is_empty());
+    pub fn of_session(session: &'a AppSession, spec: &RevisionSpec) -> Self {
+        let has_earlier = spec.kept_checkpoints > 0 && !session.earlier.is_empty();
+        let reach = Reach::of(session.roles.iter().map(|role| &role.journal), has_earlier);
         Reach { is_active: session.lifecycle.stop.is_none(), ..reach }
     }
 
@@ -27,7 +28,7 @@ impl<'a> Reach<'a> {
     pub fn exact(session: &'a AppSession, spec: &RevisionSpec) -> Self {
         let journals: Vec<&Journal> = session.roles.iter().map(|role| &role.journal).collect();
         let floors = Trace::of(spec, session.network(spec), &journals).floors();
-        let mut reach = Reach::of_session(session);
+        let mut reach = Reach::of_session(session, spec);
         for ((role, journal), floor) in (0..).map(RoleId).zip(journals).zip(floors) {
             for outcome in journal.events[..journal.index_of(floor)].iter().filter_map(Event::outcome) {
                 reach.steps.remove(&(role, outcome.attempt.step()));

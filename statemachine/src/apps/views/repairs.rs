@@ -19,8 +19,8 @@ use crate::reply::Refusal;
 
 /// Instead of a step, a repair may name this: the roles then replay from the checkpoint before their last one.
 const CHECKPOINT: &str = "checkpoint";
-pub const KEPT_JOURNALS_HINT: &str = "hint: a repair passes only the checkpoints whose journals the app keeps with `keep_checkpoints`, \
-                                      and none from before an upgrade or a resize";
+pub const KEPT_JOURNALS_HINT: &str = "hint: a repair passes each role's last checkpoint if the journals are small, more with \
+                                      `keep_checkpoints`, and none from before an upgrade or a resize";
 
 impl AppSession {
     /// Resolves the step of a repair, and returns the session with the kept journals that it needs. [`CHECKPOINT`] has no target.
@@ -62,7 +62,8 @@ impl AppSession {
     /// The checkpoints to which a repair returns, if it was planned with the journals of `reopened`. None if it needs no kept journal.
     pub fn checkpoints_for(&self, spec: &RevisionSpec, reopened: &AppSession) -> Vec<u64> {
         // The session may save another checkpoint before it goes back. Leaving its agent would cost a nondeterministic role its state.
-        let may_move_on = spec.kept_checkpoints > 0 && !spec.has_nondeterministic_role();
+        let keeps_copies = spec.kept_checkpoints > 0 || !self.earlier.is_empty();
+        let may_move_on = keeps_copies && !spec.has_nondeterministic_role();
         Some(reopened.checkpoint_positions())
             .filter(|positions| may_move_on || *positions != self.checkpoint_positions())
             .unwrap_or_default()

@@ -163,7 +163,7 @@ impl Saved {
         let checkpoints = |role| self.cannot_replay(spec, role).then(|| Vec::from_iter(self.return_position(role)));
         trace.plan(bounds, checkpoints, (origin, cause, now)).map_err(|why| {
             too_far(&format!(
-                "{why}\nhint: name a later step; with `keep_checkpoints`, a repair or a fork can go back further"
+                "{why}\nhint: name a later step; a repair can pass the last checkpoint, and `keep_checkpoints` allows more"
             ))
         })
     }

@@ -224,6 +224,10 @@ async fn with_sources(
     spec.apps = caller.access()?.apps;
     spec.sessions = session_prefix(cluster, caller)?;
     let level = cluster.replica.state().level();
+    if !level.has(Feature::Corrections) {
+        spec.keeps_no_checkpoints = false;
+        spec.protocols_mut().into_iter().for_each(|it| it.keeps_no_checkpoints = false);
+    }
     let takeover = spec.protocols().find_map(|it| it.takeover_ms).map(|_| ("takeover", Feature::Grants));
     let patch = spec.has_patches().then_some(("patch", Feature::Moves));
     let ledger = spec.ledger_setting().map(|name| (name, Feature::Ledger));
@@ -489,6 +493,7 @@ impl Manifest {
             takeover_ms: self.takeover_ms,
             is_pipelined: self.commit == Some(Commit::Pipelined),
             kept_checkpoints: self.keep_checkpoints.unwrap_or(0),
+            keeps_no_checkpoints: self.keep_checkpoints == Some(0),
             ..RevisionSpec::default()
         })
     }

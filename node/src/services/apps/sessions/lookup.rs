@@ -215,7 +215,7 @@ impl Found {
                 let graphs = graph::graphs(network, &cursors(session, network));
                 let steps = borrowed::of_session(session);
                 let recorded = timeline::timeline(&session.activity.timeline, steps, &shown);
-                (v1::AppTimeline { graphs, ..recorded }, Reach::of_session(session))
+                (v1::AppTimeline { graphs, ..recorded }, Reach::of_session(session, &revision.spec))
             }
             Found::Finished(record) => {
                 let steps = saved.filter(|_| is_fork(&record.1)).map(borrowed::of_saved).unwrap_or_default();

@@ -85,13 +85,25 @@ impl Overwritten {
         values
     }
 
-    /// Drops the entries that no rollback needs, now that the role has a stable checkpoint at this position.
-    pub(crate) fn pass(&mut self, role: RoleId, position: u64) {
-        while let Some(at) = self.0.iter().rposition(|it| it.role == role && it.position <= position) {
-            let later = self.0.split_off(at + 1);
-            let stable = self.0.remove(at);
-            self.0.retain(|earlier| !earlier.is_of_same_value(&stable));
-            self.0.extend(later);
+    /// Removes and returns the entries that no rollback needs, now that the role has a stable checkpoint at this position.
+    pub(crate) fn pass(&mut self, role: RoleId, position: u64) -> Overwritten {
+        let mut passed = Vec::new();
+        let mut stable: Vec<Entry> = Vec::new();
+        for at in (0..self.0.len()).rev() {
+            let entry = &self.0[at];
+            if stable.iter().any(|later| later.is_of_same_value(entry)) {
+                passed.push(self.0.remove(at));
+            } else if entry.role == role && entry.position <= position {
+                stable.push(self.0.remove(at));
+            }
+        }
+        Overwritten(passed.into_iter().rev().chain(stable).collect())
+    }
+
+    /// Adds the entries of later changes.
+    pub(crate) fn append(&mut self, later: Overwritten) {
+        for Entry { role, position, before } in later.0 {
+            self.note(role, position, before);
         }
     }
 }

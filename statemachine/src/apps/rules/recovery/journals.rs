@@ -85,7 +85,11 @@ pub(crate) fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoin
     let expired = session.rollbacks.as_mut().map(|it| it.pass_checkpoint(role, checkpoint));
     withdraw(session, expired.unwrap_or_default());
     if let Some(inbox) = &mut session.signals.inbox {
-        inbox.overwritten.pass(role, checkpoint.progress.position);
+        let passed = inbox.overwritten.pass(role, checkpoint.progress.position);
+        let is_kept = session.placement.rules().corrections;
+        if let Some(copy) = session.earlier.last_mut().filter(|it| is_kept && !it.encoded.is_empty()) {
+            copy.overwritten.append(passed);
+        }
     }
     let journal = &mut session.roles[role.index()].journal;
     let before = journal.checkpoint.as_ref().map_or(0, |old| old.progress.position);

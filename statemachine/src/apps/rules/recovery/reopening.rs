@@ -38,7 +38,11 @@ impl AppSession {
     }
 
     fn reopen(&mut self, copy: Saved) {
-        self.earlier.pop();
+        if let Some(passed) = self.earlier.pop().map(|it| it.overwritten).filter(|it| !it.is_empty()) {
+            let overwritten = &mut self.signals.inbox_mut().overwritten;
+            let later = std::mem::replace(overwritten, passed);
+            overwritten.append(later);
+        }
         let (ledger, mut sent) = (copy.rollbacks(), Vec::new());
         for (id, (older, _)) in (0..).map(RoleId).zip(&copy.roles) {
             let position = self.roles[id.index()].journal.start();
