@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import functools
 import inspect
@@ -95,7 +94,7 @@ def transaction(
 
 def _warn_on_event_loop(name: str) -> None:
     attempt = current_attempt.get()
-    if attempt is not None and asyncio._get_running_loop() is attempt.call.run.loop:
+    if attempt is not None and attempt.call.run.is_on_loop():
         attempt.call.run.link.warn_once(
             f"the async step `{attempt.call.name}` calls the sync transaction `{name}`: that blocks the event loop, and "
             "its result cannot be awaited; call it from the role, or through `asyncio.to_thread`"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import os
@@ -115,7 +114,7 @@ def _copy_to_session(run: RoleRun, record: logging.LogRecord) -> None:
     cached = record.exc_text
     try:
         level, text = record.levelname.lower(), printable(_FORMATTER.format(record))
-        if asyncio._get_running_loop() is run.loop:
+        if run.is_on_loop():
             run.link.log(level, text)
         elif not run.loop.is_closed():
             run.loop.call_soon_threadsafe(run.link.log, level, text)

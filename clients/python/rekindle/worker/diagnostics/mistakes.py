@@ -41,6 +41,11 @@ class WorkerLoop(SelectorLoop):
             introspection.set_waker(self, selector.wake)
         self._warned: WeakSet[RoleRun] = WeakSet()
 
+    def set_debug(self, enabled: bool) -> None:
+        """`call_soon` reads the mode without a call."""
+        super().set_debug(enabled)
+        self.is_debugging = enabled
+
     def call_at(
         self, when: float, callback: Callable[[Unpack[Ts]], object], *args: Unpack[Ts], context: Context | None = None
     ) -> asyncio.TimerHandle:

@@ -109,7 +109,7 @@ def expect(run: RoleRun, what: str, annotation: Any) -> None:
 def decode_message(what: str, content_type: str, body: Body, annotation: Any) -> Any:
     """Like `decode`. A message is decoded on first use, which may be in a step or a thread."""
     run = current_run.get()
-    if run is None or run.link.is_closed or asyncio._get_running_loop() is not run.loop:
+    if run is None or run.link.is_closed or not run.is_on_loop():
         return codecs.decode(content_type, body, annotation)
     return decode(run, what, content_type, body, annotation)
 
@@ -129,7 +129,7 @@ def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
     """Stops a replay at recorded data that does not fit the code."""
     if isinstance(error, FieldLost):
         run.memos.dispute(error.key)
-    place = places.caller() if asyncio._get_running_loop() is run.loop and asyncio.current_task() else None
+    place = places.caller() if run.is_on_loop() and asyncio.current_task() else None
     run.link.stop_replay(printable(f"{place + ': ' if place else ''}{what} no longer decodes as it did: {error}"))
 
 
