@@ -35,13 +35,14 @@ from .oracle.plans.outlines import outline
 from .oracle.plans.repairs import repairable
 from .oracle.sweeps import LOSSES, Sweep
 from .releases import comparison
+from .repairs.client import Repair
 from .replays.client import Replay
 from .stops.client import TWIN, Comparison
 
 _PROGRESS_INTERVAL = 30
 _REPAIR_EVERY_SEEDS = 3
 
-Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial | Sweep | Comparison | Replay]
+Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial | Sweep | Comparison | Replay | Repair]
 """Makes the run of a seed, given the file for its events."""
 
 
@@ -52,10 +53,11 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--programs", type=int, default=1000, help="how many consecutive seeds to run")
     parser.add_argument("--seeds", type=int, nargs="+", help="run these seeds in turn instead, until `--programs` have run")
     parser.add_argument("--seconds", type=float, default=math.inf, help="start no program after this time")
-    parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 200 in a comparison, 100 with --stops or --replays, 10 sweeps or 2 batches)")
+    parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 200 in a comparison, 100 with --stops or --replays, 20 with --repairs, 10 sweeps or 2 batches)")
     parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
     parser.add_argument("--stops", action="store_true", help="compare stopped workflows with plain asyncio instead")
     parser.add_argument("--replays", action="store_true", help="compare each replay of racing Python workflows with their first run instead")
+    parser.add_argument("--repairs", action="store_true", help="compare repaired sessions with a plain run of the corrected program instead")
     parser.add_argument("--edition", type=int, choices=(1, 2, 3), help="of the app, for --oracle, --edits and --stops (default: $TEST_EDITION, or 3)")
     parser.add_argument("--no-edition", action="store_true", help="name none, for a release that lacks it")
     parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
@@ -97,6 +99,10 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
         if options.stops or options.oracle or options.edits or options.record or options.compare or options.attached or options.language != "python":
             parser.error("--replays needs --language python, and excludes the other modes and --attached")
         options.concurrency = options.concurrency or 100
+    if options.repairs:
+        if options.replays or options.stops or options.oracle or options.edits or options.record or options.compare or options.attached:
+            parser.error("--repairs excludes the other modes and --attached")
+        options.concurrency = options.concurrency or 20
     if options.every_pair and not options.oracle:
         parser.error("--every-pair needs --oracle")
     if options.every_point:
@@ -225,6 +231,20 @@ def _run_replays(options: argparse.Namespace, binary: Path, app: Path, directory
         return asyncio.run(_search(options, cluster.endpoints, Killer(directory, max_wait=10), Replay))
 
 
+def _run_repairs(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
+    logging.getLogger("rekindle").setLevel(logging.ERROR)
+    warnings.filterwarnings("ignore", ".* has orphaned steps")
+    killer, sdk = Killer(directory, max_wait=3), options.python_sdk.absolute()
+
+    def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Repair:
+        return Repair(client, killer, seed, path)
+
+    # The Rust interpreter is one executable for all modes.
+    app = app if options.language == "rust" else app.with_stem("repairs")
+    with interpreters.serve_killable(binary, app, directory, sdk, 1, None, variables={"GENERATOR_REPAIRS": "1"}) as (cluster, _):
+        return asyncio.run(_search(options, cluster.endpoints, killer, prepare))
+
+
 def main(arguments: list[str] | None = None) -> int:
     """Returns 1 if a program fails, and then keeps the events and the cluster's logs."""
     options = _parse(arguments)
@@ -235,7 +255,8 @@ def main(arguments: list[str] | None = None) -> int:
     elif options.record or options.compare:
         has_passed = (comparison.record if options.record else comparison.compare)(options, binary, app, directory)
     else:
-        mode = _run_replays if options.replays else _run_stops if options.stops else _run_plans if options.oracle else _run_programs
+        modes = {"repairs": _run_repairs, "replays": _run_replays, "stops": _run_stops, "oracle": _run_plans}
+        mode = next((run for flag, run in modes.items() if getattr(options, flag)), _run_programs)
         has_passed = mode(options, binary, app, directory)
         times = os.times()
         client, children = times.user + times.system, times.children_user + times.children_system

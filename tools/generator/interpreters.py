@@ -5,7 +5,7 @@ from __future__ import annotations
 import compileall
 import contextlib
 import shutil
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from tools.cluster import Cluster, Dev, Supervisor, until
@@ -28,17 +28,24 @@ def serve(binary: Path, app: Path, directory: Path, python_sdk: Path) -> Iterato
 
 @contextlib.contextmanager
 def serve_killable(
-    binary: Path, app: Path, directory: Path, python_sdk: Path, nodes: int, lease: int | None, edition: int | None = None
+    binary: Path,
+    app: Path,
+    directory: Path,
+    python_sdk: Path,
+    nodes: int,
+    lease: int | None,
+    edition: int | None = None,
+    variables: Mapping[str, str] | None = None,
 ) -> Iterator[tuple[Cluster, Callable[[int], object]]]:
     """Like `serve`, with a process for each node and the agent. Also yields a function that deploys a numbered revision.
 
-    With a `lease` in seconds, all roles run in one attached worker.
+    With a `lease` in seconds, all roles run in one attached worker. The app sees the `variables` when it is deployed.
     """
     ttl_ms = 500 * lease if lease else 60_000
     election_ms = min(ttl_ms // 4, 1000)
     timing = (f"--lease-ttl={ttl_ms}ms", f"--heartbeat={election_ms // 5}ms", f"--election-timeout={election_ms}ms")
     cluster = Cluster(directory, nodes=nodes, program=binary, timing=timing)
-    cluster.environment["PYTHONPATH"] = str(python_sdk)
+    cluster.environment.update(variables or {}, PYTHONPATH=str(python_sdk))
     if edition:
         cluster.environment["ORACLE_EDITION"] = str(edition)
     # The client takes only the session and the token from a callback's URL.

@@ -1,0 +1,76 @@
+"""Compares a repaired session with the corrected program's plain run."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ..history import Violation
+from .programs import Program, Values
+from .provider import FIRST_RECEIPT, Provider
+from .reference import STEPS, Reference
+
+_NAMES = {"mail": "step `mail(", "child": "child `", "hold": "`ctx.uuid()`"}
+"""How a pause names each kind of call that a repair cannot safely redo."""
+
+
+@dataclass
+class Ending:
+    """What the client sees of a completed session."""
+
+    values: Values
+    labels: dict[str, str]
+    listed: list[str]
+
+
+class Judge:
+    """The rules for one program.
+
+    Attributes:
+        is_late: The operator has repaired the session after its last call.
+        known_keys: How many keys the provider had seen at the repair.
+    """
+
+    def __init__(self, program: Program, provider: Provider) -> None:
+        self._program, self._provider = program, provider
+        self.first, self.corrected = Reference(program, is_corrected=False), Reference(program, is_corrected=True)
+        self.is_late, self.known_keys = False, 0
+
+    def _first_redone_block(self) -> int:
+        """A repair keeps all calls of the blocks before this one."""
+        if not (self.is_late and self._program.is_supplied):
+            return self._program.wrong_block
+        pairs = zip(self.first.requests, self.corrected.requests, strict=True)
+        return next((at for at, (old, new) in enumerate(pairs) if old != new), len(self._program.blocks))
+
+    def _redone_kinds(self, reference: Reference) -> list[str]:
+        return [request.kind for block in reference.requests[self._first_redone_block() :] for _, request in block]
+
+    def check_pause(self, reason: str) -> list[Violation]:
+        """A repair pauses before it has compensated anything, and names a call that it would have to redo."""
+        kinds = set(self._redone_kinds(self.first))
+        if not reason.startswith("the repair would ") or not any(_NAMES[kind] in reason for kind in kinds & _NAMES.keys()):
+            return [Violation("needless pause", reason)]
+        return [Violation("late pause", reason)] if self._provider.compensations else []
+
+    def check_provider(self) -> list[Violation]:
+        """These rules also hold after the operator has accepted a pause."""
+        return [Violation("provider", fault) for fault in self._provider.faults]
+
+    def check_ending(self, ending: Ending) -> list[Violation]:
+        """A session that has not paused ends like the corrected program, and has kept what precedes its first change."""
+        provider, expected = self._provider, self.corrected
+
+        def resolved(values: Values, its: Provider) -> list[object]:
+            return [its.standing.get(value, "void") if value and value >= FIRST_RECEIPT else value for value in values]
+
+        comparisons = {
+            "ledger": (provider.ledger(), expected.provider.ledger()),
+            "result": (resolved(ending.values, provider), resolved(expected.values, expected.provider)),
+            "label": (ending.labels, expected.labels),
+            "needless report": (ending.listed, []),
+        }
+        violations = [Violation(rule, f"{own}, and not {its}") for rule, (own, its) in comparisons.items() if own != its]
+        calls, most = len(provider.results) - self.known_keys, sum(kind in STEPS for kind in self._redone_kinds(expected))
+        if self.is_late and calls > most:
+            violations.append(Violation("repeat", f"{calls} calls have run after the repair, and at most {most} had to"))
+        return violations
