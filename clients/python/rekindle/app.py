@@ -71,6 +71,7 @@ class App:
             operator. "report", the default, uses the recorded outcome and lists the call in `orphaned_steps`.
         claim_timeout: How long a new effect waits for other tasks and roles to repeat such effects. Default: 5 s.
         keep_checkpoints: How many earlier checkpoints a session keeps, so that their rounds can be repaired or forked.
+            By default it keeps the last one while it is small, for repairs only.
         commit: With "pipelined", a role sees a step's result before it is durable, which saves commits. Nothing leaves
             the session until then. Default: "sync".
         environment: Variables for the workers.

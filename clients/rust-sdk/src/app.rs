@@ -365,7 +365,7 @@ impl App {
         self.set("commit", "sync")
     }
 
-    /// How many earlier checkpoints are kept, so that their rounds can be forked.
+    /// How many earlier checkpoints are kept, for repairs and forks. By default the last one is, for repairs only, while it is small.
     pub fn keep_checkpoints(self, checkpoints: u32) -> Self {
         self.set("keep_checkpoints", checkpoints)
     }

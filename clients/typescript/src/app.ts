@@ -95,7 +95,7 @@ export interface AppOptions extends HostingOptions {
   onChange?: "pause" | "report";
   /** After a rollback, how long a new effect waits for other tasks and roles to repeat the kept ones. Default: 5 seconds. */
   claimTimeout?: Duration;
-  /** How many earlier checkpoints are kept, so that their rounds can be forked. */
+  /** How many earlier checkpoints are kept, for repairs and forks. Default: the last one while it is small, for repairs only. */
   keepCheckpoints?: number;
   /** With "pipelined", a role sees a step's result before it is durable, which saves commits. Default: "sync". */
   commit?: "sync" | "pipelined";
