@@ -94,7 +94,7 @@ struct Server<'a> {
 impl Server<'_> {
     /// `loaded` is when the import of `app` began.
     async fn serve(&self, app: AppFile, loaded: SystemTime, web: TcpListener) -> Result<Infallible> {
-        let mut sources = Sources { directory: app.project.root.clone(), others: app.other_files() };
+        let mut sources = Sources { directory: app.description.project.root.clone(), others: app.other_files() };
         let mut seen = sources.scan();
         let deployed = self.deploy(app).await?;
         self.announce(&deployed, web)?;
@@ -119,7 +119,7 @@ impl Server<'_> {
         lint::warn(&app, self.output);
         // The interpreter that has just imported the app is on this host.
         app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
-        let root = app.project.root.to_string_lossy().into_owned();
+        let root = app.description.project.root.to_string_lossy().into_owned();
         app.add_environment(&[(DEV_ROOT_VARIABLE.to_owned(), root)])?;
         embedded::allow_debugging(&mut app, self.data_dir)?;
         let request = match app.bundled(BUNDLE_BYTES) {

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &Check, output: &Output) -> Result<ExitCode> {
     }
     let app = read(args)?;
     let checked = judge(&app)?;
-    if let Some(failure) = &app.lint.failure {
+    if let Some(failure) = &app.description.lint.failure {
         bail!("cannot check the roles: {failure}");
     }
     output.value(&checked, |checked| text(checked, output))?;
@@ -101,13 +101,15 @@ fn judge(app: &AppFile) -> Result<Checked<'_>> {
             let name = if spec.workflow.is_empty() { role.to_owned() } else { format!("{}.{role}", spec.workflow) };
             match keys["roles"].get(role) {
                 None => undeclared.push(name),
-                Some(settings) if settings["external"] != true && !app.lint.covers(&name) => unchecked.push(name),
+                Some(settings) if settings["external"] != true && !app.description.lint.covers(&name) => {
+                    unchecked.push(name);
+                }
                 Some(_) => {}
             }
         }
     }
-    let passed = app.lint.warnings.is_empty();
-    Ok(Checked { app: revision.app, passed, protocols, report: &app.lint, unchecked, undeclared })
+    let passed = app.description.lint.warnings.is_empty();
+    Ok(Checked { app: revision.app, passed, protocols, report: &app.description.lint, unchecked, undeclared })
 }
 
 fn text(checked: &Checked<'_>, output: &Output) -> String {
@@ -140,7 +142,7 @@ fn labelled(label: &str, finding: &Finding) -> String {
 
 /// Prints an app's warnings to standard error.
 pub(super) fn warn(app: &AppFile, output: &Output) {
-    for finding in &app.lint.warnings {
+    for finding in &app.description.lint.warnings {
         say(&labelled(&output.paint_error(Tone::Change, "warning:"), finding));
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rekindle_files::format_size;
-use rekindle_launch::python::{Dependencies, Project, Variables};
+use rekindle_launch::python::{Dependencies, Variables};
 use rekindle_launch::{WORKING_DIRECTORY_FILE, dotenv};
 use rekindle_proto::v1;
 use rekindle_protocol::Releases;
@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::bundle::{self, Entry};
 use super::describe::{Description, Language, Manifest, describe};
-use super::lint::{Lint, Report};
+use super::lint::Lint;
 use super::target::Target;
 use crate::deployment::as_app;
 use crate::protocols::{self, InvalidProtocol};
@@ -33,20 +33,9 @@ pub fn is_app_file(file: &Path) -> bool {
 
 /// An app whose protocol is valid.
 pub struct AppFile {
-    /// The directory of the app file.
-    pub directory: PathBuf,
-    working_directory: PathBuf,
-    pub project: Project,
-    /// Empty if it was read with [`Lint::Off`].
-    pub lint: Report,
+    pub description: Description,
     /// The `.env` files that were loaded.
     env_files: Vec<PathBuf>,
-    manifest: Manifest,
-    /// This field and the next three are documented on [`Description`].
-    entries: Vec<PathBuf>,
-    files: BTreeMap<PathBuf, PathBuf>,
-    executables: Vec<PathBuf>,
-    has_sources: bool,
     /// The protocol's sources, by their path from `directory`.
     sources: BTreeMap<String, String>,
 }
@@ -67,7 +56,7 @@ impl AppFile {
         })?);
         let mut app = AppFile::load(file, unset(defaults.clone().into_iter().chain(variables.to_vec())), lint).await?;
         // The agent reads secrets from the files itself, so that the revision does not hold their values.
-        let secrets = app.manifest.secrets();
+        let secrets = app.description.manifest.secrets();
         if !secrets.is_empty() {
             defaults.retain(|variable, _| {
                 secrets.iter().all(|(name, source)| name != variable && source["env"] != **variable)
@@ -90,31 +79,8 @@ impl AppFile {
 
     async fn load(file: &Path, mut variables: Variables, lint: Lint) -> Result<Self> {
         variables.extend(lint.request());
-        let Description {
-            directory,
-            working_directory,
-            project,
-            manifest,
-            entries,
-            files,
-            executables,
-            has_sources,
-            lint,
-        } = describe(file, &variables).await?;
-        let (env_files, sources) = Default::default();
-        let mut app = AppFile {
-            directory,
-            working_directory,
-            project,
-            lint,
-            env_files,
-            manifest,
-            entries,
-            files,
-            executables,
-            has_sources,
-            sources,
-        };
+        let description = describe(file, &variables).await?;
+        let mut app = AppFile { description, env_files: Vec::new(), sources: BTreeMap::new() };
         app.sources = app.read_protocols()?;
         Ok(app)
     }
@@ -123,8 +89,8 @@ impl AppFile {
         let workflows: BTreeMap<String, Manifest> = self.get("workflows").unwrap_or_default();
         ensure!(!workflows.is_empty() || self.get::<String>("protocol").is_some(), "the manifest names no protocol");
         let mut sources = BTreeMap::new();
-        for manifest in std::iter::once(&self.manifest).chain(workflows.values()) {
-            sources.extend(read_protocol(&self.directory, manifest)?);
+        for manifest in std::iter::once(&self.description.manifest).chain(workflows.values()) {
+            sources.extend(read_protocol(&self.description.directory, manifest)?);
         }
         Ok(sources)
     }
@@ -132,16 +98,16 @@ impl AppFile {
     /// The module with the protocol of a workflow, if it has one. The empty name stands for the app's own protocol.
     pub fn program(&self, workflow: &str) -> Result<Option<Program>> {
         let workflows: BTreeMap<String, Manifest> = self.get("workflows").unwrap_or_default();
-        load_protocol(&self.directory, workflows.get(workflow).unwrap_or(&self.manifest))
+        load_protocol(&self.description.directory, workflows.get(workflow).unwrap_or(&self.description.manifest))
     }
 
     fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        self.manifest.get(key)
+        self.description.manifest.get(key)
     }
 
     /// Overrides a key of the manifest.
     pub fn set(&mut self, key: &str, value: &impl Serialize) -> Result<()> {
-        self.manifest.set(key, value)
+        self.description.manifest.set(key, value)
     }
 
     /// Adds environment variables for the workers. They override the app's own.
@@ -162,28 +128,30 @@ impl AppFile {
     pub fn other_files(&self) -> Vec<PathBuf> {
         self.sources
             .keys()
-            .map(|path| self.directory.join(path))
-            .chain(self.executables.iter().chain(&self.env_files).cloned())
+            .map(|path| self.description.directory.join(path))
+            .chain(self.description.executables.iter().chain(&self.env_files).cloned())
             .collect()
     }
 
     /// A revision whose workers run in the app's own directory.
     pub fn in_place(&self) -> Result<v1::DeployRequest> {
-        let directory = self.working_directory.to_str().context("the path of the app's directory is not UTF-8")?;
-        Ok(v1::DeployRequest { directory: directory.to_owned(), ..self.without_code(&self.manifest)? })
+        let directory =
+            self.description.working_directory.to_str().context("the path of the app's directory is not UTF-8")?;
+        Ok(v1::DeployRequest { directory: directory.to_owned(), ..self.without_code(&self.description.manifest)? })
     }
 
     /// A revision with its own copy of the code, compressed to at most `limit` bytes.
     pub fn bundled(&self, limit: usize) -> Result<v1::DeployRequest> {
-        let root = &self.project.root;
-        let mut files = if self.has_sources { bundle::files(root)? } else { Vec::new() };
-        let (home, start) = (self.directory.strip_prefix(root)?, self.working_directory.strip_prefix(root)?);
-        let secrets = self.manifest.secrets();
+        let Description { directory, working_directory, project, entries, executables, .. } = &self.description;
+        let root = &project.root;
+        let mut files = if self.description.has_sources { bundle::files(root)? } else { Vec::new() };
+        let (home, start) = (directory.strip_prefix(root)?, working_directory.strip_prefix(root)?);
+        let secrets = self.description.manifest.secrets();
         for secret in secrets.iter().filter_map(|(_, source)| Path::new(source["file"].as_str()?).canonicalize().ok()) {
             files.retain(|file| !file.source.canonicalize().is_ok_and(|source| source == secret));
         }
         self.check_lock(&files)?;
-        for entry in self.entries.iter().map(|entry| home.join(entry)) {
+        for entry in entries.iter().map(|entry| home.join(entry)) {
             ensure!(
                 files.iter().any(|file| file.path == entry),
                 "{} is excluded from its own code bundle\nhint: add the line `!{0}` to .rekindleignore",
@@ -193,26 +161,26 @@ impl AppFile {
         // Packages go to the project root, so that every file of the project can import them.
         let place = |path: &PathBuf| if path.starts_with("node_modules") { path.clone() } else { home.join(path) };
         let mut added: BTreeMap<PathBuf, &Path> =
-            self.files.iter().map(|(path, source)| (place(path), &**source)).collect();
+            self.description.files.iter().map(|(path, source)| (place(path), &**source)).collect();
         let marker = tempfile::NamedTempFile::new()?;
-        if self.working_directory != *root {
+        if working_directory != root {
             std::fs::write(marker.path(), start.to_str().context("the path of the app's directory is not UTF-8")?)?;
             added.insert(WORKING_DIRECTORY_FILE.into(), marker.path());
         }
-        files.retain(|file| !added.contains_key(&file.path) && !self.executables.contains(&file.source));
+        files.retain(|file| !added.contains_key(&file.path) && !executables.contains(&file.source));
         for (path, source) in added {
             files.push(Entry::of(path, source)?);
         }
-        let (count, mut manifest) = (files.len(), self.manifest.clone());
-        for (number, executable) in self.executables.iter().enumerate() {
+        let (count, mut manifest) = (files.len(), self.description.manifest.clone());
+        for (number, executable) in executables.iter().enumerate() {
             let outside = Path::new(&format!(".rekindle/{number}")).join(executable.file_name().unwrap_or_default());
-            let path = executable.strip_prefix(&self.working_directory).map_or(outside, Path::to_owned);
+            let path = executable.strip_prefix(working_directory).map_or(outside, Path::to_owned);
             manifest.replace_program(executable, &format!("./{}", path.display()))?;
             files.push(Entry::of(start.join(path), executable)?);
         }
-        let bundle = match bundle::pack(&self.project, &files, limit) {
+        let bundle = match bundle::pack(project, &files, limit) {
             Err(_) if count < files.len() => {
-                let bundle = bundle::pack(&self.project, &files[..count], limit)?;
+                let bundle = bundle::pack(project, &files[..count], limit)?;
                 manifest = self.with_executables_in_place(&files[count..], limit)?;
                 bundle
             }
@@ -223,7 +191,7 @@ impl AppFile {
 
     /// Checks the lock file if it is in the bundle, because agents install exactly what it lists.
     fn check_lock(&self, files: &[Entry]) -> Result<()> {
-        let dependencies = Dependencies::read(&self.project, &self.get("environment").unwrap_or_default())?;
+        let dependencies = Dependencies::read(&self.description.project, &self.get("environment").unwrap_or_default())?;
         let uploaded = dependencies.filter(|it| files.iter().any(|file| file.path == it.path()));
         Ok(uploaded.map_or(Ok(()), |dependencies| dependencies.check_lock())?)
     }
@@ -241,7 +209,7 @@ impl AppFile {
         }
         // A new build must produce a new revision, so that new worker processes start.
         let builds: Vec<_> = executables.iter().map(|it| (it.metadata.len(), it.metadata.modified().ok())).collect();
-        let mut manifest = self.manifest.clone();
+        let mut manifest = self.description.manifest.clone();
         manifest.set("build", &blake3::hash(format!("{builds:?}").as_bytes()).to_string())?;
         Ok(manifest)
     }

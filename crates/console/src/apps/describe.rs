@@ -94,12 +94,12 @@ impl Manifest {
 }
 
 /// An app with the roles that it includes.
-pub(super) struct Description {
+pub struct Description {
     /// The directory of the app file. The manifest's paths are relative to it.
     pub(super) directory: PathBuf,
     /// The workers' working directory: `directory`, or one of its ancestors in the project.
     pub(super) working_directory: PathBuf,
-    pub(super) project: Project,
+    pub project: Project,
     pub(super) manifest: Manifest,
     /// The app's source file and the files that it includes, relative to `directory`.
     pub(super) entries: Vec<PathBuf>,
@@ -109,7 +109,8 @@ pub(super) struct Description {
     pub(super) executables: Vec<PathBuf>,
     /// Whether the files in `directory` are bundled with the app.
     pub(super) has_sources: bool,
-    pub(super) lint: Report,
+    /// Empty unless the findings were requested.
+    pub lint: Report,
 }
 
 impl Description {

@@ -104,18 +104,16 @@ pub(crate) async fn start(
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state).await?;
     let own = target_name(&config.cluster, config.id.0)?;
     let space = log.space();
-    let peers = config.peers.keys().map(|id| id.0).collect();
-    let transfer_timeout = config.timings.election_max;
-    let validator = MessageValidator::new(
-        config.id.0,
-        peers,
-        peer_reports.clone(),
-        log.clone(),
-        raft.clone(),
+    let validator = Arc::new(MessageValidator {
+        own: config.id.0,
+        peers: config.peers.keys().map(|id| id.0).collect(),
+        peer_reports: peer_reports.clone(),
+        log: log.clone(),
+        raft: raft.clone(),
         supported,
-        transfer_timeout,
-    );
-    let validator = Arc::new(validator);
+        transfer_timeout: config.timings.election_max,
+        announced: watch::Sender::new(None),
+    });
     let directory = tokio::spawn(directory.follow(raft.clone()));
     let folder = own_directory.unwrap_or_else(std::env::temp_dir);
     let snapshot_receiver = SnapshotReceiver::new(folder, config.timings.snapshot_timeout, received, supported);

@@ -79,48 +79,27 @@ impl From<Refusal> for Status {
 
 /// Validates messages from other nodes against this node's state.
 pub(crate) struct MessageValidator {
-    own: u64,
+    pub(crate) own: u64,
     /// The configured peers, which count as members until the log has its first entry.
-    peers: BTreeSet<u64>,
+    pub(crate) peers: BTreeSet<u64>,
     /// Members that this node's log does not name yet.
-    peer_reports: PeerReports,
-    log: LogStore,
-    raft: Raft,
-    supported: SupportedLevel,
+    pub(crate) peer_reports: PeerReports,
+    pub(crate) log: LogStore,
+    pub(crate) raft: Raft,
+    pub(crate) supported: SupportedLevel,
     /// How long an announced leadership transfer stays valid.
-    transfer_timeout: Duration,
-    announced: watch::Sender<Option<AnnouncedTransfer>>,
+    pub(crate) transfer_timeout: Duration,
+    pub(crate) announced: watch::Sender<Option<AnnouncedTransfer>>,
 }
 
 /// A leadership transfer that the leader has announced to this node.
-struct AnnouncedTransfer {
+pub(crate) struct AnnouncedTransfer {
     from: Vote,
     to: u64,
     until: Instant,
 }
 
 impl MessageValidator {
-    pub(crate) fn new(
-        own: u64,
-        peers: BTreeSet<u64>,
-        peer_reports: PeerReports,
-        log: LogStore,
-        raft: Raft,
-        supported: SupportedLevel,
-        transfer_timeout: Duration,
-    ) -> Self {
-        MessageValidator {
-            own,
-            peers,
-            peer_reports,
-            log,
-            raft,
-            supported,
-            transfer_timeout,
-            announced: watch::Sender::new(None),
-        }
-    }
-
     /// Validates a vote or pre-vote request.
     pub(crate) fn vote(&self, request: &Candidacy) -> Result<(), Refusal> {
         let log_status = self.log.log_status();
