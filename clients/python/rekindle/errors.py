@@ -201,6 +201,12 @@ class SessionEnded(ClientError):
     code = "SESSION_ENDED"
 
 
+class SessionErased(ClientError):
+    """The session has finished, and its values were erased."""
+
+    code = "SESSION_ERASED"
+
+
 class SessionLives(ClientError):
     """The call needs a session that has finished or stopped running."""
 

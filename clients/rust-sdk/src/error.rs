@@ -116,6 +116,8 @@ kinds! {
     SessionExists = "SESSION_EXISTS",
     /// The session has finished.
     SessionEnded = "SESSION_ENDED",
+    /// The session has finished, and its values were erased.
+    SessionErased = "SESSION_ERASED",
     /// The session has not finished.
     SessionLives = "SESSION_LIVES",
     /// The session is not paused.

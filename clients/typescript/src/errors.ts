@@ -160,6 +160,11 @@ export class SessionEnded extends ClientError {
   static override readonly code = "SESSION_ENDED";
 }
 
+/** The session has finished, and its values were erased. */
+export class SessionErased extends ClientError {
+  static override readonly code = "SESSION_ERASED";
+}
+
 /** The call needs a session that has finished or stopped running. */
 export class SessionLives extends ClientError {
   static override readonly code = "SESSION_LIVES";
