@@ -538,11 +538,7 @@ fn open_store(
 
 /// Opens the archive of worker logs.
 fn open_archive(data_dir: Option<&Path>, limits: &Limits) -> Result<(Archive, oneshot::Receiver<()>), StartError> {
-    let mut folder = data_dir.map(|folder| folder.join("logs"));
-    // These files are plain text, so with encryption the logs stay in memory.
-    if let Some(folder) = folder.take_if(|_| encryption::is_enabled()).filter(|folder| folder.exists()) {
-        std::fs::remove_dir_all(&folder).map_err(|source| StartError::DataDir { folder: folder.clone(), source })?;
-    }
+    let folder = data_dir.map(|folder| folder.join("logs"));
     let opened = Archive::start(folder.as_deref(), limits);
     opened.map_err(|source| StartError::DataDir { folder: folder.unwrap_or_default(), source })
 }

@@ -18,6 +18,7 @@ use std::thread;
 use std::time::SystemTime;
 
 use rekindle_files::Links;
+use rekindle_net::encryption::DataKey;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{Incarnation, SessionKey};
@@ -95,11 +96,19 @@ enum Job {
 
 impl Archive {
     /// Starts an archive in `folder`, or in memory. The returned receiver completes when its thread has ended.
+    /// With encryption, it moves to a directory beside `folder`.
     pub fn start(folder: Option<&Path>, limits: &Limits) -> io::Result<(Self, oneshot::Receiver<()>)> {
         let (medium, total) = match folder {
             Some(folder) => {
                 rekindle_files::ensure_private_dir(folder, &[], Links::Refused)?;
-                (Medium::Directory(folder.to_owned()), limits.kept_logs_bytes)
+                let mut medium = Medium::Directory(folder.to_owned(), None);
+                if let Some(cipher) = DataKey::of_file(&folder.with_extension("key"))? {
+                    let sealed = folder.with_extension("encrypted");
+                    rekindle_files::ensure_private_dir(&sealed, &[], Links::Refused)?;
+                    let plain = std::mem::replace(&mut medium, Medium::Directory(sealed, Some(cipher)));
+                    medium.take_over(plain)?;
+                }
+                (medium, limits.kept_logs_bytes)
             }
             None => (Medium::Memory(HashMap::new()), limits.kept_logs_memory_bytes),
         };

@@ -265,14 +265,12 @@ impl Logs {
             Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"))
         };
         log.torn = written.is_err();
-        if let Err(error) = written {
-            if !std::mem::replace(&mut self.failing, true) {
-                tracing::warn!(%error, "worker logs are temporarily not stored");
-            }
-            return;
-        }
-        self.failing = false;
-        let (bytes, written_ms) = (lines.len() as u64, millis(SystemTime::now()));
+        let was_failing = std::mem::replace(&mut self.failing, written.is_err());
+        let (bytes, written_ms) = match written {
+            Ok(bytes) => (bytes as u64, millis(SystemTime::now())),
+            Err(_) if was_failing => return,
+            Err(error) => return tracing::warn!(%error, "worker logs are temporarily not stored"),
+        };
         if let Some(segment) = log.segments.back_mut().filter(|segment| segment.first == at) {
             (segment.bytes, segment.written_ms) = (segment.bytes + bytes, written_ms);
         } else {
@@ -440,7 +438,7 @@ mod tests {
     #[test]
     fn the_next_agent_finds_the_logs_on_disk_and_can_delete_them() {
         let folder = tempfile::tempdir().expect("a folder");
-        let open = || Logs::open(Medium::Directory(folder.path().to_owned()), CAPACITY);
+        let open = || Logs::open(Medium::Directory(folder.path().to_owned(), None), CAPACITY);
         let (loud, silent) = (process(0, 1), process(1, 4));
         let mut logs = open();
         logs.begin(&silent, "Seller");
@@ -468,7 +466,7 @@ mod tests {
     #[test]
     fn the_number_of_files_does_not_grow_with_the_number_of_sessions() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut logs = Logs::open(Medium::Directory(folder.path().to_owned()), CAPACITY);
+        let mut logs = Logs::open(Medium::Directory(folder.path().to_owned(), None), CAPACITY);
         let running = process(0, 1);
         logs.begin(&running, "Seller");
         let finished = |number| Process {

@@ -1,6 +1,8 @@
 //! The storage of log segments: files in a directory, or memory.
 //!
 //! Invariant: session and role names are always escaped or sanitized before they become part of a path.
+//!
+//! An encrypted segment is a sequence of frames, each bound to the segment's path and its own offset.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -8,6 +10,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
 use rekindle_files::{Links, volume};
+use rekindle_net::encryption::{Cipher, FRAME_BYTES, Frames};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId, SessionKey};
 
@@ -20,7 +23,7 @@ const MIN_FREE_BYTES: u64 = 128 << 20;
 
 #[derive(Debug)]
 pub(super) enum Medium {
-    Directory(PathBuf),
+    Directory(PathBuf, Option<Cipher>),
     Memory(HashMap<SegmentPath, Vec<u8>>),
 }
 
@@ -53,11 +56,11 @@ pub(super) struct FoundSegment {
 }
 
 impl Medium {
-    /// Appends to a segment, creating it if necessary.
-    pub(super) fn append(&mut self, segment: &SegmentPath, bytes: &[u8]) -> io::Result<()> {
+    /// Appends to a segment, creating it if necessary. Returns the number of bytes that it has grown by.
+    pub(super) fn append(&mut self, segment: &SegmentPath, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Medium::Memory(segments) => segments.entry(segment.clone()).or_default().extend_from_slice(bytes),
-            Medium::Directory(root) => {
+            Medium::Directory(root, cipher) => {
                 let folder = root.join(&segment.folder);
                 let open = || rekindle_files::open_private(&folder.join(&segment.file), File::options().append(true));
                 let opened = match open() {
@@ -67,27 +70,58 @@ impl Medium {
                     }
                     opened => opened,
                 };
-                opened?.write_all(bytes)?;
+                let mut file = opened?;
+                if let Some(cipher) = cipher {
+                    let (start, mut sealed) = (file.metadata()?.len(), Vec::new());
+                    for chunk in bytes.chunks(FRAME_BYTES) {
+                        sealed.extend(segment.frame(cipher, start + sealed.len() as u64).encrypt(chunk));
+                    }
+                    return file.write_all(&sealed).map(|()| sealed.len());
+                }
+                file.write_all(bytes)?;
             }
         }
-        Ok(())
+        Ok(bytes.len())
     }
 
-    /// Reads a segment of at most `longest` bytes.
+    /// Reads a segment of at most `longest` bytes. A torn last frame is skipped.
     pub(super) fn read(&self, segment: &SegmentPath, longest: u64) -> io::Result<Vec<u8>> {
-        match self {
-            Medium::Memory(segments) => Ok(segments.get(segment).cloned().unwrap_or_default()),
-            Medium::Directory(root) => {
-                rekindle_files::read(&root.join(&segment.folder).join(&segment.file), longest, Links::Refused)
-            }
+        let (root, cipher) = match self {
+            Medium::Memory(segments) => return Ok(segments.get(segment).cloned().unwrap_or_default()),
+            Medium::Directory(root, cipher) => (root, cipher),
+        };
+        let stored = rekindle_files::read(&root.join(&segment.folder).join(&segment.file), longest, Links::Refused)?;
+        let Some(cipher) = cipher else { return Ok(stored) };
+        let (mut text, mut at) = (Vec::new(), 0);
+        while let Some((prefix, rest)) = stored[at..].split_at_checked(4)
+            && let Some(record) = rest.get(..usize::try_from(Frames::length(prefix)?).unwrap_or(usize::MAX))
+        {
+            text.extend(segment.frame(cipher, at as u64).decrypt(record)?);
+            at += prefix.len() + record.len();
         }
+        Ok(text)
+    }
+
+    /// Moves the segments of a directory without encryption here. After a crash, the next call completes that.
+    pub(super) fn take_over(&mut self, mut plain: Medium) -> io::Result<()> {
+        let segments: Vec<_> = plain.found()?.into_iter().map(|it| (it.content.segment(), it.bytes)).collect();
+        for (segment, bytes) in &segments {
+            self.remove(segment)?;
+            self.append(segment, &plain.read(segment, *bytes)?)?;
+        }
+        if let Medium::Directory(root, _) = self
+            && !segments.is_empty()
+        {
+            rekindle_os::extensions::sync_file_system(root)?;
+        }
+        segments.iter().try_for_each(|(segment, _)| plain.remove(segment))
     }
 
     /// Removes a segment, and its directory if that becomes empty.
     pub(super) fn remove(&mut self, segment: &SegmentPath) -> io::Result<()> {
         match self {
             Medium::Memory(segments) => drop(segments.remove(segment)),
-            Medium::Directory(root) => {
+            Medium::Directory(root, _) => {
                 let folder = root.join(&segment.folder);
                 match fs::remove_file(folder.join(&segment.file)) {
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -102,14 +136,14 @@ impl Medium {
 
     /// Whether the disk has free space beyond the reserve for other data.
     pub(super) fn has_free_space(&self) -> bool {
-        let Medium::Directory(root) = self else { return true };
+        let Medium::Directory(root, _) = self else { return true };
         // If the free space is unknown, try the write anyway.
         volume(root).map_or(true, |disk| disk.free >= MIN_FREE_BYTES.min(disk.total / 16))
     }
 
     /// Lists the segments that an earlier agent left.
     pub(super) fn found(&self) -> io::Result<Vec<FoundSegment>> {
-        let Medium::Directory(root) = self else { return Ok(Vec::new()) };
+        let Medium::Directory(root, _) = self else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         for folder in fs::read_dir(root)? {
             let folder = folder?;
@@ -125,6 +159,12 @@ impl Medium {
             }
         }
         Ok(found)
+    }
+}
+
+impl SegmentPath {
+    fn frame(&self, cipher: &Cipher, offset: u64) -> Frames {
+        Frames::new(cipher.clone(), &format!("{}/{}/{offset}", self.folder, self.file))
     }
 }
 
