@@ -30,7 +30,7 @@ pub(crate) struct StoredIndex {
     pub(super) lag_ms: Option<u64>,
     /// The finished sessions that refer to blobs of others: a child to its input, or a parent to the results of its children.
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) borrowed_blobs: SharedMap<Generation, Vec<Name>>,
+    pub(crate) borrowed_blobs: SharedMap<Generation, Vec<Name>>,
     /// The index of the last entry that erased sessions.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) last_erasure: u64,
@@ -68,8 +68,8 @@ impl StoredIndex {
 
     /// Leaves every answer to the store, whose first session expires in this second.
     pub(crate) fn release_all(&mut self, first_expiry_second: Option<u64>) {
-        let (sequence, last_erasure) = (self.sequence, self.last_erasure);
-        *self = StoredIndex { sequence, released: sequence, first_expiry_second, last_erasure, ..Self::default() };
+        (self.latest, self.by_number) = (SharedMap::default(), SharedMap::default());
+        (self.released, self.first_expiry_second) = (self.sequence, first_expiry_second);
     }
 
     /// Whether [`StoredIndex::get`] gives the true answer for this id.

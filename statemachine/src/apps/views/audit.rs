@@ -19,6 +19,8 @@ pub struct Audit {
     live: BTreeSet<IdHash>,
     /// At level 5, the finished sessions.
     finished: Option<BTreeSet<Generation>>,
+    /// The sessions that borrow blobs, and that the store has not shown so far.
+    lost_borrowers: BTreeSet<Generation>,
     count: u64,
     bytes: u64,
     first_expiry_second: Option<u64>,
@@ -31,7 +33,8 @@ impl Audit {
         let in_memory = || apps.history.in_memory().iter();
         let finished = apps.history.stored.is_none().then(|| in_memory().map(|it| it.generation).collect());
         let (count, bytes) = in_memory().fold((0, 0), |(count, bytes), it| (count + 1, bytes + it.bytes));
-        Audit { apps, index, live, finished, count, bytes, first_expiry_second: None }
+        let lost_borrowers = apps.history.stored.iter().flat_map(|it| it.borrowed_blobs.keys()).copied().collect();
+        Audit { apps, index, live, finished, lost_borrowers, count, bytes, first_expiry_second: None }
     }
 
     /// The write that a stored record needs, if any.
@@ -70,6 +73,9 @@ impl Audit {
     fn add(&mut self, finished: &Finished) -> HistoryWrite {
         (self.count, self.bytes) = (self.count + 1, self.bytes + finished.bytes);
         self.note_expiry(finished.expires_second);
+        if !finished.kind.is_erased() {
+            self.lost_borrowers.remove(&finished.generation);
+        }
         let [_, expiry] = finished.index_puts();
         expiry
     }
@@ -80,5 +86,8 @@ impl Audit {
 
     pub(crate) fn correct(&self, history: &mut History) {
         history.correct(self.count, self.bytes, self.first_expiry_second);
+        for session in &self.lost_borrowers {
+            history.stored.iter_mut().for_each(|index| drop(index.borrowed_blobs.remove(session)));
+        }
     }
 }
