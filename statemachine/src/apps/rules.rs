@@ -72,7 +72,9 @@ impl ApplyContext<'_> {
                 Ok(AppReply::Done)
             }
             AppCommand::Erase(erasure) => {
-                self.state.history.erase(erasure, self.entry, self.effects).map(|()| AppReply::Done)
+                self.state.history.erase(erasure, self.entry, self.effects)?;
+                self.index.buckets.erase(self.state, erasure, self.now);
+                Ok(AppReply::Done)
             }
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);

@@ -49,7 +49,7 @@ impl ApplyContext<'_> {
         let changes = before.changes(session, spec, recoveries);
         self.effects.extend(changes.into_iter().map(|kind| observations::event(session, spec, self.now, kind)));
         self.index.update(&spec.app, Some(&keys), Some(&Keys::of(session)));
-        reservations.ended_in(session).spend(self.state, &mut self.index.buckets, self.now);
+        reservations.ended_in(session).spend(self.state, &mut self.index.buckets, self.now, self.level);
         self.effects.push(AppEffect::Changed(generation));
         if let Some(facts) = facts
             && let Some(session) = self.state.session(generation)

@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * a bucket has at most `concurrent` permits that are granted or started;
-//! * however late they start, at most `burst + rate * t` attempts start in any time `t`.
+//! * however late they start, at most `burst + rate * t` attempts start in any time `t`, unless an erasure removes the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use super::Apps;
 use super::fair_queue::{FairQueue, Item};
 use super::keys::Keys;
 use crate::apps::model::interactions::permits::Stage;
-use crate::apps::model::{AppSession, BucketId, Deficit, Limit, Rate, StepLimit};
+use crate::apps::model::{AppSession, BucketId, Deficit, Erasure, Limit, Rate, StepLimit};
+use crate::cluster::features::{Feature, Level};
 use crate::ids::{EntryTime, Generation};
 
 /// The number of refilled buckets whose records are deleted each time that a token is spent.
@@ -113,6 +114,18 @@ impl Buckets {
         }
     }
 
+    /// Deletes the deficits whose keys may be all that is left of an erased session. A key that is in use belongs to another one too.
+    pub(crate) fn erase(&mut self, apps: &mut Apps, erasure: &Erasure, now: EntryTime) {
+        let erased: BTreeSet<_> = erasure.sessions.iter().map(|session| session.generation).collect();
+        self.refills.retain(|(full_at_us, id)| {
+            let spender = apps.flow.deficits.get(id).and_then(|deficit| deficit.spender);
+            let is_obsolete =
+                *full_at_us <= now.0.saturating_mul(1_000) || spender.is_none_or(|it| erased.contains(&it));
+            let stays = !is_obsolete || id.limit.key.is_empty() || self.in_use.contains_key(id);
+            stays || apps.flow.deficits.remove(id).is_none()
+        });
+    }
+
     /// The numbers of held and of waiting permits.
     pub(crate) fn usage(&self, app: &str, limit: &str) -> (u64, u64) {
         let first = BucketId { app: app.to_owned(), limit: StepLimit { name: limit.to_owned(), key: String::new() } };
@@ -168,12 +181,13 @@ impl BucketId {
 
 /// The tokens that a session has reserved, by the numbers of their permits.
 #[derive(Debug)]
-pub(crate) struct Reservations(BTreeMap<u64, BucketId>);
+pub(crate) struct Reservations(BTreeMap<u64, BucketId>, Generation);
 
 impl Reservations {
     pub(crate) fn of(session: &AppSession, app: &str) -> Self {
         let granted = session.flow.permits().iter().filter(|permit| permit.stage == Stage::Granted);
-        Reservations(granted.map(|it| (it.number, BucketId { app: app.to_owned(), limit: it.limit.clone() })).collect())
+        let buckets = granted.map(|it| (it.number, BucketId { app: app.to_owned(), limit: it.limit.clone() }));
+        Reservations(buckets.collect(), session.generation)
     }
 
     /// Keeps only the reservations that the session no longer holds.
@@ -184,14 +198,14 @@ impl Reservations {
         self
     }
 
-    pub(crate) fn spend(self, apps: &mut Apps, buckets: &mut Buckets, now: EntryTime) {
-        let now_us = now.0.saturating_mul(1_000);
+    pub(crate) fn spend(self, apps: &mut Apps, buckets: &mut Buckets, now: EntryTime, level: Level) {
+        let (now_us, spender) = (now.0.saturating_mul(1_000), level.has(Feature::Erasure).then_some(self.1));
         for id in self.0.into_values() {
             let Some(rate) = id.limit(apps).rate else { continue };
             let interval_us = rate.interval_us();
             let full_at_us = id.full_at_us(apps, &rate).max(now_us).saturating_add(interval_us);
             let deficits = &mut apps.flow.deficits;
-            if let Some(before) = deficits.insert(id.clone(), Deficit { full_at_us, interval_us }) {
+            if let Some(before) = deficits.insert(id.clone(), Deficit { full_at_us, interval_us, spender }) {
                 buckets.refills.remove(&(before.full_at_us, id.clone()));
             }
             buckets.refills.insert((full_at_us, id.clone()));

@@ -196,6 +196,9 @@ pub(crate) struct Deficit {
     pub(crate) full_at_us: u64,
     /// The refill interval when this was recorded. If the rate has changed since, the bucket counts as full.
     pub(crate) interval_us: u64,
+    /// The session that has spent the last token, from level 10 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) spender: Option<Generation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -156,7 +156,8 @@ pub(super) fn finish_as(
     let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(&session)) else { return };
     context.state.ids.remove(&session.id);
     context.index.remove(&session, &revision.spec.app);
-    Reservations::of(&session, &revision.spec.app).spend(context.state, &mut context.index.buckets, context.now);
+    let reservations = Reservations::of(&session, &revision.spec.app);
+    reservations.spend(context.state, &mut context.index.buckets, context.now, context.level);
     let ended = effect::Kind::Ended { status, reason: reason.clone() };
     context.effects.push(observations::event(&session, &revision.spec, context.now, ended));
     let finished = Some(context.now);
