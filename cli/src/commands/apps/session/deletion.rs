@@ -16,8 +16,6 @@ use crate::commands::apps::text;
 
 /// The label of a child that names its parent.
 const PARENT_LABEL: &str = "parent";
-/// The labels of children and of forks.
-pub(super) const RELATIVE_LABELS: [&str; 2] = [PARENT_LABEL, "forked_from"];
 /// For more parents than this, one listing of all later sessions replaces a listing for each.
 const MAX_LISTINGS: usize = 32;
 /// The sessions that a message names.
@@ -39,11 +37,8 @@ impl Left {
         roots: &[v1::AppSession],
         includes: bool,
     ) -> Result<(Self, Vec<v1::AppSession>)> {
-        let (finished, unfinished): (Vec<_>, Vec<_>) = descendants(client, roots, &[PARENT_LABEL])
-            .await?
-            .into_iter()
-            .flatten()
-            .partition(|session| session.finished_ms > 0);
+        let (finished, unfinished): (Vec<_>, Vec<_>) =
+            descendants(client, roots).await?.into_iter().partition(|session| session.finished_ms > 0);
         let (deleted, kept) = if includes { (finished, Vec::new()) } else { (Vec::new(), finished) };
         let ids = |sessions: Vec<v1::AppSession>| sessions.into_iter().map(|session| session.id).collect();
         Ok((Left { unfinished: ids(unfinished), descendants: ids(kept) }, deleted))
@@ -70,37 +65,27 @@ impl Left {
     }
 }
 
-/// The sessions that name a root in one of `labels`, then those that name these, and so on.
-pub(super) async fn descendants(
-    client: &Client,
-    roots: &[v1::AppSession],
-    labels: &[&str],
-) -> Result<Vec<Vec<v1::AppSession>>> {
+/// The children of the roots, then their children, and so on.
+async fn descendants(client: &Client, roots: &[v1::AppSession]) -> Result<Vec<v1::AppSession>> {
     let mut seen: BTreeSet<String> = roots.iter().map(|root| root.id.clone()).collect();
     let (mut found, mut parents) = (Vec::new(), roots.to_vec());
     while !parents.is_empty() {
-        let mut next = Vec::new();
-        for label in labels {
-            next.extend(children(client, &parents, label).await?);
-        }
-        parents = next;
+        parents = children(client, &parents).await?;
         parents.retain(|child| seen.insert(child.id.clone()));
-        found.push(parents.clone());
+        found.extend_from_slice(&parents);
     }
     Ok(found)
 }
 
-async fn children(client: &Client, parents: &[v1::AppSession], name: &str) -> Result<Vec<v1::AppSession>> {
+async fn children(client: &Client, parents: &[v1::AppSession]) -> Result<Vec<v1::AppSession>> {
     let since = parents.iter().map(|parent| parent.started_ms).min();
-    let label = |parent: &v1::AppSession| vec![(name.to_owned(), parent.id.clone())];
+    let label = |parent: &v1::AppSession| vec![(PARENT_LABEL.to_owned(), parent.id.clone())];
     let labels = if parents.len() > MAX_LISTINGS { vec![Vec::new()] } else { parents.iter().map(label).collect() };
     let by_id: BTreeMap<&String, _> = parents.iter().map(|parent| (&parent.id, parent)).collect();
     // An earlier or later session may have had the parent's id.
     let is_child = |child: &v1::AppSession| {
-        child.labels.get(name).and_then(|id| by_id.get(id)).is_some_and(|parent| {
-            // A finished session can still be forked.
-            let is_open = parent.finished_ms == 0 || name != PARENT_LABEL;
-            parent.started_ms <= child.started_ms && (is_open || child.started_ms <= parent.finished_ms)
+        child.labels.get(PARENT_LABEL).and_then(|id| by_id.get(id)).is_some_and(|parent| {
+            parent.started_ms <= child.started_ms && (parent.finished_ms == 0 || child.started_ms <= parent.finished_ms)
         })
     };
     let mut children = Vec::new();

@@ -1,6 +1,8 @@
 //! `rekindle session erase`
 
-use std::collections::BTreeSet;
+mod family;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -8,12 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_proto::v1;
-use rekindle_proto::v1::found_session::Kind;
-use rekindle_rpc::{Client, ClientError};
+use rekindle_rpc::Client;
 use serde::{Deserialize, Serialize};
 
-use super::deletion::{self, RELATIVE_LABELS};
-use super::list;
+use self::family::Family;
+use super::{deletion, list};
 use crate::args::apps::SessionFilter;
 use crate::args::erase::EraseArgs;
 use crate::commands::apps::text;
@@ -23,10 +24,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_RECEIPT_BYTES: u64 = 1 << 30;
 /// The unfinished sessions that the refusal names.
 const NAMED: usize = 5;
-const ALWAYS_OUT_OF_REACH: [&str; 5] = [
+const ALWAYS_OUT_OF_REACH: [&str; 7] = [
     "backups, session snapshots and exports, and sessions that were started from those",
-    "unless listed above: earlier runs of a reused id, and the descendants of a deleted child or fork",
-    "traces, the output of workers, the sessions' ids, and the keys of limits",
+    "other sessions' copies of the signals that they exchanged with these",
+    "relatives whose only link is a deleted fork, a deleted session with these labels, or an id of over 220 bytes",
+    "runs that were archived and then deleted or replaced, which stay in the blob store until their `keep` ends",
+    "traces, the reasons in the audit log, the output of workers, and the sessions' ids",
     "the disks of removed nodes, snapshots of disks, and the blob store's older versions and directories of earlier clusters",
     "your own database, and whatever else the steps wrote to",
 ];
@@ -38,6 +41,8 @@ struct Receipt {
     /// Whether every node and the blob store have removed the values.
     confirmed: bool,
     unconfirmed: Vec<String>,
+    /// The related sessions that stay, each with the values that it has.
+    copies: BTreeMap<String, String>,
     out_of_reach: BTreeSet<String>,
 }
 
@@ -51,14 +56,13 @@ struct Erased {
 pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> Result<ExitCode> {
     let earlier = args.receipt.as_deref().filter(|file| file.exists()).map(Receipt::read).transpose()?;
     let mut receipt = Receipt { dry_run: args.dry_run, confirmed: false, ..earlier.unwrap_or_default() };
-    let roots = select(client, args, &receipt).await?;
-    let mut levels = deletion::descendants(client, &roots, &RELATIVE_LABELS).await?;
-    levels.retain(|level| !level.is_empty());
-    levels.insert(0, roots);
+    let Family { levels, copies, .. } = select(client, args, &receipt).await?;
+    // A request without sessions makes the nodes remove the values of deleted ones.
+    let levels: Vec<_> = if levels.is_empty() { vec![Vec::new()] } else { levels.into_values().collect() };
     let sessions = levels.concat();
     refuse_unfinished(&sessions)?;
     deletion::warn_of_orphans(sessions.iter());
-    receipt.add(&sessions);
+    receipt.add(&sessions, copies);
     if !args.dry_run {
         // A tombstone has lost its labels, so a repeated command could not list it.
         receipt.write(args.receipt.as_deref())?;
@@ -81,33 +85,28 @@ pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> R
     Ok(if receipt.confirmed || receipt.dry_run { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The sessions that the arguments name, and those of the receipt that is continued.
-async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Result<Vec<v1::AppSession>> {
-    let mut sessions = Vec::new();
+/// The sessions that the arguments name and those of the receipt that is continued, with their relatives.
+async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Result<Family> {
+    let mut ids: BTreeSet<String> = args.sessions.iter().cloned().collect();
     if !args.label.is_empty() {
         let filter = SessionFilter { label: args.label.clone(), ..SessionFilter::default() };
-        sessions = list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions;
+        ids.extend(list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions.into_iter().map(|it| it.id));
     }
+    let restored = args.from.as_deref().map(Receipt::read).transpose()?.unwrap_or_default();
+    let is_root = |it: &v1::AppSession| ids.contains(&it.id) || restored.lists(it) || continued.lists(it);
+    let family = Family::of(client, is_root, &ids, &args.label).await?;
     for id in &args.sessions {
-        let Some(Kind::App(session)) = client.find_session(id, false).await?.kind else {
-            bail!("session `{}` is of a deployment file, and only the sessions of apps can be erased", shown(id));
-        };
-        sessions.push(*session);
-    }
-    let listed = args.from.as_deref().map(Receipt::read).transpose()?.unwrap_or_default().sessions;
-    for Erased { session, started_at_ms } in listed.union(&continued.sessions) {
-        let found = match client.find_session(session, false).await {
-            // It has expired, or it started after the backup.
-            Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => continue,
-            found => found?.kind,
-        };
-        if let Some(Kind::App(session)) = found
-            && session.started_ms == *started_at_ms
-        {
-            sessions.push(*session);
+        let is_its =
+            |it: &v1::AppSession| it.id.starts_with(id) || family::source(it).is_some_and(|it| it.starts_with(id));
+        if !family.levels.values().flatten().any(is_its) {
+            bail!(
+                "nothing was erased, because no app has a session `{}` or a relative of it\n\
+                 hint: if it was deleted, any erasure, also by a --label that matches nothing, removes its values from the nodes",
+                shown(id)
+            );
         }
     }
-    Ok(sessions)
+    Ok(family)
 }
 
 fn refuse_unfinished(sessions: &[v1::AppSession]) -> Result<()> {
@@ -154,14 +153,22 @@ impl Receipt {
             .with_context(|| format!("cannot write {}", file.display()))
     }
 
-    fn add(&mut self, sessions: &[v1::AppSession]) {
+    /// A backup may have a session from before it became `ID@GENERATION`.
+    fn lists(&self, session: &v1::AppSession) -> bool {
+        let later = self.sessions.range(Erased { session: session.id.clone(), started_at_ms: 0 }..);
+        later
+            .map_while(|it| Some((it.session.strip_prefix(&session.id)?, it.started_at_ms)))
+            .any(|(rest, at_ms)| at_ms == session.started_ms && (rest.is_empty() || rest.starts_with('@')))
+    }
+
+    fn add(&mut self, sessions: &[v1::AppSession], copies: BTreeMap<String, String>) {
         self.sessions.extend(sessions.iter().map(|it| Erased { session: it.id.clone(), started_at_ms: it.started_ms }));
-        let ids: BTreeSet<&str> = self.sessions.iter().map(|it| it.session.as_str()).collect();
+        self.copies.extend(copies);
         for session in sessions {
-            let sources = RELATIVE_LABELS.iter().filter_map(|label| session.labels.get(*label));
-            for source in sources.filter(|source| !ids.contains(source.as_str())) {
-                self.out_of_reach.insert(format!("session {source}, which shares values with {}", session.id));
-            }
+            self.copies.remove(&session.id);
+            let schedule = session.labels.get("schedule");
+            self.out_of_reach
+                .extend(schedule.map(|name| format!("the input of schedule {name} of app {}", session.app)));
         }
         self.out_of_reach.extend(ALWAYS_OUT_OF_REACH.map(str::to_owned));
     }
@@ -179,6 +186,8 @@ impl Receipt {
             lines.push("not confirmed by:".to_owned());
             lines.extend(self.unconfirmed.iter().map(item));
         }
+        lines.extend((!self.copies.is_empty()).then(|| "not included, although they hold copies:".to_owned()));
+        lines.extend(self.copies.iter().map(|(id, values)| item(&format!("{id} has {values}"))));
         lines.push("out of reach:".to_owned());
         lines.extend(self.out_of_reach.iter().map(item));
         lines.join("\n")

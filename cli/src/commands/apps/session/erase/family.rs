@@ -1,0 +1,129 @@
+//! Finds the sessions that an erasure includes, and the related ones that it leaves.
+//!
+//! A child or a fork names its source in a label. If that source was deleted, its id still names its ancestors, because a child's id is
+//! `PARENT:ROLE:NAME`. A run that has left its id to a successor is called `ID@GENERATION`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use anyhow::Result;
+use rekindle_proto::v1::AppSession;
+use rekindle_proto::v1::found_session::Kind;
+use rekindle_rpc::{Client, ClientError};
+
+use crate::args::apps::SessionFilter;
+use crate::commands::apps::session::list;
+
+const SOURCE_LABELS: [&str; 2] = ["parent", "forked_from"];
+const PAGE_SIZE: u32 = 1_000;
+
+/// The times at which an id meant one session, and that session's level if it is erased.
+type Run = (RangeInclusive<u64>, Option<usize>);
+
+#[derive(Default)]
+pub(super) struct Family {
+    /// Each session is in a later level than the one through which it was found.
+    pub(super) levels: BTreeMap<usize, Vec<AppSession>>,
+    /// The related sessions that may stay, each with the values that it has.
+    pub(super) copies: BTreeMap<String, String>,
+    /// By id. A later run overrides an earlier one.
+    runs: BTreeMap<String, Vec<Run>>,
+}
+
+impl Family {
+    /// Includes the roots, the earlier runs of `ids` unless they have another value for one of `labels`, and the descendants of all.
+    pub(super) async fn of(
+        client: &Client,
+        is_root: impl Fn(&AppSession) -> bool,
+        ids: &BTreeSet<String>,
+        labels: &[(String, String)],
+    ) -> Result<Self> {
+        let runs = ids.iter().map(|id| (id.clone(), vec![(0..=u64::MAX, Some(0))])).collect();
+        let mut family = Family { runs, ..Family::default() };
+        let sessions =
+            oldest_first(client, |it| is_root(it) || source(it).is_some() || unnumbered(it).is_some()).await?;
+        for session in &sessions {
+            let (id, started) = (&session.id, session.started_ms);
+            let inherited = family.level_of_source(client, session).await?.map(|level| level + 1);
+            let mut level = inherited.or(is_root(session).then_some(0));
+            if let Some((former, generation)) = unnumbered(session)
+                && (level.is_some() || ids.contains(former))
+                && client.find_session(id, false).await?.generation == generation
+            {
+                if labels.iter().all(|(name, value)| session.labels.get(name).is_none_or(|own| own == value)) {
+                    level = level.or(Some(1));
+                }
+                let (other, order) = if level.is_some() { (former, "later") } else { (id.as_str(), "earlier") };
+                family
+                    .copies
+                    .insert(other.to_owned(), format!("the signals that it shares as the {order} run of an id"));
+                family.runs.entry(former.to_owned()).or_default().push((started..=session.finished_ms, level));
+            }
+            let Some(level) = level else { continue };
+            if let Some(source) = source(session).filter(|_| inherited.is_none()) {
+                let was_source = |it: &&AppSession| {
+                    unnumbered(it).is_some_and(|(former, _)| former == source)
+                        && (it.started_ms..=it.finished_ms).contains(&started)
+                };
+                let holder = sessions.iter().find(was_source).map_or(source, |it| it.id.as_str());
+                if existed(client, holder, started).await? {
+                    family.copies.insert(holder.to_owned(), format!("the input and other values of {id}"));
+                }
+            }
+            family.runs.entry(id.clone()).or_default().push((started..=u64::MAX, Some(level)));
+            family.levels.entry(level).or_default().push(session.clone());
+        }
+        Ok(family)
+    }
+
+    /// The level of the session's nearest ancestor that has not been deleted, if that is erased.
+    async fn level_of_source(&self, client: &Client, session: &AppSession) -> Result<Option<usize>> {
+        let Some(source) = source(session) else { return Ok(None) };
+        let prefixes = source.rmatch_indices(':').skip(1).map(|(end, _)| &source[..end]);
+        let ancestors: Vec<&str> = [source].into_iter().chain(prefixes).collect();
+        let run = |id: &str| self.runs.get(id)?.iter().rfind(|(times, _)| times.contains(&session.started_ms));
+        let known = ancestors.iter().enumerate().find_map(|(nearer, id)| Some((nearer, run(id)?.1)));
+        let Some((nearer, level)) = known else { return Ok(None) };
+        for id in &ancestors[..nearer] {
+            if existed(client, id, session.started_ms).await? {
+                return Ok(None);
+            }
+        }
+        Ok(level)
+    }
+}
+
+pub(super) fn source(session: &AppSession) -> Option<&str> {
+    SOURCE_LABELS.iter().find_map(|label| session.labels.get(*label)).map(String::as_str)
+}
+
+/// Splits an id that looks like that of an earlier run.
+fn unnumbered(session: &AppSession) -> Option<(&str, u64)> {
+    let suffix = &session.id[session.id.rfind('@')?..];
+    Some((session.id.trim_end_matches(suffix), suffix[1..].parse().ok()?))
+}
+
+/// Whether an app's session has this id, and had started by then.
+async fn existed(client: &Client, id: &str, at_ms: u64) -> Result<bool> {
+    match client.find_session(id, false).await {
+        Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => Ok(false),
+        found => Ok(matches!(found?.kind, Some(Kind::App(session)) if session.started_ms <= at_ms)),
+    }
+}
+
+async fn oldest_first(client: &Client, is_wanted: impl Fn(&AppSession) -> bool) -> Result<Vec<AppSession>> {
+    let (mut all, mut since) = (Vec::<AppSession>::new(), None);
+    // A session may start a child and finish during the first pass, so a second one lists those that have started meanwhile.
+    for _ in 0..2 {
+        all.retain(|it| Some(it.started_ms) < since);
+        let (mut filter, first) = (SessionFilter { since, ..SessionFilter::default() }, all.len());
+        while filter.page_token.as_deref() != Some("") {
+            let page = list::matches(client, &filter, &[], PAGE_SIZE).await?.apps;
+            since = since.max(page.sessions.first().map(|it| it.started_ms));
+            all.extend(page.sessions.into_iter().filter(&is_wanted));
+            filter.page_token = Some(page.next_page_token);
+        }
+        all[first..].reverse();
+    }
+    Ok(all)
+}
