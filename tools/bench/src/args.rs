@@ -38,6 +38,9 @@ pub enum Bench {
     Roles {
         /// The roles of the workload
         roles: Vec<String>,
+        /// Make the roles deterministic, and their work recorded steps
+        #[arg(long)]
+        steps: bool,
     },
     /// Run a worker for `bench messages`
     #[command(hide = true)]

@@ -41,7 +41,7 @@ pub fn run(bench: Bench, global: &Global, output: &Output) -> Result<ExitCode> {
         Bench::Strategies(args) => Scratch::with(|scratch| strategies::run(&args, scratch, global, output)),
         Bench::History(args) => history::run(&args),
         Bench::Part { plan } => strategies::play_part(&plan),
-        Bench::Roles { roles } => strategies::host_roles(&roles),
+        Bench::Roles { roles, steps } => strategies::host_roles(&roles, steps),
         Bench::Player { rounds, bytes, crash_every, under_way, times } => {
             player::run(&player::WorkerSettings { rounds, bytes, crash_every, under_way }, &times)
         }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-const STYLE: &str = include_str!("plot.css");
+pub(super) const STYLE: &str = include_str!("plot.css");
 /// The chart's size and margins, in pixels.
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 420.0;

@@ -42,6 +42,7 @@ use serde::Serialize;
 use tokio::time::interval;
 use tokio_stream::StreamExt;
 
+use self::app::RoleCode;
 pub(super) use self::app::host as host_roles;
 use self::args::BenchStrategies;
 use self::lines::Comparison;
@@ -129,6 +130,8 @@ struct Counts {
     starts: u64,
     sent: u64,
     received: u64,
+    /// The recorded steps that ran to their end.
+    worked: u64,
     hit: u64,
 }
 
@@ -204,6 +207,8 @@ struct Case {
     settled_marks: Option<u64>,
     /// Whether an app's workers outlive its sessions, as they do by default. Otherwise each start of a role starts a process.
     keeps_workers: bool,
+    /// The code of an app's roles.
+    code: RoleCode,
     run: usize,
     unit_ms: u64,
     /// The port of the crawler's web server.
@@ -235,6 +240,7 @@ impl Case {
             kills_all: false,
             settled_marks: None,
             keeps_workers: false,
+            code: RoleCode::Nondeterministic,
             run,
             unit_ms,
             site: site.port,
@@ -251,6 +257,7 @@ impl Case {
             kills_all: false,
             settled_marks: Some(workload.roles.len() as u64 + workload.events_without(role, step)),
             keeps_workers: false,
+            code: RoleCode::Nondeterministic,
             workload,
             run: 0,
             unit_ms: 0,
@@ -319,7 +326,7 @@ impl Counts {
         let marks = std::fs::read_to_string(marks)?;
         let count = |mark: char| marks.matches(mark).count() as u64;
         ensure!(count('w') == 0, "a worker received a message that was never sent");
-        Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), hit })
+        Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), worked: count('k'), hit })
     }
 
     /// Whether a role has crashed, and every crash has had its restart. Until then, an idle run may only be waiting for a process.

@@ -1,12 +1,14 @@
-//! The workloads as applications of edition 3: each role is nondeterministic, may save checkpoints, and has a process of its own.
+//! The workloads as applications of edition 3, in which each role has a process of its own.
 
+use std::fs::File;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use rekindle_console::apps::app_file;
+use rekindle_console::apps::app_file::{self, AppFile};
 use rekindle_console::runtime::block_on_one_thread;
 use rekindle_console::start::random_session;
 use rekindle_proto::v1;
@@ -25,9 +27,27 @@ const PROTOCOL_FILE: &str = "work.scr";
 /// The longest that an agent delays the restart of a role which keeps failing.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
+const PYTHON_ROLES: &str = include_str!("work.py");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RoleCode {
+    /// Rust roles that a crash rolls back, to a checkpoint if they save any.
+    Nondeterministic,
+    /// Deterministic Rust roles, whose work is an idempotent step.
+    Steps,
+    /// The same in Python.
+    PythonSteps,
+}
+
 /// Deploys a case's workload, and returns the name of its app.
 pub(super) async fn deploy(client: &Client, case: &Case, directory: &Path) -> Result<String> {
-    Ok(app_file::deploy(client, revision(case, directory)?, LONG_STUCK_TIMEOUT).await?.app)
+    // Cases with other code or intervals can run at once, and must not kill each other's workers.
+    let name = format!("{:?}{:?}{}", case.kind, case.code, case.checkpoint_every.unwrap_or(0));
+    let request = match case.code {
+        RoleCode::PythonSteps => python_revision(case, &name, &directory.join(&name)).await?,
+        RoleCode::Nondeterministic | RoleCode::Steps => revision(case, &name, directory)?,
+    };
+    Ok(app_file::deploy(client, request, LONG_STUCK_TIMEOUT).await?.app)
 }
 
 /// Runs one session of a case.
@@ -45,17 +65,31 @@ pub(super) async fn play(client: &Client, case: &Case, app: &str, files: &RunFil
     ensure!(session.status() == v1::AppStatus::Completed, "{} did not complete: {}", described(), session.reason);
     let counts = Counts::read(&files.marks)?;
     counts.check_complete(case, AS_APP)?;
-    Ok(case.result("rekindle", AS_APP, (Outcome::Done, ms), &counts))
+    let run = case.result("rekindle", AS_APP, (Outcome::Done, ms), &counts);
+    if case.code == RoleCode::Nondeterministic {
+        return Ok(run);
+    }
+    // A replay passes its sends and receives again, but works only where a step's result was lost.
+    Ok(Run { redone: counts.worked.saturating_sub(case.workload.tasks()), bytes_again: 0, ..run })
 }
 
-fn revision(case: &Case, directory: &Path) -> Result<v1::DeployRequest> {
+async fn python_revision(case: &Case, name: &str, directory: &Path) -> Result<v1::DeployRequest> {
+    std::fs::create_dir_all(directory)?;
+    std::fs::write(directory.join(PROTOCOL_FILE), case.workload.protocol())?;
+    std::fs::write(directory.join("work.py"), PYTHON_ROLES)?;
+    let app = format!("import work\n\napp = work.build({name:?}, {:?})\n", case.workload.roles);
+    std::fs::write(directory.join("app.py"), app)?;
+    AppFile::read(&directory.join("app.py")).await?.in_place()
+}
+
+fn revision(case: &Case, name: &str, directory: &Path) -> Result<v1::DeployRequest> {
     let text = |path: &Path| path.to_str().map(str::to_owned).context("the benchmark's paths must be UTF-8");
     let mut command = vec![text(&std::env::current_exe()?)?, "bench".to_owned(), "roles".to_owned()];
     command.extend(case.workload.roles.iter().cloned());
+    let has_steps = case.code == RoleCode::Steps;
+    command.extend(has_steps.then(|| "--steps".to_owned()));
     let hosting = if case.keeps_workers { "shared" } else { "process" };
-    let settings = |role: &String| (role.clone(), json!({"deterministic": false, "hosting": hosting}));
-    // Cases with different intervals can run at once, and must not kill each other's workers.
-    let name = format!("{:?}{}", case.kind, case.checkpoint_every.unwrap_or(0));
+    let settings = |role: &String| (role.clone(), json!({"deterministic": has_steps, "hosting": hosting}));
     let manifest = json!({
         "name": name, "protocol": PROTOCOL_FILE, "command": command,
         "max_restarts": 1000, "evict_after_ms": 0, "on_orphan": "pause", "commit": "pipelined",
@@ -66,13 +100,16 @@ fn revision(case: &Case, directory: &Path) -> Result<v1::DeployRequest> {
 }
 
 /// The worker. The input of a session is the path of its plan.
-pub(crate) fn host(roles: &[String]) -> Result<ExitCode> {
-    let declare = |app: App, name: &String| app.role_with(name, role, RoleSettings::default().nondeterministic());
+pub(crate) fn host(roles: &[String], has_steps: bool) -> Result<ExitCode> {
+    let settings = || if has_steps { RoleSettings::default() } else { RoleSettings::default().nondeterministic() };
+    let declare = |app: App, name: &String| {
+        app.role_with(name, move |ctx: Context, plan: PathBuf| role(ctx, plan, has_steps), settings())
+    };
     let app = roles.iter().fold(App::new("work", PROTOCOL_FILE).edition(3), declare);
     block_on_one_thread(async { Ok(app.work().await) })
 }
 
-async fn role(ctx: Context, plan: PathBuf) -> rekindle_sdk::Result {
+async fn role(ctx: Context, plan: PathBuf, has_steps: bool) -> rekindle_sdk::Result {
     let (plan, position) = (Arc::new(Plan::read(&plan)?), ctx.restored::<usize>()?.unwrap_or(0));
     let _running = plan.enrol()?;
     let marks = plan.note_start(ctx.role(), position)?;
@@ -85,16 +122,30 @@ async fn role(ctx: Context, plan: PathBuf) -> rekindle_sdk::Result {
         let mark = match step {
             Step::Send(units, to, label) => {
                 let (plan, role, units) = (Arc::clone(&plan), ctx.role().to_owned(), *units);
-                // The runtime's timers are up to a millisecond late, which is a tenth of a unit.
-                let page = spawn_blocking(move || plan.work(&role, units)).await??;
+                let page = if has_steps && units > 0 {
+                    ctx.step("work", move || recorded_work(Arc::clone(&plan), role.clone(), units)).idempotent().await?
+                } else {
+                    work(plan, role, units).await?
+                };
                 ctx.send(to, label, &stamped(page, label)).await?;
                 b"m"
             }
             Step::Receive(from, label) => receipt(&ctx.receive(from).await?.decode::<String>()?, label),
         };
-        std::io::Write::write_all(&mut &marks, mark)?;
+        (&marks).write_all(mark)?;
     }
     Ok(())
+}
+
+async fn work(plan: Arc<Plan>, role: String, units: u32) -> Result<String> {
+    // The runtime's timers are up to a millisecond late, which is a tenth of a unit.
+    spawn_blocking(move || plan.work(&role, units)).await?
+}
+
+async fn recorded_work(plan: Arc<Plan>, role: String, units: u32) -> rekindle_sdk::Result<String> {
+    let page = work(Arc::clone(&plan), role, units).await?;
+    File::options().append(true).open(&plan.marks)?.write_all(b"k")?;
+    Ok(page)
 }
 
 async fn crash_if_due(plan: &Arc<Plan>, role: &str, step: usize) -> Result<()> {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::part::Crash;
 use super::workload::Step;
-use super::{Case, Counts, Outcome, Run};
+use super::{Case, Counts, Outcome, Run, as_ms};
 use crate::scratch::Scratch;
 
 const MODULE: &str = include_str!("work.erl");
@@ -97,7 +97,7 @@ fn term(case: &Case, strategy: &str) -> String {
         let steps = steps.get(role).into_iter().flatten().map(|next| step(role, next)).collect();
         format!("{{'{role}',{}}}", list(steps))
     });
-    let crash = |crash: &Crash| format!("{{'{}',{},{}}}", crash.role, crash.step, crash.after.as_millis());
+    let crash = |crash: &Crash| format!("{{'{}',{},{:.3}}}", crash.role, crash.step, as_ms(crash.after));
     let crashes = case.crashes.iter().map(crash).collect();
     let mut text = String::new();
     let patience = case.patience(strategy != ONE_FOR_ALL).as_millis();
@@ -113,7 +113,7 @@ fn read(line: &str, case: &Case, strategy: &str) -> Result<Run> {
     };
     // An unexpected message stays in the mailbox forever, so in Erlang a violation appears as a deadlock.
     let outcome = if outcome == "done" { Outcome::Done } else { Outcome::Deadlock };
-    let counts =
-        Counts { starts: starts.parse()?, sent: sent.parse()?, received: received.parse()?, hit: hit.parse()? };
+    let (starts, sent, received) = (starts.parse()?, sent.parse()?, received.parse()?);
+    let counts = Counts { starts, sent, received, worked: 0, hit: hit.parse()? };
     Ok(case.result("erlang", strategy, (outcome, us.parse::<f64>()? / 1_000.0), &counts))
 }

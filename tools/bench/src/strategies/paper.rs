@@ -7,8 +7,11 @@ mod cells;
 mod charts;
 mod example;
 mod findings;
+mod picture;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -28,12 +31,15 @@ use super::erlang::{self, ErlangRun};
 use super::report::{csv, save};
 use super::site::WebServer;
 use super::workload::Kind;
-use super::{ALL_FOR_ONE, Case, ONE_FOR_ONE, Run, app, on_a_cluster, play};
+use super::{ALL_FOR_ONE, Case, Counts, ONE_FOR_ONE, Outcome, Run, app, as_ms, on_a_cluster, play};
 use crate::options::Global;
 use crate::scratch::Scratch;
 
 /// From this unit of work on, runs mostly sleep, so the contenders run at once. Below it, they would compete for the CPU.
 const CONCURRENT_UNIT_MS: u64 = 50;
+/// The time in which an agent loads the spare worker of an app that has just started.
+const SPARE_DELAY: Duration = Duration::from_millis(1_300);
+const BUILD: &str = if cfg!(debug_assertions) { "debug" } else { "optimised" };
 
 pub(super) struct Experiment<'a> {
     pub(super) args: &'a BenchStrategies,
@@ -46,6 +52,7 @@ pub(super) struct Experiment<'a> {
 
 #[derive(Serialize)]
 struct Paper {
+    build: &'static str,
     example: Example,
     cells: Vec<Cell>,
     soundness: Soundness,
@@ -63,9 +70,10 @@ pub(super) fn run(experiment: &Experiment, output: &Output) -> Result<()> {
         say(&format!("measuring with {unit_ms} ms per unit of work"));
         runs.extend(experiment.measure(*unit_ms)?);
     }
-    let paper = Paper { example, cells: cells::aggregate(&runs)?, soundness: Soundness::of(&runs) };
+    let paper = Paper { build: BUILD, example, cells: cells::aggregate(&runs)?, soundness: Soundness::of(&runs) };
     let results = format!("{}\n{}", charts::text(&paper.cells), findings::text(&paper.cells, &paper.soundness));
     if let Some(out) = &args.out {
+        save(out, "paper.svg", &picture::svg(&paper.cells))?;
         save(out, "paper.csv", &csv(&runs))?;
         save(out, "paper.txt", &format!("{introduction}\n{results}"))?;
     }
@@ -98,10 +106,12 @@ impl Experiment<'_> {
     fn measure(&self, unit_ms: u64) -> Result<Vec<Run>> {
         let (cases, directory) = (self.cases(unit_ms), self.directory()?);
         let is_concurrent = unit_ms >= CONCURRENT_UNIT_MS;
-        let mut lanes = vec![Lane::App(Contender::App), Lane::App(Contender::AppWithCheckpoints), Lane::RestartAll];
+        let has_python = Command::new("python3").arg("--version").output().is_ok_and(|it| it.status.success());
+        let apps = Contender::APPS.into_iter().filter(|it| has_python || *it != Contender::PythonSteps);
+        let mut lanes: Vec<Lane> = apps.map(Lane::App).chain([Lane::RestartAll]).collect();
         lanes.extend((self.args.unit.last() == Some(&unit_ms)).then_some(Lane::OneForOne));
 
-        let mut runs = Vec::new();
+        let mut runs: Vec<Run> = cases.iter().map(limit).collect();
         let mut in_erlang = ErlangRun::start(&cases, &[erlang::ONE_FOR_ALL], &directory)?;
         if let Some(alone) = in_erlang.take_if(|_| !is_concurrent) {
             runs.extend(alone.finish(self.scratch)?);
@@ -115,6 +125,16 @@ impl Experiment<'_> {
         }
         Ok(runs)
     }
+}
+
+/// The run that a case would have if a crash cost only the time that its step had taken, and nothing else took any time.
+fn limit(case: &Case) -> Run {
+    let lost = |role: &str, step| {
+        case.crashes.iter().filter(|crash| crash.role == role && crash.step == step).map(|crash| crash.after).sum()
+    };
+    let counts = Counts { starts: 0, sent: 0, received: 0, worked: 0, hit: case.crashes.len() as u64 };
+    let ms = as_ms(case.workload.least_time(case.unit(), lost));
+    case.result("model", Contender::Limit.strategy(), (Outcome::Done, ms), &counts)
 }
 
 /// A way to recover, under which all cases run in sequence.
@@ -141,13 +161,18 @@ impl Lane {
 }
 
 async fn play_apps(client: &Client, cases: &[Case], contender: Contender, directory: &Path) -> Result<Vec<Run>> {
-    let as_app =
-        |case: &Case| Case { checkpoint_every: contender.checkpoint_every(), keeps_workers: true, ..case.clone() };
-    let mut runs = Vec::new();
+    let (checkpoint_every, code) = (contender.checkpoint_every(), contender.code());
+    let as_app = |case: &Case| Case { checkpoint_every, code, keeps_workers: true, ..case.clone() };
+    let mut apps = Vec::new();
     for cases in cases.chunk_by(|one, other| one.kind == other.kind) {
         let warm_up = Case { crashes: Vec::new(), unit_ms: 0, ..as_app(&cases[0]) };
         let deployed = app::deploy(client, &warm_up, directory).await?;
         app::play(client, &warm_up, &deployed, &warm_up.plan(directory)?).await?;
+        apps.push((deployed, cases));
+    }
+    tokio::time::sleep(SPARE_DELAY).await;
+    let mut runs = Vec::new();
+    for (deployed, cases) in apps {
         for case in cases.iter().map(as_app) {
             let run = app::play(client, &case, &deployed, &case.plan(directory)?).await?;
             runs.push(Run { strategy: contender.strategy().to_owned(), ..run });

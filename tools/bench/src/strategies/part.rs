@@ -1,8 +1,8 @@
 //! The workers of `bench strategies`: each runs one role of a workload, and crashes at the planned points.
 //!
 //! Work is either a sleep, as if each role had its own machine, or a page download. Every process appends letters, called marks, to a
-//! shared file: `s` for a start, `m` for a sent message, `r` for a received one, and `w` for a received message whose payload differs from
-//! the one sent with that label.
+//! shared file: `s` for a start, `m` for a sent message, `r` for a received one, `w` for a received message whose payload differs from
+//! the one sent with that label, and `k` for a recorded step that ran to its end.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};

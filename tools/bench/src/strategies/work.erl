@@ -42,7 +42,7 @@ crash_if_due(Role, Step) ->
     case planned(Role, Step) of
         [] -> ok;
         [After | Later] ->
-            timer:sleep(After),
+            sleep(After),
             ets:insert(counts, {{crashes, Role, Step}, Later}),
             ets:update_counter(counts, hit, 1),
             exit(self(), kill)
@@ -104,7 +104,20 @@ work({fetch, Port, Milliseconds}) ->
     <<"HTTP/1.0 200", _/binary>> = page(Socket, <<>>),
     gen_tcp:close(Socket);
 work(Milliseconds) ->
-    timer:sleep(Milliseconds).
+    sleep(Milliseconds).
+
+%% A timer fires at the first tick of the millisecond clock after it is due, which would add a tenth to a short unit of work.
+%% So the process sleeps a millisecond less, and yields until the exact time.
+sleep(Milliseconds) ->
+    End = erlang:monotonic_time(microsecond) + round(Milliseconds * 1000),
+    timer:sleep(max(trunc(Milliseconds) - 1, 0)),
+    yield_until(End).
+
+yield_until(End) ->
+    case erlang:monotonic_time(microsecond) >= End of
+        true -> ok;
+        false -> erlang:yield(), yield_until(End)
+    end.
 
 page(Socket, Read) ->
     case gen_tcp:recv(Socket, 0) of

@@ -3,6 +3,7 @@
 //! Each is a list of interactions, and those that share a role happen in order. Before each send, a role works for a number of units.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
@@ -130,6 +131,25 @@ impl Workload {
         times.into_iter().max().unwrap_or(0)
     }
 
+    /// The sends that work precedes.
+    pub(super) fn tasks(&self) -> u64 {
+        self.interactions.iter().filter(|it| it.work > 0).count() as u64
+    }
+
+    /// The time to finish if only work took time, and each step began `delay(role, step)` late.
+    pub(super) fn least_time(&self, unit: Duration, delay: impl Fn(&str, usize) -> Duration) -> Duration {
+        let (mut times, mut steps) = (vec![Duration::ZERO; self.roles.len()], vec![0; self.roles.len()]);
+        for &Interaction { from, to, work } in &self.interactions {
+            for role in [from, to] {
+                times[role] += delay(&self.roles[role], steps[role]);
+                steps[role] += 1;
+            }
+            times[from] += unit * work;
+            times[to] = times[to].max(times[from]);
+        }
+        times.into_iter().max().unwrap_or_default()
+    }
+
     /// The step that a role is in after `units` units of a crash-free run, and the time spent in it; `None` if the role has finished.
     pub(super) fn step_at(&self, role: usize, units: f64) -> Option<(usize, f64)> {
         let mut times = vec![0; self.roles.len()];
@@ -182,6 +202,14 @@ mod tests {
             assert_eq!(steps.values().map(Vec::len).sum::<usize>() as u64, workload.events());
             assert!((20..40).contains(&workload.units()), "{kind:?} takes {} units", workload.units());
         }
+    }
+
+    #[test]
+    fn a_delay_costs_time_only_where_the_role_would_not_have_waited() {
+        let (ring, unit) = (Workload::new(Kind::Ring), Duration::from_secs(1));
+        let delayed = |at| ring.least_time(unit, |role, step| unit * u32::from((role, step) == ("R3", at)));
+        // R3 waits two units for the first token, and then works.
+        assert_eq!((delayed(0), delayed(1)), (unit * 30, unit * 31));
     }
 
     #[test]

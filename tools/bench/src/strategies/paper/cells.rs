@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
+use crate::strategies::app::RoleCode;
 use crate::strategies::report::as_figure;
 use crate::strategies::workload::Kind;
 use crate::strategies::{ALL_FOR_ONE, Outcome, Run, erlang};
@@ -16,18 +17,34 @@ pub(super) const CHECKPOINT_EVERY: usize = 4;
 pub(super) enum Contender {
     App,
     AppWithCheckpoints,
+    Steps,
+    PythonSteps,
     RestartAll,
     Erlang,
+    /// It is computed, not measured.
+    Limit,
 }
 
 impl Contender {
-    pub(super) const ALL: [Self; 4] = [Self::App, Self::AppWithCheckpoints, Self::RestartAll, Self::Erlang];
+    pub(super) const APPS: [Self; 4] = [Self::App, Self::AppWithCheckpoints, Self::Steps, Self::PythonSteps];
+    pub(super) const ALL: [Self; 7] = [
+        Self::Erlang,
+        Self::RestartAll,
+        Self::App,
+        Self::AppWithCheckpoints,
+        Self::Steps,
+        Self::PythonSteps,
+        Self::Limit,
+    ];
 
     /// The strategy of its runs.
     pub(super) fn strategy(self) -> &'static str {
         match self {
             Self::App => "app",
             Self::AppWithCheckpoints => "app with checkpoints",
+            Self::Steps => "steps",
+            Self::PythonSteps => "steps in Python",
+            Self::Limit => "limit",
             Self::RestartAll => ALL_FOR_ONE,
             Self::Erlang => erlang::ONE_FOR_ALL,
         }
@@ -35,9 +52,19 @@ impl Contender {
 
     pub(super) fn label(self) -> &'static str {
         match self {
-            Self::App | Self::AppWithCheckpoints => self.strategy(),
+            Self::App => "recovery line",
+            Self::AppWithCheckpoints => "with checkpoints",
+            Self::Steps | Self::PythonSteps | Self::Limit => self.strategy(),
             Self::RestartAll => "restart all",
             Self::Erlang => "Erlang one_for_all",
+        }
+    }
+
+    pub(super) fn code(self) -> RoleCode {
+        match self {
+            Self::Steps => RoleCode::Steps,
+            Self::PythonSteps => RoleCode::PythonSteps,
+            _ => RoleCode::Nondeterministic,
         }
     }
 
@@ -55,6 +82,10 @@ pub(super) struct Cell {
     pub(super) runs: usize,
     pub(super) app: Mean,
     pub(super) app_with_checkpoints: Mean,
+    pub(super) steps: Mean,
+    /// `None` where Python is not installed.
+    pub(super) python_steps: Option<Mean>,
+    pub(super) limit: Mean,
     pub(super) restart_all: Mean,
     /// `None` where Erlang is not installed.
     pub(super) erlang: Option<Mean>,
@@ -63,7 +94,7 @@ pub(super) struct Cell {
 #[derive(Clone, Copy, Serialize)]
 pub(super) struct Mean {
     pub(super) ms: f64,
-    /// The sends and receives that were done again.
+    /// The sends and receives that were done again; with steps, the steps that ran to their end again.
     pub(super) redone: f64,
 }
 
@@ -72,14 +103,22 @@ impl Cell {
         match contender {
             Contender::App => Some(self.app),
             Contender::AppWithCheckpoints => Some(self.app_with_checkpoints),
+            Contender::Steps => Some(self.steps),
+            Contender::PythonSteps => self.python_steps,
+            Contender::Limit => Some(self.limit),
             Contender::RestartAll => Some(self.restart_all),
             Contender::Erlang => self.erlang,
         }
     }
 
-    /// The app's time beyond the contender's, in percent. It is negative if the app finishes first.
+    /// Erlang, if it was measured. "Restart all" starts its processes on the clock, so it is easier to beat.
+    pub(super) fn baseline(&self) -> (Contender, Mean) {
+        self.erlang.map_or((Contender::RestartAll, self.restart_all), |erlang| (Contender::Erlang, erlang))
+    }
+
+    /// The contender's time beyond the baseline's, in percent. It is negative if the contender finishes first.
     pub(super) fn excess(&self, contender: Contender) -> Option<f64> {
-        self.of(contender).map(|other| 100.0 * (self.app.ms / other.ms - 1.0))
+        self.of(contender).map(|own| 100.0 * (own.ms / self.baseline().1.ms - 1.0))
     }
 }
 
@@ -105,6 +144,9 @@ pub(super) fn aggregate(runs: &[Run]) -> Result<Vec<Cell>> {
             runs: of(Contender::App).count(),
             app: mean(Contender::App)?,
             app_with_checkpoints: mean(Contender::AppWithCheckpoints)?,
+            steps: mean(Contender::Steps)?,
+            python_steps: mean(Contender::PythonSteps),
+            limit: mean(Contender::Limit)?,
             restart_all: mean(Contender::RestartAll)?,
             erlang: mean(Contender::Erlang),
         })

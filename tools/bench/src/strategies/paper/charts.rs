@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use rekindle_console::terminal::output::columns;
 
+use super::BUILD;
 use super::cells::{CHECKPOINT_EVERY, Cell, Contender, crashes_text};
 use crate::strategies::report::name;
 use crate::strategies::workload::Kind;
@@ -19,11 +20,14 @@ pub(super) fn text(cells: &[Cell]) -> String {
         "not measured, because `erlc` is not installed"
     };
     let mut text = format!(
-        "4. Time to finish\n\n\
-         app                   nondeterministic roles; those that the recovery line names restart from the start\n\
-         app with checkpoints  the same, but they resume at a checkpoint, which they save every {CHECKPOINT_EVERY} events\n\
-         restart all           a deployment file under all-for-one; every role restarts from the start\n\
-         Erlang one_for_all    {erlang}\n\n\
+        "4. Time to finish, on the {BUILD} build\n\n\
+         Erlang one_for_all  {erlang}\n\
+         restart all         a deployment file under all-for-one, which also starts its processes on the clock\n\
+         recovery line       nondeterministic roles; those that the recovery line names restart from the start\n\
+         with checkpoints    the same, but they resume at a checkpoint, which they save every {CHECKPOINT_EVERY} events\n\
+         steps               the default: each piece of work is a recorded step, and the crashed role replays alone\n\
+         steps in Python     the same, with roles in Python instead of Rust\n\
+         limit               computed: a crash loses only the interrupted work, and nothing else takes any time\n\n\
          A bar with crashes is the mean of {runs} runs, whose seeded crashes are the same for all. An event is a send or a receive.\n"
     );
     for (title, is_crawler) in [("The web crawler", true), ("The message-passing benchmarks", false)] {
@@ -45,7 +49,12 @@ fn chart(cells: &[&Cell]) -> String {
         for (contender, mean) in means(cell).into_iter().flatten() {
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "at most BAR_WIDTH")]
             let bar = "█".repeat((BAR_WIDTH * mean.ms / longest).round() as usize);
-            let redone = if cell.crashes == 0 { String::new() } else { format!("{:3.0} events redone", mean.redone) };
+            let redone = match contender {
+                _ if cell.crashes == 0 => String::new(),
+                Contender::Limit => String::new(),
+                Contender::Steps | Contender::PythonSteps => format!("{:3.0} steps redone", mean.redone),
+                _ => format!("{:3.0} events redone", mean.redone),
+            };
             let time = format!("{:5.0} ms", mean.ms);
             rows.push(vec![std::mem::take(&mut heading), contender.label().to_owned(), bar, time, redone]);
         }

@@ -1,4 +1,4 @@
-//! Holds the cells against the paper's claims, and summarises them.
+//! Credits each gain to its mechanism, holds the cells against the paper's bound, and summarises them.
 //!
 //! The paper's recovery beats Erlang's `one_for_all` where part of the protocol can be kept, and loses at most 7% where all must restart.
 
@@ -6,8 +6,9 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
+use super::BUILD;
 use super::cells::{Cell, Contender, crashes_text};
-use crate::strategies::report::{as_figure, name, table};
+use crate::strategies::report::{name, table};
 use crate::strategies::workload::Kind;
 use crate::strategies::{ONE_FOR_ONE, Outcome, Run};
 
@@ -41,81 +42,94 @@ impl Soundness {
     }
 }
 
-/// The contender that a cell's claim is about, and whether the app meets it. `None` if that contender was not measured.
-fn verdict(cell: &Cell) -> Option<(Contender, bool)> {
-    if cell.workload == Kind::Ring {
-        return Some((Contender::RestartAll, cell.excess(Contender::RestartAll)? <= MAX_LOSS_PERCENT));
-    }
-    Some((Contender::Erlang, cell.excess(Contender::Erlang)? < 0.0))
-}
-
 pub(super) fn text(cells: &[Cell], soundness: &Soundness) -> String {
-    let crashed: Vec<&Cell> = cells.iter().filter(|cell| cell.crashes > 0).collect();
-    let row = |cell: &&Cell| {
-        let excess = |contender| cell.excess(contender).map_or_else(|| "-".to_owned(), |it| format!("{it:+.1}%"));
-        let holds = verdict(cell).map_or("-", |(_, is_met)| if is_met { "yes" } else { "NO" });
-        let setting = [format!("{} ms", cell.unit_ms), name(cell.workload), cell.crashes.to_string()];
-        setting
-            .into_iter()
-            .chain([excess(Contender::RestartAll), excess(Contender::Erlang), holds.to_owned()])
-            .collect()
+    let Some(first) = cells.first() else { return String::new() };
+    let baseline = first.baseline().0.label();
+    let shown: Vec<_> =
+        Contender::APPS.into_iter().chain([Contender::Limit]).filter(|it| first.of(*it).is_some()).collect();
+    let row = |cell: &Cell| {
+        let time = format!("{:.0}", cell.baseline().1.ms);
+        let setting = [cell.unit_ms.to_string(), name(cell.workload), cell.crashes.to_string(), time];
+        let excesses = shown.iter().filter_map(|it| cell.excess(*it)).map(|it| format!("{it:+.0}%"));
+        setting.into_iter().chain(excesses).collect()
     };
+    let labels = shown.iter().map(|it| it.label()).collect::<Vec<_>>().join("|");
     let mut text = format!(
-        "5. The paper's claims\n\n\
-         An app should finish before Erlang where roles are independent. In the ring, where all must restart, it should lose at most\n\
-         {MAX_LOSS_PERCENT}% against restarting all. The table has the extra time of the app without checkpoints.\n\n{}",
-        table("UNIT|WORKLOAD|CRASHES|AGAINST RESTART ALL|AGAINST ERLANG|CLAIM HOLDS", crashed.iter().map(row)),
+        "5. What each mechanism saves\n\nTimes against {baseline}, on the {BUILD} build. Units and its own times are in milliseconds.\n\n{}\n",
+        table(&format!("unit|workload|crashes|time|{labels}").to_uppercase(), cells.iter().map(row)),
     );
-    let misses: Vec<_> = crashed.iter().filter_map(|cell| miss(cell, cells)).collect();
-    if !misses.is_empty() {
-        let heading = "UNIT|WORKLOAD|CRASHES|BEHIND|EVENTS REDONE|LOST WITHOUT A CRASH|LOST PER CRASH";
-        let _ = write!(
+    for cell in cells.iter().filter(|cell| cell.workload == Kind::Ring && cell.crashes > 0) {
+        let Some(loss) = cell.excess(Contender::App) else { continue };
+        let verdict = if loss <= MAX_LOSS_PERCENT { "within" } else { "beyond" };
+        let (unit_ms, crashes) = (cell.unit_ms, crashes_text(cell.crashes));
+        let _ = writeln!(
             text,
-            "\nWhere a claim fails, the app has lost its time as follows.\n\n{}",
-            table(heading, misses.into_iter())
+            "In the ring with {unit_ms} ms units and {crashes}, the recovery line alone takes {}: {verdict} the paper's {MAX_LOSS_PERCENT}%.",
+            difference(&[loss]),
         );
     }
-    format!("{text}\n6. Summary\n\n{}", summary(&crashed, soundness))
+    format!("{text}\n6. Summary\n\n{}", summary(cells, soundness))
 }
 
-/// Splits the loss of a cell that misses its claim into the cost of a session and that of its recoveries.
-fn miss(cell: &Cell, cells: &[Cell]) -> Option<Vec<String>> {
-    let (contender, _) = verdict(cell).filter(|(_, is_met)| !is_met)?;
-    let calm = cells.iter().find(|it| (it.unit_ms, it.workload, it.crashes) == (cell.unit_ms, cell.workload, 0))?;
-    let other = cell.of(contender)?;
-    let without_crash = calm.app.ms - calm.of(contender)?.ms;
-    let per_crash = (cell.app.ms - other.ms - without_crash) / as_figure(cell.crashes as u64);
-    Some(vec![
-        format!("{} ms", cell.unit_ms),
-        name(cell.workload),
-        cell.crashes.to_string(),
-        contender.label().to_owned(),
-        format!("{:.0} against {:.0}", cell.app.redone, other.redone),
-        format!("{without_crash:.0} ms"),
-        format!("{per_crash:.0} ms"),
-    ])
-}
-
-/// The rows that `make evaluation` copies to the README.
-fn summary(crashed: &[&Cell], Soundness { app, one_for_one }: &Soundness) -> String {
-    let mut rows = vec![vec![
-        "runs that get stuck after crashes".to_owned(),
-        format!("{} of {}", app.stuck, app.runs),
-        format!("{} of {} if only the crashed role restarts", one_for_one.stuck, one_for_one.runs),
-    ]];
-    for size in crashed.chunk_by(|one, other| one.unit_ms == other.unit_ms) {
-        let baseline = if size[0].erlang.is_some() { Contender::Erlang } else { Contender::RestartAll };
-        let mut excesses: Vec<_> = size.iter().filter_map(|cell| Some((cell.excess(baseline)?, cell))).collect();
-        excesses.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-        let wins = excesses.iter().filter(|(excess, _)| *excess < 0.0).count();
-        let ends = excesses.first().into_iter().chain(excesses.last());
-        let ends = ends
-            .map(|(excess, cell)| format!("{excess:+.0}% ({}, {})", name(cell.workload), crashes_text(cell.crashes)));
-        rows.push(vec![
-            format!("time to finish despite crashes, {} ms per unit of work", size[0].unit_ms),
-            format!("less in {wins} of {} cases: {}", excesses.len(), ends.collect::<Vec<_>>().join(" to ")),
-            baseline.label().to_owned(),
-        ]);
+/// The sentences that `make evaluation` copies to the README.
+fn summary(cells: &[Cell], Soundness { app, one_for_one }: &Soundness) -> String {
+    let mut text = String::new();
+    for size in cells.chunk_by(|one, other| one.unit_ms == other.unit_ms).rev() {
+        let default = if size[0].python_steps.is_some() { Contender::PythonSteps } else { Contender::Steps };
+        let excesses = |contender, has_crashes: bool| -> Vec<f64> {
+            let own = size.iter().filter(|cell| (cell.crashes > 0) == has_crashes);
+            own.filter_map(|cell| cell.excess(contender)).collect()
+        };
+        let verdict = |contender| {
+            let all = excesses(contender, true);
+            let wins = all.iter().filter(|it| **it < 0.0).count();
+            format!("in {wins} of {} cases, and takes {}", all.len(), difference(&all))
+        };
+        let _ = writeln!(
+            text,
+            "* With {} ms tasks and crashes, an app with {} finishes before {} {}. Without a crash, it takes {}. \
+             The recovery line alone wins {}.",
+            size[0].unit_ms,
+            default.label(),
+            size[0].baseline().0.label(),
+            verdict(default),
+            difference(&excesses(default, false)),
+            verdict(Contender::App),
+        );
     }
-    table("MEASUREMENT|APP WITHOUT CHECKPOINTS|COMPARED WITH", rows.into_iter())
+    let _ = writeln!(
+        text,
+        "* If only the crashed role restarts, {} of {} runs get stuck. With the recovery line, {} of {} do.",
+        one_for_one.stuck, one_for_one.runs, app.stuck, app.runs
+    );
+    text
+}
+
+/// The range of some excesses, in words.
+fn difference(excesses: &[f64]) -> String {
+    let Some(least) = excesses.iter().copied().reduce(f64::min) else { return "no time".to_owned() };
+    let (least, most) = (least.round(), excesses.iter().copied().fold(least, f64::max).round());
+    let range = |from: f64, to: f64| {
+        if (to - from).abs() < 1.0 { format!("{}%", to.abs()) } else { format!("{} to {}%", from.abs(), to.abs()) }
+    };
+    if least >= 0.0 {
+        format!("{} more time", range(least, most))
+    } else if most <= 0.0 {
+        format!("{} less time", range(most, least))
+    } else {
+        format!("from {}% less to {most}% more time", -least)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_says_who_is_faster() {
+        assert_eq!(difference(&[-70.2, -38.0, -55.0]), "38 to 70% less time");
+        assert_eq!(difference(&[9.0, 2.6]), "3 to 9% more time");
+        assert_eq!(difference(&[-20.0, 24.0]), "from 20% less to 24% more time");
+        assert_eq!(difference(&[5.1, 4.9]), "5% more time");
+    }
 }
