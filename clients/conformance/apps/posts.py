@@ -33,12 +33,12 @@ async def pair(ctx: rekindle.Context) -> list[int]:
 @app.workflow
 async def parent(ctx: rekindle.Context, directory: str) -> tuple[list[int], list[str]]:
     child = await ctx.start(pair)
-    await ctx.send_signal(child.id, "add", 1)
+    await child.send("add", 1)
     await crash_once(directory)
     await ctx.send_signal(child.id, "add", 2)
     numbers = await child
     idle = await ctx.start(pair)
-    await ctx.cancel_child(idle.id)
+    await idle.cancel()
     calls = idle.result(), ctx.send_signal(child.id, "add", 3), ctx.cancel_child(ctx.session)
     return numbers, [await code_of(call) for call in calls]
 

@@ -29,12 +29,12 @@ app.workflow("pair", async (ctx: Context) => [await ctx.signal("add"), await ctx
 
 app.workflow("parent", async (ctx: Context, directory: string) => {
   const child = await ctx.start("posts-typescript.pair");
-  await ctx.sendSignal(child.id, "add", 1);
+  await child.send("add", 1);
   await crashOnce(directory);
   await ctx.sendSignal(child.id, "add", 2);
   const numbers = await child.result();
   const idle = await ctx.start("posts-typescript.pair");
-  await ctx.cancelChild(idle.id);
+  await idle.cancel();
   return [numbers, [await codeOf(idle.result()), await codeOf(ctx.sendSignal(child.id, "add", 3)), await codeOf(ctx.cancelChild(ctx.session))]];
 });
 

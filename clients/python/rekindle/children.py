@@ -17,6 +17,7 @@ from .worker.steps import signatures
 from .worker.transport.introspection import Answer
 
 if TYPE_CHECKING:
+    from .context.steps import Steps
     from .worker.replay.mailbox import Delivery
     from .worker.replay.run import RoleRun
 
@@ -34,9 +35,17 @@ class Child(Generic[Result]):
         id: Its id, which begins with the parent's.
     """
 
-    def __init__(self, id: str, run: RoleRun, end: Answer | None, type: Any) -> None:
+    def __init__(self, id: str, ctx: Steps, end: Answer | None, type: Any) -> None:
         self.id = id
-        self._run, self._end, self._type = run, end, type
+        self._ctx, self._run, self._end, self._type = ctx, ctx._run, end, type
+
+    async def send(self, name: str, payload: Any = None, *, role: str | None = None) -> None:
+        """Signals the session, like `ctx.send_signal`."""
+        await self._ctx.send_signal(self.id, name, payload, role=role)
+
+    async def cancel(self) -> None:
+        """Cancels the session, like `ctx.cancel_child`."""
+        await self._ctx.cancel_child(self.id)
 
     async def result(self) -> Result:
         """Waits for the session and returns its result.
@@ -135,9 +144,9 @@ def request(
     return Requested(answers[0], answers[1], unique, number)
 
 
-async def start(run: RoleRun, requested: Requested, type: Any, grace_ms: int) -> Child:
+async def start(ctx: Steps, requested: Requested, type: Any, grace_ms: int) -> Child:
     """Waits until the child has started."""
-    started, end = requested.started, requested.end
+    run, started, end = ctx._run, requested.started, requested.end
     assert started is not None
     try:
         delivery: Delivery = await started
@@ -149,7 +158,7 @@ async def start(run: RoleRun, requested: Requested, type: Any, grace_ms: int) ->
         if end is not None:
             end.cancel()
         raise
-    return Child(delivery[0]["id"], run, end, type)
+    return Child(delivery[0]["id"], ctx, end, type)
 
 
 def decode(run: RoleRun, delivery: Delivery, type: Any) -> Any:

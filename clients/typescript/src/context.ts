@@ -97,6 +97,10 @@ export interface Child<T = unknown> {
   readonly id: string;
   /** @throws SessionError if it failed, timed out, or was cancelled or terminated. */
   result(): Promise<T>;
+  /** Signals the session, like `ctx.sendSignal`. */
+  send(name: string, payload?: unknown, options?: { role?: string }): Promise<void>;
+  /** Cancels the session, like `ctx.cancelChild`. */
+  cancel(): Promise<void>;
 }
 
 /** With `parse`, a child's result has the parser's type instead of the workflow's. */

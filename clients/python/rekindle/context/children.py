@@ -12,7 +12,7 @@ from ..app import App
 from ..durations import Duration
 from ..errors import UsageError
 from ..signatures import CallOptions, ChildOptions, Input, MapFunction, WithInput, WithoutInput
-from .base import Base
+from .steps import Steps
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Children(Base):
+class Children(Steps):
     """The part of `Context` that runs other sessions."""
 
     __slots__ = ()
@@ -122,7 +122,7 @@ class Children(Base):
         run.note_effect(name)
         self._steps.abandoned.interrupt()
         child = children.request(run, name, input, key, timeout, sizes, priority, started=True, finished=not detach)
-        return await children.start(run, child, type, self._steps.attempts.grace_ms)
+        return await children.start(self, child, type, self._steps.attempts.grace_ms)
 
 
 def _target(call: str, app: App | workflows.Workflow | str, type: Any) -> tuple[str, Any]:

@@ -3,7 +3,7 @@
 import type { App } from "../../app.js";
 import { checkSize } from "../../codecs/envelope.js";
 import { decode, encode } from "../../codecs/plain.js";
-import type { Child, ChildOptions } from "../../context.js";
+import type { Child, ChildOptions, Context } from "../../context.js";
 import { milliseconds } from "../../durations.js";
 import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../../errors.js";
 import { checkPriority, checkSizes, flowKey } from "../../flow.js";
@@ -39,6 +39,7 @@ export async function callChild<T>(instance: Caller, app: App | string, input: u
 }
 
 export async function startChild<T>(
+  ctx: Pick<Context, "sendSignal" | "cancelChild">,
   instance: Caller,
   app: App | string,
   input: unknown,
@@ -52,6 +53,8 @@ export async function startChild<T>(
   outcome(instance, news, undefined);
   return {
     id: news.id,
+    send: (...signal) => ctx.sendSignal(news.id, ...signal),
+    cancel: () => ctx.cancelChild(news.id),
     async result() {
       if (end !== undefined) return outcome(instance, await end.promise, options.parse);
       throw new UsageError(`session \`${news.id}\` was started with \`detach\`; read its result with a client`);

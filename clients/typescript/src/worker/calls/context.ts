@@ -206,7 +206,7 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   start<T>(app: App | string, input?: unknown, options: ChildOptions<T> = {}): Promise<Child<T>> {
-    return perform(this.#instance, "start", (instance) => startChild(instance, app, input, options), nameOf(app));
+    return perform(this.#instance, "start", (instance) => startChild(this, instance, app, input, options), nameOf(app));
   }
 
   step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T> = {}): Promise<T> {
