@@ -26,9 +26,9 @@ async def pair(ctx: rekindle.Context) -> list[object]:
 @app.workflow
 async def parent(ctx: rekindle.Context) -> list[object]:
     child, idle = await ctx.start(pair), await ctx.start(pair)
-    await ctx.send_signal(child.id, "add", b"one")
+    await child.send("add", b"one")
     await ctx.send_signal(child.id, "add")
-    await ctx.cancel_child(idle.id)
+    await idle.cancel()
     with pytest.raises(rekindle.SessionCancelled, match="its parent `test` has cancelled it"):
         await idle
     numbers = await child
@@ -97,13 +97,26 @@ def test_a_checkpoint_that_a_child_prevents_warns(detach: bool) -> None:
     assert ["`detach=True`" in warning for warning in warnings] == [True] * (not detach)
 
 
-def test_the_window_recipe_is_exact_after_a_crash_at_every_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_window_recipe_passes_a_failed_item_and_is_exact_after_a_crash_at_every_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     report = testing.simulate(recipe("window", tmp_path, monkeypatch).window, 4, crash="everywhere")
-    assert (report.result, report.warnings) == (14, [])
+    assert (report.result, report.warnings) == (10, [])
 
 
 def test_the_pool_recipe_is_exact_after_a_crash_at_every_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert testing.run(recipe("pool", tmp_path, monkeypatch).demo, crash="everywhere") == ["gpu", "gpu"]
+
+
+def test_the_pool_recipe_frees_the_resource_of_a_terminated_holder(cluster: Cluster, client: rekindle.Client, tmp_path: Path) -> None:
+    for file in (APP, write_recipe("pool", tmp_path)):
+        cluster.deploy(file)
+    desk, holder = client.start("pool.pool", ["gpu"]), client.start("posts.inbox")
+    desk.send("desk", (holder.id, True))
+    job = client.start("pool.job", desk.id)
+    until(lambda: "granted" in cluster.cli("session", "show", holder.id, "--steps").stdout)
+    assert not job.status().finished
+    holder.terminate()
+    assert job.result(TIMEOUT) == "gpu"
+    desk.terminate()
 
 
 def test_the_export_recipe_resumes_after_a_failure_at_every_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -163,7 +176,7 @@ def test_signals_arrive_once_and_in_order_while_agents_and_nodes_are_killed(tmp_
                 cluster.restart_node(1)
             else:
                 cluster.restart_agent()
-        assert (sender.result(TIMEOUT), window.result(TIMEOUT)) == ("sent", sum(it**2 for it in range(20)))
+        assert (sender.result(TIMEOUT), window.result(TIMEOUT)) == ("sent", sum(it**2 for it in range(20) if it != 2))
         assert [job.result(TIMEOUT) for job in jobs] == ["gpu"] * 6
         inbox.send("add", -1)
         inbox.send("open")
