@@ -37,8 +37,11 @@ class Pulse:
     def flush(self, is_last: bool = False) -> None:
         """Sends the latest progress, unless the agent has it."""
         self._is_scheduled = False
-        if (progress := self.progress) != self._sent and self._request and self._run.start.get("ledger", {}).get("heartbeats"):
+        if (progress := self.progress) != self._sent and self._request:
             self._sent = progress
-            self._send(json.dumps({"type": "heartbeat", "request": self._request, "json": progress}))
+            if self._run.start.get("ledger", {}).get("heartbeats"):
+                self._send(json.dumps({"type": "heartbeat", "request": self._request, "json": progress}))
+            else:
+                self._run.link.warn_once("a heartbeat saves no progress below feature level 10; upgrade all nodes and agents")
         if is_last:
             self._request = 0

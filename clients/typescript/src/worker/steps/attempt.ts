@@ -272,7 +272,8 @@ export class RunningAttempt implements Running {
 
   #sendHeartbeat(json: string): void {
     const { start, link, activity } = this.instance;
-    if (!start.ledger?.heartbeats || !activity.has(this)) return;
+    if (!activity.has(this)) return;
+    if (!start.ledger?.heartbeats) return link.warnOnce("a heartbeat saves no progress below feature level 10; upgrade all nodes and agents");
     const header = { type: "heartbeat", request: this.request, json } as const;
     return this.grant ? this.grant.send(header) : link.write(header);
   }
