@@ -98,12 +98,13 @@ test("a refused `signal` names `send`", async () => {
 });
 
 test("a proxy's refusal is reported, and its outage is retried", async () => {
-  const statuses = [503, 403];
+  const statuses = [503, 403, 413];
   const endpoints = await node((stream) => {
     stream.respond({ ":status": statuses.shift() });
     stream.end(Buffer.alloc(9));
   });
   await assert.rejects(new Client({ endpoints }).session("s").cancel(), (error) => error instanceof Forbidden && error.message.includes("403"));
+  await assert.rejects(new Client({ endpoints }).session("s").cancel(), { code: "LIMIT" });
   assert.deepEqual(statuses, []);
 });
 

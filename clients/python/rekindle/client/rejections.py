@@ -67,6 +67,9 @@ def parse(failure: Any) -> Rejection:
     rejection = Rejection(
         _REASONS.get(code, code.name), failure.details() or code.name, code is StatusCode.DEADLINE_EXCEEDED
     )
+    # gRPC has no code for a proxy's "Payload Too Large", and reveals the HTTP status only in this text.
+    if code is StatusCode.UNKNOWN and "http2 header with status: 413" in rejection.message:
+        rejection.reason = "LIMIT"
     status = next((value for key, value in failure.trailing_metadata() or () if key == "grpc-status-details-bin"), b"")
     for detail in _field(status, 3):
         kind, content = b"".join(_field(detail, 1)), b"".join(_field(detail, 2))

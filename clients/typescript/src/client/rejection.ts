@@ -23,6 +23,7 @@ const PROXY_REASONS = new Map([
   [401, "UNAUTHENTICATED"],
   [403, "FORBIDDEN"],
   [404, "UNIMPLEMENTED"],
+  [413, "LIMIT"],
 ]);
 
 /** Why an attempt failed. */

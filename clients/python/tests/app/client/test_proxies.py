@@ -1,6 +1,8 @@
 """The clients behind a server that allows fewer streams than a node, as a proxy does."""
 
 import asyncio
+import contextlib
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -51,3 +53,28 @@ def test_waits_of_tasks_do_not_hold_up_other_calls(endpoint):
             return await asyncio.gather(*(handle.result(TIMEOUT) for _ in range(WAITS)), handle.upgrade())
 
     assert asyncio.run(main()) == [None] * (WAITS + 1)
+
+
+def refuse(listener, status):
+    """Answers each request of one HTTP/2 connection with nothing but this status."""
+
+    def frame(kind, flags, stream, body=b""):
+        return len(body).to_bytes(3, "big") + bytes([kind, flags]) + stream + body
+
+    headers, settings, ends_stream = 1, 4, 5
+    with listener.accept()[0] as connection, connection.makefile("rb") as incoming, contextlib.suppress(ConnectionError):
+        incoming.read(len(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
+        connection.sendall(frame(settings, 0, bytes(4)))
+        while header := incoming.read(9):
+            incoming.read(int.from_bytes(header[:3], "big"))
+            if header[3] == headers:
+                connection.sendall(frame(headers, ends_stream, header[5:], b"\x08\x03%d" % status))
+
+
+@pytest.mark.parametrize(("status", "code"), [(403, "FORBIDDEN"), (413, "LIMIT")])
+def test_a_refusal_by_a_proxy_is_not_retried(status, code):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=refuse, args=(listener, status), daemon=True).start()
+        with rekindle.Client(f"127.0.0.1:{listener.getsockname()[1]}") as client, pytest.raises(rekindle.ClientError, match=str(status)) as error:
+            client.session("s").cancel()
+    assert error.value.code == code
