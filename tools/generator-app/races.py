@@ -7,7 +7,7 @@ import contextlib
 import json
 import time
 import uuid
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
 import rekindle
@@ -40,6 +40,25 @@ async def _act(path: str, id: int, ms: int) -> tuple[str, int]:
 
 def _undo(result: tuple[str, int]) -> None:
     _note(result[0], "undo", result[1])
+
+
+@contextlib.contextmanager
+def _checked_timer(deadline: float, expire: Callable[[], None]) -> Iterator[None]:
+    """Like a deadline of anyio, it reads the time when it fires, and waits again if that is too early."""
+    loop = asyncio.get_running_loop()
+
+    def check() -> None:
+        nonlocal timer
+        if loop.time() >= deadline:
+            expire()
+        else:
+            timer = loop.call_at(deadline, check)
+
+    timer = loop.call_at(deadline, check)
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 class Instance:
@@ -114,7 +133,7 @@ class Instance:
                 async with asyncio.TaskGroup() as group:
                     for block in blocks:
                         group.create_task(self._run_all(block))
-            case "wait_for" | "timeout" | "nested" | "poll":
+            case "wait_for" | "timeout" | "nested" | "deadline" | "poll":
                 try:
                     await self._limit(op, blocks, seconds)
                 except TimeoutError:
@@ -139,6 +158,10 @@ class Instance:
             case "nested":
                 async with asyncio.timeout_at(deadline + 0.05), asyncio.timeout_at(deadline + 0.05):
                     await self._run_all(blocks[0])
+            case "deadline":
+                async with asyncio.timeout(None) as timeout:
+                    with _checked_timer(deadline, lambda: timeout.reschedule(0)):
+                        await self._run_all(blocks[0])
             case _:
                 async with asyncio.timeout(seconds + 0.05):
                     while True:

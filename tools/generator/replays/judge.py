@@ -18,7 +18,7 @@ def check(program: Op, events: list[Event], status: str, listed: Collection[str]
     """Returns the broken rules. `listed` has the names in `orphaned_steps`."""
     runs = _runs(events)
     course = [mark for _, its in sorted(runs.items()) for mark in its[-1]]
-    violations = [*_replays(runs), *_approvals(program, events)]
+    violations = [*_replays(program, runs), *_approvals(program, events)]
     if status != "completed":
         return [*violations, Violation("status", f"the session is {status}")]
     return [*violations, *_effects(program, events, course, listed)]
@@ -37,13 +37,15 @@ def _runs(events: list[Event]) -> dict[int, list[Course]]:
     return runs
 
 
-def _replays(runs: dict[int, list[Course]]) -> Iterator[Violation]:
+def _replays(program: Op, runs: dict[int, list[Course]]) -> Iterator[Violation]:
+    kinds = {op.id: op.kind for op in program.walk()}
     for round, courses in sorted(runs.items()):
         for earlier, later in zip(courses, courses[1:]):
             crash = next((at for at, (mark, _) in enumerate(earlier) if mark == "crash"), None)
             pairs = zip_longest(earlier[:crash], later[: len(earlier[:crash])])
             if difference := next(((first, second) for first, second in pairs if first != second), None):
-                yield Violation("replay", f"round {round} had {difference[0]} where its replay has {difference[1]}")
+                had, has = (f"{it[0]} of `{kinds[it[1]]}` {it[1]}" if it else "nothing" for it in difference)
+                yield Violation("replay", f"round {round} had {had} where its replay has {has}")
                 break
 
 

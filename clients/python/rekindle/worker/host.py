@@ -120,7 +120,11 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
     """Hands the timers that roles set on `loop` to their instances."""
     if "call_at" in vars(loop):
         return
-    original = loop.call_at
+    original, clock = loop.call_at, loop.time
+
+    def lead() -> float:
+        run = current_run.get()
+        return run.firings.lead if run is not None and run.tasks.has_set_timer and run.records_timers else 0
 
     def call_at(
         when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
@@ -130,8 +134,10 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
             run.tasks.has_set_timer = True
             return timer_markers.set_timer(run, original, when, (callback, *args), context)
         if run is None or run.wake is None:
-            return original(when, callback, *args, context=context)
+            return original(when - lead(), callback, *args, context=context)
         run.tasks.has_set_timer = True
+        # Roles without timers do not pay for this until one in their process sets a timer.
+        vars(loop).setdefault("time", lambda: clock() + lead())
         return run.firings.set(original, run.wake, when, (callback, *args), context)
 
     vars(loop)["call_at"] = call_at

@@ -52,9 +52,9 @@ class WorkerLoop(SelectorLoop):
         """Every timer of asyncio is set here."""
         timer = super().call_at(when, callback, *args, context=context)
         run = current_run.get() if context is None else context.get(current_run)
-        if run is not None and (delay := when - self.time()) > _LONG_TIMER_SECONDS:
+        if run is not None and (delay := when - super().time()) > _LONG_TIMER_SECONDS:
             check = partial(self._warn, ref(timer), ref(run), delay)
-            super().call_at(self.time() + _LONG_TIMER_SECONDS, check, context=Context())
+            super().call_at(super().time() + _LONG_TIMER_SECONDS, check, context=Context())
         return timer
 
     def _warn(self, timer_ref: ref[asyncio.TimerHandle], run_ref: ref[RoleRun], delay: float) -> None:

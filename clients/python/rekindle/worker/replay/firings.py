@@ -48,12 +48,12 @@ class Name(NamedTuple):
 
 
 class _Timer:
-    __slots__ = ("arguments", "callback", "context", "handle", "has_fired", "name")
+    __slots__ = ("arguments", "callback", "context", "handle", "has_fired", "name", "when")
 
     handle: asyncio.TimerHandle
 
-    def __init__(self, name: Name, callback: Callable[..., object], arguments: tuple[Any, ...], context: Context) -> None:
-        self.name, self.callback, self.arguments, self.context = name, callback, arguments, context
+    def __init__(self, name: Name, when: float, call: tuple[Any, ...], context: Context) -> None:
+        self.name, self.when, self.callback, self.arguments, self.context = name, when, call[0], call[1:], context
         self.has_fired = False
 
     @property
@@ -71,15 +71,18 @@ class Firings:
     """The timers of one instance.
 
     Args:
+        code: Identifies the app's code.
         is_in_kit: The instance runs in `rekindle.testing`.
     """
 
     def __init__(
-        self, link: Link, progress: Progress, memos: Memos, loop: asyncio.AbstractEventLoop, is_in_kit: bool
+        self, link: Link, progress: Progress, memos: Memos, loop: asyncio.AbstractEventLoop, code: int, is_in_kit: bool
     ) -> None:
         self.is_asking = False
         """An `elapse` has no answer yet."""
-        self._link, self._progress, self._memos, self._loop = link, progress, memos, loop
+        self.lead = 0.0
+        """How far the role's `loop.time()` is ahead of the clock, because a replay has fired timers early."""
+        self._link, self._progress, self._memos, self._loop, self._code = link, progress, memos, loop, code
         self._timers: dict[tuple[int, ...], _Timer] = {}
         """By their names without the delay."""
         self._prune_at = _PRUNING_SLACK
@@ -101,8 +104,8 @@ class Firings:
         delay_ms = (when - self._loop.time()) * 1000
         delay_ms = round(max(delay_ms, 0)) if delay_ms < _MAX_DELAY_MS else _MAX_DELAY_MS
         name = Name(*self._position, int(is_sleep), self._ordinals[is_sleep], delay_ms)
-        timer = _Timer(name, call[0], call[1:], copy_context() if context is None else context)
-        timer.handle = schedule(when, self._note_due, timer, wake, context=timer.context)
+        timer = _Timer(name, when, call, copy_context() if context is None else context)
+        timer.handle = schedule(when - self.lead, self._note_due, timer, wake, context=timer.context)
         if len(self._timers) >= self._prune_at:
             self._timers = {key: it for key, it in self._timers.items() if it.is_pending}
             self._prune_at = 2 * len(self._timers) + _PRUNING_SLACK
@@ -131,7 +134,7 @@ class Firings:
         self._due = [timer for timer in self._due if timer.is_pending]
         if self._due and not self.is_asking:
             names = [timer.name for timer in self._due[:_MAX_BATCH]]
-            text = json.dumps([self._position, round(takes_seconds), names], separators=(",", ":"))
+            text = json.dumps([self._position, round(takes_seconds), names, self._code], separators=(",", ":"))
             is_optional = all(name.is_sleep for name in names)
             self.is_asking = True
             self._link.write(json.dumps({"type": "elapse", "timers": text, "seen": seen, "optional": is_optional}))
@@ -145,7 +148,7 @@ class Firings:
         """Whether an `elapsed` frame waits for a role that has yet to get as far as the recorded run, as after a thread."""
         if header["firing"] != "replayed" or self._link.is_closed:
             return False
-        position, seconds, names = _parse(header["timers"])
+        position, seconds, names, _ = _parse(header["timers"])
         self._follow_position()
         is_set = all(name[:2] != self._position or name.ordinal <= self._ordinals[name.is_sleep] for name in names)
         if self._position >= position and is_set:
@@ -171,11 +174,11 @@ class Firings:
 
     def deliver(self, header: Header) -> None:
         """Handles `elapsed`."""
-        firing, (position, _, names) = header["firing"], _parse(header["timers"])
+        firing, (position, _, names, code) = header["firing"], _parse(header["timers"])
         self._held_since = None
         if firing == "replayed":
             for name in names:
-                self._fire(self._find(name, position[0]))
+                self._fire(self._find(name, position[0], code == self._code))
             return
         self.is_asking = False
         if firing != "declined":
@@ -198,16 +201,19 @@ class Firings:
         for timer in timers:
             if timer.is_pending:
                 timer.has_fired = True
+                # A callback may compare its deadline with the time, as anyio's does.
+                self.lead = max(self.lead, timer.when - time.monotonic())
                 self._loop.call_soon(timer.run, context=timer.context)
 
-    def _find(self, name: Name, round: int) -> list[_Timer]:
+    def _find(self, name: Name, round: int, is_same_code: bool) -> list[_Timer]:
         """The timer that a recorded name stands for, if the role has set it. `round` is that of the firing."""
         exact = self._timers.get(name[:-1])
-        if exact is not None and exact.name.has_delay_of(name):
-            return [exact]
-        pending = [it for it in self._timers.values() if it.is_pending and it.name.is_sleep == name.is_sleep]
         # A restored role sets the timers around its loop at another position than the first run.
         is_restored = name[:2] == BEFORE_CHECKPOINT or name.round < self._progress.restored_round
+        # A measured delay depends on timing, so it decides only where the ordinal cannot.
+        if exact is not None and ((is_same_code and exact.is_pending and not is_restored) or exact.name.has_delay_of(name)):
+            return [exact]
+        pending = [it for it in self._timers.values() if it.is_pending and it.name.is_sleep == name.is_sleep]
         if is_restored:
             similar = [it for it in pending if it.name.round < round]
         else:
@@ -240,7 +246,7 @@ class Firings:
             )
 
 
-def _parse(text: str) -> tuple[tuple[int, int], int, list[Name]]:
-    """The role's position when the timers were due, the seconds since its last frame, and the timers."""
-    (round, calls), seconds, names = json.loads(text)
-    return (round, calls), seconds, [Name(*name) for name in names]
+def _parse(text: str) -> tuple[tuple[int, int], int, list[Name], int]:
+    """The role's position when the timers were due, the seconds since its last frame, the timers, and the code that set them."""
+    (round, calls), seconds, names, code = json.loads(text)
+    return (round, calls), seconds, [Name(*name) for name in names], code

@@ -170,7 +170,7 @@ class Step:
             if (loan := call.run.resources.loan) is not None:
                 self.attempt.place = loan.take(call.run.link.id)
             if "remaining_ms" in header:
-                self.attempt.session_deadline = call.run.loop.time() + header["remaining_ms"] / 1000
+                self.attempt.session_deadline = time.monotonic() + header["remaining_ms"] / 1000
             self.attempt.true_number += header.get("reruns", 0)
             if "heartbeat" in header:
                 self.attempt.pulse(header["heartbeat"])

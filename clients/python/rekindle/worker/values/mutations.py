@@ -527,7 +527,10 @@ def _in_order_of(earlier: list[Any], items: list[Any]) -> list[Any]:
 
 def _may_be_undone(change: _Change, items: list[Any]) -> bool:
     """Another task may have set a flag or a counter and reset it since, which looks like a change yet to be made."""
-    return _is_captured_scalar(change) and change.kept < len(items)
+    if not _is_captured_scalar(change) or change.kept >= len(items):
+        return False
+    # A step that found only the items which it kept has appended the others.
+    return change.before not in (kinds.digest(items[: change.kept]), kinds.outline(items[: change.kept]))
 
 
 def _is_captured_scalar(change: _Change) -> bool:

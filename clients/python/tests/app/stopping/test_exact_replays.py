@@ -109,6 +109,68 @@ def test_timers_that_are_due_together_fire_together(make_provider):
     assert runs == [["second", "reaction"]] * 2
 
 
+def test_a_replay_fires_the_recorded_timer_whatever_delays_it_measures(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        loop, fired = asyncio.get_running_loop(), asyncio.Queue()
+        # A deadline gives another delay in each run.
+        timers = [loop.call_later(delay, fired.put_nowait, at) for at, delay in enumerate((NEVER, 0.01) if runs else (0.01, NEVER))]
+        runs.append(await fired.get())
+        for timer in timers:
+            timer.cancel()
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert runs == [0, 0]
+
+
+def test_a_deadline_of_anyio_expires_in_a_replay(make_provider):
+    anyio = pytest.importorskip("anyio")
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        with anyio.move_on_after(NEVER if runs else 0.01) as scope:
+            await ctx.sleep(NEVER)
+        runs.append(scope.cancelled_caught)
+        await ctx.signal("end")
+        await asyncio.sleep(0.01)
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert runs == [True, True]
+
+
+def test_a_replay_repeats_what_concurrent_steps_have_appended_to_a_captured_list(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+    turns = [threading.Event() for _ in range(4)]
+
+    @provider.app.workflow
+    async def flow(ctx):
+        seen = []
+
+        async def add(number):
+            if number == 2:
+                turns[0].set()
+            await asyncio.to_thread(turns[number].wait, TIMEOUT)
+            seen.append(number)
+
+        async def branch(number):
+            await ctx.step("add", add, number, idempotent=True)
+            turns[number + 1].set()
+
+        await asyncio.gather(*map(branch, range(3)))
+        runs.append(list(seen))
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert runs == [[0, 1, 2]] * 2
+
+
 def test_a_timeout_around_a_loop_fires_in_a_restored_role(make_provider):
     provider, runs = make_provider(evict_after=0.01), []
 
