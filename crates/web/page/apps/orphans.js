@@ -9,7 +9,7 @@ import { button, date } from "./parts.js";
 /** @type {Record<string, [heading: string, explanation: string]>} */
 const ORPHAN_GROUPS = {
   uncompensated: ["Orphaned steps", "A rollback or a stop has left these steps behind. They may have taken effect, and were not undone."],
-  unreceived: ["Unreceived results", "These calls succeeded after their callers had stopped waiting, and were not undone."],
+  unreceived: ["Unreceived results", "These calls succeeded without a caller or beside a cancelled call, and were not undone. Check whether the code used them."],
   refused: ["Refused steps", "A stopped role asked for these steps outside ctx.cleanup, so they did not run."],
   failed: ["Failed cleanups", "These roles raised an error while they cleaned up."],
   changed: ["Changed requests", "A replay made these requests with other arguments. They got the recorded outcomes, and did not run again."],
