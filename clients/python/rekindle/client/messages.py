@@ -129,11 +129,15 @@ def listing(
 
 
 def _past_ms(time: datetime | Duration) -> int:
-    if not isinstance(time, datetime):
-        # No session is 30 years old, so a larger number is a Unix time.
+    if isinstance(time, datetime):
+        return round(time.timestamp() * 1e6) // 1000
+    try:
         age = seconds(time)
-        time = _EPOCH + timedelta(seconds=age) if age > 1e9 else datetime.now(timezone.utc) - timedelta(seconds=age)
-    return round(time.timestamp() * 1e6) // 1000
+    except ValueError:
+        raise ValueError(f'{time!r} is neither a time nor an age: use a datetime, a timedelta, or text such as "2h"') from None
+    # No session is 30 years old, so a larger bare number is a Unix time.
+    is_unix_time = age > 1e9 and not isinstance(time, timedelta) and not str(time).rstrip()[-1].isalpha()
+    return round((age if is_unix_time else datetime.now(timezone.utc).timestamp() - age) * 1e6) // 1000
 
 
 def listed(request: pb.AppListRequest, page: pb.AppListReply) -> list[SessionInfo]:

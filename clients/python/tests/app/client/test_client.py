@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 
 import grpc
 import pytest
@@ -212,3 +212,14 @@ def test_a_range_ends_even_if_the_node_ignores_that(serve):
 
     with rekindle.Client(endpoint) as client:
         assert [it.id for it in client.list(until=until)] == [it.id for it in asyncio.run(listed())] == ["1999"]
+
+
+def test_only_a_bare_number_is_a_unix_time(serve):
+    ranges = []
+    endpoint = serve(List=lambda request, _: ranges.append((request.since_ms, request.until_ms)) or pb.AppListReply())
+    with rekindle.Client(endpoint) as client:
+        for time in ("36500d", timedelta.max, 1_800_000_000):
+            list(client.list(since=time, until=time))
+        with pytest.raises(ValueError, match="use a datetime"):
+            list(client.list(since="2027-01-03"))
+    assert ranges == [(0, 1), (0, 1), (1_800_000_000_000, 1_800_000_000_000)]
