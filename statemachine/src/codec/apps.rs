@@ -9,9 +9,9 @@ use super::extension::{Head, layout};
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
-    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
-    Lifecycle, Note, Placement, Record, Recovery, RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow,
-    read_bytes, write_bytes,
+    Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
+    LastTick, Lifecycle, Note, Placement, Record, Recovery, RevisionSpec, RoleSettings, Saved, Signals, Start,
+    Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -106,6 +106,24 @@ impl<'de> Deserialize<'de> for Recovery {
         let (time, Head(cause, death), role, stays_down) =
             <(EntryTime, Head<String, Box<Death>>, Option<RoleId>, bool)>::deserialize(from)?;
         Ok(Recovery { time, cause, role, stays_down, death })
+    }
+}
+
+/// The extension of a schedule's state is in its name.
+impl Serialize for App {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let App { latest, deployed, max_concurrent, ticks } = self;
+        let ticks = ticks.iter().map(|(name, last)| (Head(name.as_str(), last.series.as_ref()), last.at, last.session));
+        (latest, deployed, max_concurrent, ticks.collect::<Vec<_>>()).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for App {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (latest, deployed, max_concurrent, ticks) =
+            <(_, _, _, Vec<(Head<String, String>, _, _)>)>::deserialize(from)?;
+        let ticks = ticks.into_iter().map(|(Head(name, series), at, session)| (name, LastTick { at, session, series }));
+        Ok(App { latest, deployed, max_concurrent, ticks: ticks.collect() })
     }
 }
 

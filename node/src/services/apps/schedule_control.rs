@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rekindle_proto::convert::request;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply};
 use rekindle_statemachine::apps::revision::unknown_app;
 use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
@@ -25,9 +26,10 @@ pub(super) async fn control<F: Future<Output = Result<AppReply, RequestError>>>(
     commit: impl Fn(AppCommand) -> F,
 ) -> Result<v1::AppScheduleReply, RequestError> {
     cluster.consensus.read_barrier().await?;
-    let spec = cluster.replica.state().apps().latest(&request.app).map(|(_, latest)| Arc::clone(&latest.spec));
-    let spec = spec.ok_or_else(|| unknown_app(&request.app))?;
+    let latest = |apps: &Apps| Some((Arc::clone(&apps.latest(&request.app)?.1.spec), apps.app(&request.app)?.clone()));
+    let (spec, record) = latest(cluster.replica.state().apps()).ok_or_else(|| unknown_app(&request.app))?;
     let (app, schedule, apps) = (&spec.app, spec.schedule(&request.schedule)?, caller.access()?.apps);
+    let series = record.series(&schedule.name);
     let commit = |action| {
         let control = ScheduleControl { app: app.clone(), schedule: schedule.name.clone(), action };
         commit(AppCommand::Schedule(Box::new(control)))
@@ -41,7 +43,7 @@ pub(super) async fn control<F: Future<Output = Result<AppReply, RequestError>>>(
         v1::ScheduleAction::Trigger => {
             // Derive the session id from the request id, so that a retry does not start a second session.
             let suffix = blake3::hash(request::request_id(&request.request_id)?.to_string().as_bytes()).to_hex();
-            vec![SessionId(format!("{app}:{}:manual-{}", schedule.name, &suffix[..16]))]
+            vec![SessionId(format!("{app}:{series}:manual-{}", &suffix[..16]))]
         }
         v1::ScheduleAction::Backfill => {
             let (from, to) = (EntryTime(request.from_ms), EntryTime(request.to_ms).min(cluster.replica.now()));
@@ -50,7 +52,7 @@ pub(super) async fn control<F: Future<Output = Result<AppReply, RequestError>>>(
             }
             let times = Times::parse(schedule).map_err(RequestError::invalid)?;
             let mut ticks = times.since(from).take_while(|at| *at <= to);
-            let page = ticks.by_ref().take(BACKFILL_PAGE).map(|at| session_id(app, &schedule.name, at)).collect();
+            let page = ticks.by_ref().take(BACKFILL_PAGE).map(|at| session_id(app, series, at)).collect();
             reply.next_ms = ticks.next().map_or(0, |at| at.0);
             page
         }

@@ -196,7 +196,7 @@ impl Scheduler {
                             "skipping a tick: an earlier session is unfinished"
                         );
                     }
-                    let (app, id) = (name.clone(), session_id(name, &schedule.name, at));
+                    let (app, id) = (name.clone(), session_id(name, app.series(&schedule.name), at));
                     let tick = Tick { app, schedule: schedule.name.clone(), at, id, seed: rand::random() };
                     commands.push(AppCommand::Tick(Box::new(tick)));
                 }

@@ -30,7 +30,7 @@ pub(crate) const PAUSED: EntryTime = EntryTime(u64::MAX);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RevisionId(pub u64);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct App {
     /// `None` once the app is deleted. The app's record stays until its last session has finished.
     pub latest: Option<RevisionId>,
@@ -41,11 +41,20 @@ pub struct App {
     pub ticks: BTreeMap<String, LastTick>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastTick {
     /// The time of the last tick, or of the deployment that added the schedule; see also [`LastTick::is_paused`].
     pub at: EntryTime,
     pub session: Option<Generation>,
+    /// Stands for the schedule in the ids of its sessions, if its name cannot, because that follows its position.
+    pub series: Option<String>,
+}
+
+impl App {
+    /// The part of its sessions' ids that identifies a schedule.
+    pub fn series<'a>(&'a self, schedule: &'a str) -> &'a str {
+        self.ticks.get(schedule).and_then(|last| last.series.as_deref()).unwrap_or(schedule)
+    }
 }
 
 impl LastTick {

@@ -89,7 +89,7 @@ fn make_latest(context: &mut ApplyContext<'_>, id: RevisionId, spec: &RevisionSp
     let previous = context.state.latest(&spec.app);
     let before = context.state.app(&spec.app).cloned().unwrap_or_default();
     let follows_unnamed = context.level.has(Feature::UnnamedSchedules);
-    let previous = (previous.map(|(_, latest)| &*latest.spec), &before.ticks);
+    let previous = (previous.map(|(_, latest)| &*latest.spec), &before);
     let ticks = schedule_states::carry_over(previous, spec, context.now, follows_unnamed);
     let app = App { latest: Some(id), deployed: before.deployed, max_concurrent: spec.max_concurrent, ticks };
     context.state.apps.insert(spec.app.clone(), app);

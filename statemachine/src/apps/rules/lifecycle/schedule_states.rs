@@ -1,11 +1,13 @@
-//! Decides which schedule of the previous revision a schedule continues, and so whether it is paused and when it last ticked.
+//! Decides which schedule of the previous revision a schedule continues, and so whether it is paused, when it last ticked, and
+//! which ids its sessions get.
 //!
 //! The SDKs name an unnamed schedule by its position, which changes when another one is declared above it. So such a schedule is
 //! recognised by what it starts and when.
 
 use std::collections::BTreeMap;
 
-use crate::apps::model::{LastTick, PAUSED, RevisionSpec, Schedule};
+use crate::apps::model::{App, LastTick, PAUSED, RevisionSpec, Schedule};
+use crate::encoding::bytes;
 use crate::ids::EntryTime;
 
 /// What two schedules must have in common, from the most to the least: the workflow, the input and the times.
@@ -15,19 +17,24 @@ const LIKENESSES: [[bool; 3]; 5] =
 /// A schedule with the workflow that it starts.
 type Job<'a> = (&'a Schedule, &'a str);
 
-/// The state of each schedule of `next`, given the states `ticks` of those of `previous`.
+/// The state of each schedule of `next`, given the app whose latest revision is `previous`.
 pub(super) fn carry_over(
-    (previous, ticks): (Option<&RevisionSpec>, &BTreeMap<String, LastTick>),
+    (previous, app): (Option<&RevisionSpec>, &App),
     next: &RevisionSpec,
     now: EntryTime,
     follows_unnamed: bool,
 ) -> BTreeMap<String, LastTick> {
-    let fresh = LastTick { at: now, session: None };
+    let is_named = |schedule: &Schedule| !(follows_unnamed && is_positional(&schedule.name));
+    let fresh = |series: &str, new: &Schedule| {
+        let series = (!is_named(new) && series != new.name).then(|| series.to_owned());
+        LastTick { at: now, session: None, series }
+    };
     // A schedule whose times change starts counting now, so that it does not catch up on ticks from before the change.
     let continued = |old: &Schedule, new: &Schedule| {
-        ticks.get(&old.name).filter(|last| has_same_times(old, new) || last.is_paused()).copied().unwrap_or(fresh)
+        let kept = app.ticks.get(&old.name).filter(|last| has_same_times(old, new) || last.is_paused());
+        let (at, session) = kept.map_or((now, None), |last| (last.at, last.session));
+        LastTick { at, session, ..fresh(app.series(&old.name), new) }
     };
-    let is_named = |schedule: &Schedule| !(follows_unnamed && is_positional(&schedule.name));
     let (named, mut unnamed): (Vec<_>, Vec<_>) =
         previous.into_iter().flat_map(jobs).partition(|(old, _)| is_named(old));
     let (mut states, mut open) = (BTreeMap::new(), Vec::new());
@@ -51,15 +58,29 @@ pub(super) fn carry_over(
                 unnamed.extend(olds.iter().skip(news.len()));
             } else {
                 // Any of them may be the job that an operator has paused.
-                let is_paused = olds.iter().any(|(old, _)| ticks.get(&old.name).is_some_and(LastTick::is_paused));
-                let state = if is_paused { LastTick { at: PAUSED, session: None } } else { fresh };
-                states.extend(news.iter().map(|(new, _)| (new.name.clone(), state)));
+                let is_paused = olds.iter().any(|(old, _)| app.ticks.get(&old.name).is_some_and(LastTick::is_paused));
+                let at = if is_paused { PAUSED } else { now };
+                let mut inherited = olds.iter().map(|(old, _)| app.series(&old.name).to_owned());
+                for job @ (new, _) in news {
+                    let series = inherited.next().unwrap_or_else(|| unused_series(app, job));
+                    states.insert(new.name.clone(), LastTick { at, ..fresh(&series, new) });
+                }
             }
         }
         open = unmatched;
     }
-    states.extend(open.iter().map(|(new, _)| (new.name.clone(), fresh)));
+    states.extend(open.into_iter().map(|job @ (new, _)| (new.name.clone(), fresh(&unused_series(app, job), new))));
     states
+}
+
+/// The schedule's name, with a suffix if another schedule has had that series. It is the same whenever the schedule is added again.
+fn unused_series(app: &App, (schedule, workflow): Job<'_>) -> String {
+    let mut series = schedule.name.clone();
+    while app.ticks.keys().any(|name| app.series(name) == series) {
+        let [first, second, third, ..] = bytes::digest(0, &(workflow, &schedule.input, &schedule.cron));
+        series = format!("{series}-{first:02x}{second:02x}{third:02x}");
+    }
+    series
 }
 
 fn jobs(spec: &RevisionSpec) -> impl Iterator<Item = Job<'_>> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::starting;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::revision::workflows::qualified;
-use crate::apps::model::{LastTick, PAUSED, RevisionSpec, Schedule, ScheduleAction, ScheduleControl, Start, Tick};
+use crate::apps::model::{PAUSED, RevisionSpec, Schedule, ScheduleAction, ScheduleControl, Start, Tick};
 use crate::apps::rules::context::ApplyContext;
 use crate::ids::{Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
@@ -40,7 +40,7 @@ pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
     let (_, revision) = context.state.latest(&tick.app).ok_or(Refusal::Stale)?;
     let schedule = revision.spec.schedules.iter().find(|schedule| schedule.name == tick.schedule);
     let last = context.state.app(&tick.app).and_then(|app| app.ticks.get(&tick.schedule));
-    let (Some(schedule), Some(&last)) = (schedule, last.filter(|last| last.at < tick.at)) else {
+    let (Some(schedule), Some(last)) = (schedule, last.filter(|last| last.at < tick.at)) else {
         return Err(Refusal::Stale);
     };
     let overlaps = last.session.is_some_and(|previous| context.state.session(previous).is_some());
@@ -52,9 +52,9 @@ pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
     };
     // A rejected tick is consumed too; otherwise the leader would propose it forever.
     let created = outcome == Ok(AppReply::Started { created: true });
-    let session = if created { Some(Generation(context.entry)) } else { last.session };
-    if let Some(app) = context.state.apps.get_mut(&tick.app) {
-        app.ticks.insert(tick.schedule.clone(), LastTick { at: tick.at, session });
+    if let Some(last) = context.state.apps.get_mut(&tick.app).and_then(|app| app.ticks.get_mut(&tick.schedule)) {
+        last.at = tick.at;
+        last.session = if created { Some(Generation(context.entry)) } else { last.session };
     }
     outcome
 }
