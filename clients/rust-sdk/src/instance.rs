@@ -294,6 +294,7 @@ impl Instance {
             port: is_heard.then_some(&self.port),
             settles: state.rules.settles_calls,
             is_stopped: state.stop.reason.is_some(),
+            is_raced: state.requests.is_raced,
         }
     }
 

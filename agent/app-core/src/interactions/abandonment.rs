@@ -21,7 +21,7 @@ const REQUEST_MEMO: &str = "overlap/";
 /// Handles `abandon`. `attempt` is 0 for a child.
 pub(crate) fn abandon(
     (track, instance): (&Track, &mut Instance),
-    (key, attempt, grace_ms, after_failure): (&str, u32, Option<u64>, bool),
+    (key, attempt, grace_ms, interrupted): (&str, u32, Option<u64>, bool),
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
@@ -49,14 +49,14 @@ pub(crate) fn abandon(
         note_success((track, instance), &key, env, reporter, calls);
     }
     if env.rules.exact_replay {
-        list_overlapping((track, instance), (&key, attempt, after_failure), env, reporter, calls);
+        list_overlapping((track, instance), (&key, attempt, interrupted), env, reporter, calls);
     }
 }
 
 /// Lists the successes that were lost with the abandoned call. They are not compensated, because the role may have used them.
 fn list_overlapping(
     (track, instance): (&Track, &mut Instance),
-    (key, attempt, after_failure): (&str, u32, bool),
+    (key, attempt, interrupted): (&str, u32, bool),
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
@@ -77,7 +77,7 @@ fn list_overlapping(
     *searched = Some(Box::new((track.progress.position, since)));
     let listed = overlaps::listed_successes(track, calls, since);
     let is_live = track.recorded().is_none();
-    let lost = if is_live { overlaps::lost_successes(track, calls, keys, (since, after_failure)) } else { Vec::new() };
+    let lost = if is_live { overlaps::lost_successes(track, calls, keys, (since, interrupted)) } else { Vec::new() };
     keys.extend(listed);
     if !lost.is_empty() && stored.is_none() && admitted.is_none_or(|at| since < at) {
         let note = ReplayNote::Memo { key: memo, memo: Memo { value: since.to_string(), position: Some(track.end()) } };

@@ -28,12 +28,12 @@ enum Answer<'a> {
 /// The keys of the successes since this position, at which an abandoned call was made, whose blocks may have failed or were cancelled.
 ///
 /// The winner of a race is not among them, because its own success is the answer that has led to the abandonment. With
-/// `after_failure`, the SDK has seen a task raise, so the last answer has won nothing.
+/// `interrupted`, the SDK has seen another cause, so the last answer has won nothing.
 pub(super) fn lost_successes(
     track: &Track,
     calls: &CallLog,
     abandoned: &BTreeSet<String>,
-    (since, after_failure): (u64, bool),
+    (since, interrupted): (u64, bool),
 ) -> Vec<String> {
     let mut retried = BTreeSet::new();
     let mut lost = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn lost_successes(
     let mut is_last = true;
     for (position, event) in track.passed_since(since).rev() {
         let Some(answer) = answer(track, calls, event, abandoned, &mut retried) else { continue };
-        if is_last && after_failure {
+        if is_last && interrupted {
             from = Some(since);
         }
         match answer {

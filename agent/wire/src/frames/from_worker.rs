@@ -180,9 +180,9 @@ pub enum FromWorker {
         /// Set in edition 3: the role's next effect waits so long for the step, and a child is cancelled.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         grace_ms: Option<u64>,
-        /// A task of the role has just raised an exception.
+        /// No answer has led to it, but a task's exception or something unrecorded, such as a timer of Tokio.
         #[serde(default, skip_serializing_if = "is_default")]
-        after_failure: bool,
+        interrupted: bool,
     },
     /// Timers of the role's own language are due. The worker fires them when `elapsed` answers, and has one such frame open at most.
     Elapse {

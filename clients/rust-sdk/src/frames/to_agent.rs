@@ -110,6 +110,8 @@ pub(crate) enum ToAgent {
         attempt: u32,
         #[serde(skip_serializing_if = "Option::is_none")]
         grace_ms: Option<u64>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        interrupted: bool,
     },
     Rejoin {
         key: String,

@@ -388,7 +388,8 @@ impl Steps {
             Caller::Waiting(answer) => drop(answer.send(Ok(success))),
             Caller::Gone if self.abandoned.remove(id) => self.abandoned.insert(id, Leftover::Succeeded(success)),
             Caller::Cleanup if !step.plan.options.is_readonly() => {
-                port.write(ToAgent::Abandon { key: step.requested_key.clone(), attempt: step.attempt, grace_ms: None });
+                let key = step.requested_key.clone();
+                port.write(ToAgent::Abandon { key, attempt: step.attempt, grace_ms: None, interrupted: false });
             }
             Caller::Gone | Caller::Cleanup => {}
         }

@@ -36,13 +36,16 @@ pub(crate) struct Abandonment<'a> {
     /// The rules of edition 3 apply.
     pub(crate) settles: bool,
     pub(crate) is_stopped: bool,
+    /// Something other than an answer has woken the role.
+    pub(crate) is_raced: bool,
 }
 
 impl Abandonment<'_> {
     /// `attempt` is 0 for a child.
     pub(crate) fn report(self, key: &str, attempt: u32, grace_ms: u64) {
         if let Some(port) = self.port {
-            port.write(ToAgent::Abandon { key: key.to_owned(), attempt, grace_ms: self.settles.then_some(grace_ms) });
+            let grace_ms = self.settles.then_some(grace_ms);
+            port.write(ToAgent::Abandon { key: key.to_owned(), attempt, grace_ms, interrupted: self.is_raced });
         }
     }
 

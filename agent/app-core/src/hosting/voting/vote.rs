@@ -110,7 +110,7 @@ fn compared(header: &FromWorker) -> FromWorker {
             }
         }
         FromWorker::Send { place, .. } => *place = None,
-        FromWorker::Abandon { after_failure, .. } => *after_failure = false,
+        FromWorker::Abandon { interrupted, .. } => *interrupted = false,
         FromWorker::Omitted { error: Some(error), .. } => error.clear(),
         FromWorker::Call { trace, signature, place, .. } => (*trace, *signature, *place) = (None, None, None),
         FromWorker::Listen { signature, place, .. } => (*signature, *place) = (None, None),

@@ -92,7 +92,7 @@ class Link:
         if not self.has_stops or self.is_closed or self.is_cancelled:
             return
         grace = "" if grace_ms is None else f',"grace_ms":{grace_ms}'
-        cause = ',"after_failure":true' if self.holdback is not None and self.holdback.follows_failure else ""
+        cause = ',"interrupted":true' if self.holdback is not None and self.holdback.follows_failure else ""
         header = f'{{"type":"abandon","key":{quote(key)},"attempt":{attempt}{grace}{cause}}}'
         if self.holdback is None:
             self.write(header)
