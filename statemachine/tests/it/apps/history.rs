@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::blobs::{Lifetime, Name, Reference};
 use rekindle_statemachine::apps::command::{
     Action, AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal, Start,
 };
@@ -18,7 +19,7 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
 use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, NodeId, SessionId, StoreId};
+use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Epoch, Generation, NodeId, SessionId, StoreId};
 
 use crate::apps::flow::cluster::{Random, seeds, spec, start};
 use crate::fixture::machine_at;
@@ -113,6 +114,12 @@ impl Node {
         self.machine = restored;
     }
 
+    fn audit(&mut self) {
+        let mut audit = self.machine.begin_audit(self.index);
+        self.records.0.retain(|key, value| !matches!(audit.check(key, value), Some(HistoryWrite::Delete { .. })));
+        self.machine.finish_audit(&audit);
+    }
+
     fn totals(&self) -> (u64, u64) {
         (self.machine.apps().history().count(), self.machine.apps().history().bytes())
     }
@@ -183,6 +190,8 @@ fn the_first_correction_of_the_clock_expires_nothing_early() {
         node.apply(&node.entry(Command::RaiseLevel { to: Level::HIGHEST }));
         node.apply(&node.entry(Command::SetClock { offset_ms: 3_600_000 }));
         node.run("after");
+        node.expire();
+        node.audit();
         for (passed_ms, kept) in [(KEEP_MS - 1, 2), (1, 0)] {
             node.now.0 += passed_ms;
             node.expire();
@@ -264,9 +273,7 @@ fn an_audit_fits_a_store_that_is_ahead_to_the_state() {
         leader.commit(control("unfinished", Action::Terminate));
         leader.run("later");
         let (totals, expected) = (survivor.totals(), std::mem::replace(&mut survivor.records, leader.records));
-        let mut audit = survivor.machine.begin_audit(survivor.index);
-        survivor.records.0.retain(|key, value| !matches!(audit.check(key, value), Some(HistoryWrite::Delete { .. })));
-        survivor.machine.finish_audit(&audit);
+        survivor.audit();
         // The expiry keys of the deleted sessions stay until they are due.
         let sessions = |records: &Records| records.0.range(..vec![4]).map(|(key, _)| key.clone()).collect::<Vec<_>>();
         assert_eq!((survivor.totals(), sessions(&survivor.records)), (totals, sessions(&expected)), "level {level}");
@@ -275,6 +282,23 @@ fn an_audit_fits_a_store_that_is_ahead_to_the_state() {
         survivor.expire();
         assert_eq!((survivor.totals(), survivor.records.0.len()), ((0, 0), 0), "level {level}");
     }
+}
+
+#[test]
+fn after_an_audit_a_blob_stays_for_as_long_as_the_store_has_its_borrower() {
+    let mut node = Node::new(Level::HIGHEST);
+    let (session, lifetime) = (Generation(1), Lifetime::History);
+    let name = Name::Reported { session, epoch: Epoch(1), sequence: 1, lifetime, nonce: 0 };
+    let (cluster, content_type) = ("c".to_owned(), String::new());
+    let input = Reference { cluster, name, content_type, bytes: 0, hash: [0; 32] }.payload();
+    node.commit(AppCommand::Start(Box::new(Start { input, ..start("child", "", 0) })));
+    node.commit(control("child", Action::Terminate));
+    let garbage = |node: &Node| node.machine.apps().garbage(vec![name], |key| Ok::<_, ()>(node.records.0.get(key)));
+    node.audit();
+    assert_eq!(garbage(&node), []);
+    node.records.0.clear();
+    node.audit();
+    assert_eq!(garbage(&node), [name]);
 }
 
 #[test]

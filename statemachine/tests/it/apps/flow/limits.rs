@@ -8,7 +8,9 @@ use rekindle_statemachine::apps::command::{Action, AppCommand};
 use rekindle_statemachine::apps::directive::Notices;
 use rekindle_statemachine::apps::flow::permits::{Limit, PermitChange, Rate, StepLimit};
 use rekindle_statemachine::apps::journal::{Record, Release};
+use rekindle_statemachine::apps::model::Erasure;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::summary::Summary;
 
 use super::cluster::{Cluster, Random, seeds, spec, start};
 
@@ -157,6 +159,29 @@ fn each_limit_key_has_its_own_rate_and_an_idle_one_leaves_no_record() {
         assert!(number != 19 || stored_keys(&cluster) == 20);
     }
     assert_eq!(stored_keys(&cluster), 1);
+}
+
+#[test]
+fn an_erasure_removes_the_limit_keys_that_no_other_session_needs() {
+    let mut cluster = Cluster::new(limited(Some(Rate { count: 1, period_ms: 60_000, burst: None }), None));
+    let mut sessions = Vec::new();
+    for (id, key) in [("own", "<ada>"), ("unkeyed", ""), ("shared", "<tenant>"), ("kept", "<bob>")] {
+        enter(&mut cluster, (id, "", 0), key);
+        assert_eq!(granted(&mut cluster), [id]);
+        let (session, revision) = cluster.machine.apps().share(&cluster.session(id).id).expect("unfinished");
+        let summary = Summary::of(&session, &revision);
+        cluster.finish(id);
+        let finished = cluster.machine.apps().history().in_state(&summary.id).expect("finished");
+        sessions.extend((id != "kept").then(|| summary.tombstone(&finished)));
+    }
+    enter(&mut cluster, ("waiting", "", 0), "<tenant>");
+    cluster.apply(AppCommand::Erase(Box::new(Erasure { sessions, others: None }))).expect("erased");
+    cluster.restore();
+    assert!(!String::from_utf8_lossy(&cluster.machine.snapshot()).contains("<ada>"));
+    for (id, key) in [("second", ""), ("third", "<bob>")] {
+        enter(&mut cluster, (id, "", 0), key);
+    }
+    assert_eq!(granted(&mut cluster).len(), 0, "the other keys keep their rates");
 }
 
 #[test]

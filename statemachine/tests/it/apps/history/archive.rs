@@ -1,16 +1,18 @@
-//! Moving history to the blob store, mixed with starts, deletions, expiry and commands that are late, repeated or lost.
+//! Moving history to the blob store, mixed with starts, deletions, erasures, expiry and commands that are late, repeated or lost.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 
 use rekindle_statemachine::apps::blobs::{Name, Reference};
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply};
-use rekindle_statemachine::apps::history::{self, Page, Segment};
+use rekindle_statemachine::apps::history::{self, Draft, Finished, Page, Segment};
+use rekindle_statemachine::apps::model::{Archive, Erasure};
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::saved::Saved;
-use rekindle_statemachine::apps::summary::Details;
+use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
 
 use super::{KEEP_MS, Node, control, random_command, start_command};
 use crate::apps::flow::cluster::{Random, seeds};
@@ -18,7 +20,41 @@ use crate::apps::flow::cluster::{Random, seeds};
 /// The encoded segments.
 type BlobStore = BTreeMap<Name, Vec<u8>>;
 
+fn store(draft: Draft, blobs: &mut BlobStore) -> Archive {
+    let name = (0..=u64::MAX).map(|nonce| draft.name(nonce)).find(|it| !blobs.contains_key(it));
+    let name = name.expect("an unused name");
+    blobs.insert(name, draft.segment.encode());
+    let (cluster, content_type) = ("c".to_owned(), String::new());
+    draft.into_command(Reference { cluster, name, content_type, bytes: 0, hash: [0; 32] })
+}
+
+/// A text that only the session with this generation has.
+fn marker(session: Generation) -> String {
+    format!("<value of {session}>")
+}
+
 impl Node {
+    /// The leader's command for the finished session with this id, if there is one. It uploads the rest of the session's segment.
+    fn plan_erasure(&self, id: &str, blobs: &mut BlobStore) -> Option<Erasure> {
+        let finished = self.records.0.get(&history::finished_key(&SessionId(id.to_owned())))?;
+        let finished: Finished = history::decode(finished).expect("an index entry");
+        let session = finished.generation;
+        let summary: Summary = history::decode(&self.records.0[&history::summary_key(session)]).expect("a summary");
+        let reference = history::segment_of(self.records.0.get(&history::details_key(session))?);
+        let others = reference.and_then(|reference| {
+            let segment = history::decode(&blobs[&reference.name]).expect("a segment");
+            let get = |key: &[u8]| Ok::<_, Infallible>(self.records.0.get(key));
+            let Ok(draft) = Draft::remainder(segment, &reference, &[session].into(), get);
+            draft.map(|draft| store(draft, blobs))
+        });
+        Some(Erasure { sessions: vec![summary.tombstone(&finished)], others })
+    }
+
+    /// The segments to which a session refers. The confirmation of an erasure deletes the others.
+    fn used_segments(&self) -> BTreeSet<Name> {
+        self.records.0.values().filter_map(|value| history::segment_of(value)).map(|it| it.name).collect()
+    }
+
     /// One pass of the leader over the history, in pages of three records.
     fn upload(&self, cutoff: EntryTime, blobs: &mut BlobStore) -> Vec<AppCommand> {
         let (mut commands, mut first) = (Vec::new(), Some(Generation(0)));
@@ -26,12 +62,7 @@ impl Node {
             let records: Vec<_> = self.records.0.range(from..to).take(3).map(|(key, it)| (key.clone(), it)).collect();
             let Ok(page) = Page::read(&records, cutoff, |key| Ok::<_, Infallible>(self.records.0.get(key)));
             for draft in page.drafts {
-                let name = (0..=u64::MAX).map(|nonce| draft.name(nonce)).find(|it| !blobs.contains_key(it));
-                let name = name.expect("an unused name");
-                blobs.insert(name, draft.segment.encode());
-                let (cluster, content_type) = ("c".to_owned(), String::new());
-                let segment = Reference { cluster, name, content_type, bytes: 0, hash: [0; 32] };
-                commands.push(AppCommand::Archive(Box::new(draft.into_command(segment))));
+                commands.push(AppCommand::Archive(Box::new(store(draft, blobs))));
             }
             first = page.next;
         }
@@ -51,7 +82,7 @@ impl Node {
         }
     }
 
-    /// Every finished session as a client reads it.
+    /// Every finished session that is not erased, as a client reads it.
     fn sessions(&self, blobs: &BlobStore) -> BTreeMap<Generation, (Details, Option<Saved>)> {
         let read = |session| {
             let details = &self.records.0[&history::details_key(session)];
@@ -65,7 +96,8 @@ impl Node {
             let details = segment.details(session).expect("details").expect("the session is in its segment");
             (details, segment.journals(session).expect("journals"))
         };
-        self.records.0.keys().filter_map(|key| history::summary_generation(key)).map(|it| (it, read(it))).collect()
+        let sessions = self.records.0.keys().filter_map(|key| history::summary_generation(key));
+        sessions.filter(|it| self.records.0.contains_key(&history::details_key(*it))).map(|it| (it, read(it))).collect()
     }
 
     fn archived(&self) -> usize {
@@ -113,6 +145,66 @@ fn sessions_read_the_same_whenever_they_are_archived() {
         assert_eq!((node.totals(), node.records.0.len(), blobs.len()), ((0, 0), 0, 0), "seed {seed}");
     }
     assert!(archived > 0);
+}
+
+/// The node that erases must answer and expire like one that does not, and lose exactly the values of the erased sessions.
+#[test]
+fn an_erasure_removes_the_values_of_its_sessions_and_changes_nothing_else() {
+    let (mut moved, mut skipped) = (0, 0);
+    for seed in seeds() {
+        let (mut node, mut plain, mut random) = (Node::new(Level::HIGHEST), Node::new(Level::HIGHEST), Random(seed));
+        let (mut blobs, mut planned, mut erased) = (BlobStore::new(), None::<Erasure>, BTreeSet::new());
+        for _ in 0..200 {
+            node.now.0 += random.below(500);
+            plain.now = node.now;
+            // The leader does not archive during an erasure. Any other command may come between its plan and its entry.
+            match (random.below(12), planned.clone()) {
+                (0, None) => node.archive(node.now, &mut blobs),
+                (1..4, None) => planned = node.plan_erasure(&format!("s{}", random.below(12)), &mut blobs),
+                (0..2, Some(erasure)) => {
+                    let session = erasure.sessions[0].generation;
+                    moved += usize::from(erasure.others.is_some());
+                    skipped += usize::from(!node.sessions(&blobs).contains_key(&session));
+                    assert_eq!(node.commit(AppCommand::Erase(Box::new(erasure))), Reply::App(AppReply::Done));
+                    assert_eq!(node.machine.apps().history().last_erasure(), node.index, "seed {seed}");
+                    erased.insert(session);
+                    planned.take_if(|_| random.below(3) > 0);
+                    node.restore();
+                }
+                _ => {
+                    let mut command = random_command(&mut random);
+                    if let AppCommand::Start(start) = &mut command {
+                        let text = marker(Generation(node.index + 1));
+                        start.input = Payload::json(format!("\"{text}\""));
+                        start.labels.insert("customer".to_owned(), text.clone());
+                        start.flow.key = text;
+                    }
+                    assert_eq!(node.commit(command.clone()), plain.commit(command), "seed {seed}");
+                }
+            }
+            plain.index = node.index;
+            if planned.is_none() {
+                node.collect_garbage(&mut blobs);
+            }
+            let mut expected = plain.sessions(&blobs);
+            expected.retain(|session, _| !erased.contains(session));
+            assert_eq!(node.sessions(&blobs), expected, "seed {seed}");
+            assert_eq!(node.totals(), (plain.totals().0, node.stored_bytes()), "seed {seed}");
+            let mut files = vec![node.machine.snapshot()];
+            files.extend(node.used_segments().iter().map(|name| blobs[name].clone()));
+            files.extend(node.records.0.values().cloned());
+            let stored = String::from_utf8_lossy(&files.concat()).into_owned();
+            assert!(expected.keys().all(|it| stored.contains(&marker(*it))), "seed {seed}");
+            for session in &erased {
+                assert!(!stored.contains(&marker(*session)), "seed {seed}: {session} is left");
+            }
+        }
+        node.now.0 += 2 * KEEP_MS;
+        node.expire();
+        node.collect_garbage(&mut blobs);
+        assert_eq!((node.totals(), node.records.0.len(), blobs.len()), ((0, 0), 0, 0), "seed {seed}");
+    }
+    assert!(moved > 0 && skipped > 0, "{moved} rewrote a segment, and {skipped} came too late");
 }
 
 #[test]
