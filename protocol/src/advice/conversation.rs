@@ -6,7 +6,7 @@ use crate::image::{Action, Direction, RoleId, StateId};
 use crate::network::{Cursor, Network, PROMPT, Participant, Transition, declared_name};
 
 /// One message of a statement.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Message<'a> {
     pub(super) from: RoleId,
     pub(super) to: RoleId,
@@ -15,6 +15,19 @@ pub(super) struct Message<'a> {
     /// Nothing is sent: the receiver detects a crash.
     pub(super) is_crash: bool,
 }
+
+/// A statement that the protocol allows next.
+pub(super) struct Statement<'a> {
+    pub(super) text: String,
+    pub(super) sender: String,
+    /// What precedes a later branch that begins with it: `or`, and its trigger.
+    pub(super) separator: String,
+    pub(super) messages: Vec<Message<'a>>,
+    pub(super) after: Cursors,
+}
+
+/// One copy of the block of a `par i in` or a `foreach`: its variable, and the end of its members' names, such as `[2]`.
+pub(super) type Lane<'a> = Option<(&'a str, &'a str)>;
 
 /// Where each role is.
 pub(super) type Cursors = Vec<Cursor>;
@@ -33,17 +46,30 @@ impl<'a> Conversation<'a> {
         cursors.iter().zip(&self.network.roles).all(|(cursor, role)| cursor.may_end(role))
     }
 
-    /// Whether every role can do what it can at the head of a loop. A loop that has no label here is not compared.
-    pub(super) fn is_at_head(self, cursors: &Cursors, label: &str) -> bool {
-        cursors.iter().zip(&self.network.roles).all(|(cursor, role)| {
+    /// Whether every role, or member of the lane, can do what it can at the head of a loop. A loop that has no label here is not compared.
+    pub(super) fn is_at_head(self, cursors: &Cursors, label: &str, lane: Lane<'_>) -> bool {
+        let roles = cursors.iter().zip(&self.network.roles);
+        roles.filter(|(_, role)| lane.is_none_or(|(_, index)| role.name.ends_with(index))).all(|(cursor, role)| {
             role.loops.get(label).is_none_or(|head| {
                 let can = |it: Transition<'_>| {
                     let Action { direction, peer, label, .. } = &it.edge.action;
                     cursor.find(role, *direction, *peer, label).is_some()
                 };
-                Cursor::at(*head).transitions(role).all(can)
+                Cursor::at(*head).transitions(role).all(can) && (!role.node(*head).is_final() || cursor.may_end(role))
             })
         })
+    }
+
+    /// The labels of the loops at whose heads the roles are.
+    pub(super) fn heads(self, cursors: &Cursors, lane: Lane<'_>) -> Vec<&'a str> {
+        let labels: BTreeSet<_> = self.network.roles.iter().flat_map(|role| role.loops.keys()).collect();
+        labels.into_iter().map(String::as_str).filter(|label| self.is_at_head(cursors, label, lane)).collect()
+    }
+
+    pub(super) fn begins_loop(self, label: &str, message: &Message<'_>) -> bool {
+        let role = &self.network.roles[message.from.index()];
+        let head = role.loops.get(label).map(|head| Cursor::at(*head));
+        head.is_some_and(|head| head.find(role, Direction::Send, message.to, message.label).is_some())
     }
 
     /// The cursors after the messages of one statement, if the protocol allows them here.
@@ -76,8 +102,8 @@ impl<'a> Conversation<'a> {
         (transition.edge.action.payload == message.payload).then(|| cursor.take(machine, transition))
     }
 
-    /// The statements that could come next, each with its text. Equal messages of the members of a family form one statement.
-    pub(super) fn statements(self, cursors: &Cursors) -> Vec<(String, Vec<Message<'a>>)> {
+    /// The statements that could come next, by sender. Equal messages of the members of a family form one statement.
+    pub(super) fn statements(self, cursors: &Cursors, lane: Lane<'_>) -> Vec<Statement<'a>> {
         let mut sends = Vec::new();
         for ((from, role), cursor) in self.network.role_ids().zip(&self.network.roles).zip(cursors) {
             let actions = cursor.transitions(role).map(|it| &it.edge.action);
@@ -92,14 +118,39 @@ impl<'a> Conversation<'a> {
         }
         let name = |role: RoleId| self.network.role_name(role);
         let key = |it: &Message<'a>| (declared_name(name(it.from)), declared_name(name(it.to)), it.label, it.payload);
+        let is_in_lane = |role| lane.is_none_or(|(_, index)| !name(role).ends_with(']') || name(role).ends_with(index));
+        sends.retain(|it| is_in_lane(it.from) && is_in_lane(it.to));
         sends.sort_by_key(key);
-        let statement = |messages: &[Message<'a>]| {
-            let (from, to, label, payload) = key(&messages[0]);
-            let all =
-                |name: &str| if self.network.family(name).is_some() { format!("{name}[*]") } else { name.to_owned() };
-            (format!("{label}({}) from {} to {};", payload.join(", "), all(from), all(to)), messages.to_vec())
-        };
-        sends.chunk_by(|one, next| key(one) == key(next)).map(statement).collect()
+        let groups = sends.chunk_by(|one, next| key(one) == key(next));
+        let mut statements: Vec<_> = groups.filter_map(|messages| self.statement(cursors, messages, lane)).collect();
+        statements.sort_by_key(|it| (it.sender.clone(), it.separator.len()));
+        statements
+    }
+
+    fn statement(self, cursors: &Cursors, messages: &[Message<'a>], lane: Lane<'_>) -> Option<Statement<'a>> {
+        let (Message { from, to, label, payload, .. }, last) = (*messages.first()?, messages.last()?);
+        let (sender, receiver) = (self.reference(from, last.from, lane), self.reference(to, last.to, lane));
+        let (machine, cursor) = (&self.network.roles[to.index()], &cursors[to.index()]);
+        let fork = cursor.find(machine, Direction::Receive, from, label).and_then(|it| it.lane());
+        let quorum = fork.and_then(|(fork, _)| machine.node(cursor.state()).forks[fork].quorum);
+        let quorum = quorum.map(|count| format!("{count} of ")).unwrap_or_default();
+        let mut fallbacks = cursors[from.index()].fallbacks(&self.network.roles[from.index()]).iter();
+        let fallback = fallbacks.find(|it| it.sends[0].label == label);
+        let separator = fallback.map_or("or".to_owned(), |it| format!("or {}", it.trigger.source()));
+        let text = format!("{label}({}) from {quorum}{sender} to {receiver};", payload.join(", "));
+        Some(Statement { text, sender, separator, messages: messages.to_vec(), after: self.after(cursors, messages)? })
+    }
+
+    /// The name of a role, or of a range of members.
+    fn reference(self, first: RoleId, last: RoleId, lane: Lane<'_>) -> String {
+        let (from, to) = (self.network.role_name(first), self.network.role_name(last));
+        let family = declared_name(from);
+        match (self.network.family(family).map(|it| &it.members), lane) {
+            (Some(_), Some((variable, _))) => format!("{family}[{variable}]"),
+            (Some(all), None) if (all.first(), all.last()) == (Some(&first), Some(&last)) => format!("{family}[*]"),
+            (Some(_), None) if first != last => format!("{}..{}", from.trim_end_matches(']'), &to[family.len() + 1..]),
+            _ => from.to_owned(),
+        }
     }
 }
 

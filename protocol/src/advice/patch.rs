@@ -1,8 +1,8 @@
 //! Writes the patch under which a changed protocol still contains an earlier one.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::alignment::{self, Difference, Side};
+use super::alignment::{self, Difference, Side, braced};
 use super::conversation::{Conversation, is_equivalent};
 use crate::diagnostics::Span;
 use crate::global::inline::{CallBudget, expand};
@@ -16,6 +16,8 @@ struct Place {
     /// The added statements. It is empty if there are none.
     span: Span,
     removed: Vec<String>,
+    /// Opens a branch that consists of the patch. Without `removed`, there is only this text.
+    head: Option<String>,
 }
 
 impl Program {
@@ -29,7 +31,7 @@ impl Program {
     pub fn patch_for(&self, old: &Network, protocol: Option<&str>) -> Option<(String, Vec<String>)> {
         let id = self.choose(protocol).ok()?;
         let patches = self.patches_of(id);
-        let mut off: BTreeSet<String> =
+        let off: BTreeSet<String> =
             patches.iter().filter(|name| old.patches.get(*name) != Some(&true)).cloned().collect();
         let mut sizes = self.typical_sizes(protocol).unwrap_or_else(|| self.sizes.clone());
         let families = self.families(protocol);
@@ -39,67 +41,73 @@ impl Program {
         }
         let program = self.clone().with_patches_off(off.clone());
         let global = expand(&program, id, Sizing::exact(&sizes), &mut CallBudget::default()).ok()?;
-        let places = self.places(alignment::differences(&program, &global, Conversation { network: old })?)?;
         let new_role = global.roles.iter().map(|role| role.public.as_str()).find(|role| old.role(role).is_none());
-        let name = self.patch_name(new_role, places.first()?, &patches);
-
-        let mut texts: Vec<String> = self.sources().iter().map(|source| source.text.clone()).collect();
-        let blocks: Vec<String> = places.iter().map(|place| self.block(place, &name)).collect();
         let dropped = self.dropped_roles(id, old, &mut sizes);
         let header = self.protocol(id).roles.last()?.span;
-        let declarations =
-            (Span { start: header.end, ..header }, dropped.iter().map(|role| format!(", {role}")).collect());
-        let mut edits: Vec<(Span, String)> =
-            places.iter().map(|it| it.span).zip(blocks.clone()).chain([declarations]).collect();
-        edits.sort();
-        for (span, text) in edits.iter().rev() {
-            texts[span.file as usize].replace_range(span.start as usize..span.end as usize, text);
-        }
-        off.insert(name);
-        let restored =
-            self.with_texts(&texts)?.with_patches_off(off).compile_network(protocol, &sizes).ok()?.renumbered(old);
-        let is_same = |(role, old)| is_equivalent(role, old);
-        if restored.roles.len() != old.roles.len() || !restored.roles.iter().zip(&old.roles).all(is_same) {
-            return None;
-        }
-        let kept = dropped.iter().map(|role| format!("// keep `{role}` among the protocol's roles"));
-        let shown =
-            places.iter().zip(blocks).map(|(place, block)| format!("// {}\n{block}", self.place_text(place.span)));
-        Some((kept.chain(shown).collect::<Vec<_>>().join("\n"), texts))
+        let declarations: String = dropped.iter().flat_map(|role| [", ", role.as_str()]).collect();
+        alignment::differences(&program, &global, Conversation { network: old }).find_map(|differences| {
+            let places = self.places(differences)?;
+            let first = places.iter().find(|it| it.head.is_none() || !it.removed.is_empty())?;
+            let name = self.patch_name(new_role, first, &patches);
+            let blocks: Vec<String> = places.iter().map(|place| self.block(place, &name)).collect();
+            let mut edits: Vec<(Span, &String)> = places.iter().map(|it| it.span).zip(&blocks).collect();
+            edits.push((Span { start: header.end, ..header }, &declarations));
+            edits.sort_by_key(|(span, _)| *span);
+            let mut texts: Vec<String> = self.sources().iter().map(|source| source.text.clone()).collect();
+            for (span, text) in edits.iter().rev() {
+                texts[span.file as usize].replace_range(span.start as usize..span.end as usize, text);
+            }
+            let compile = |off| self.with_texts(&texts)?.with_patches_off(off).compile_network(protocol, &sizes).ok();
+            let restored = compile(off.iter().cloned().chain([name]).collect())?.renumbered(old);
+            let is_same = |(role, old)| is_equivalent(role, old);
+            if restored.roles.len() != old.roles.len() || !restored.roles.iter().zip(&old.roles).all(is_same) {
+                return None;
+            }
+            compile(BTreeSet::new())?;
+            let kept = dropped.iter().map(|role| format!("// keep `{role}` among the protocol's roles"));
+            let shown =
+                places.iter().zip(blocks).map(|(it, block)| format!("// {}\n{block}", self.place_text(it.span)));
+            Some((kept.chain(shown).collect::<Vec<_>>().join("\n"), texts))
+        })
+    }
+
+    /// The statement with this span, after those around it.
+    pub(super) fn enclosing(&self, span: Span) -> Vec<&Statement> {
+        let contains =
+            |it: &&Statement| it.extent.file == span.file && (it.extent.start..it.extent.end).contains(&span.start);
+        let protocols = self.modules.iter().flat_map(|module| &module.protocols);
+        let outermost = protocols.flat_map(|protocol| &protocol.body).find(contains);
+        std::iter::successors(outermost, |it| it.kind.blocks().iter().flatten().find(contains)).collect()
     }
 
     /// Joins the differences that are next to each other in the text. `None` if they overlap.
     fn places(&self, differences: Vec<Difference>) -> Option<Vec<Place>> {
-        let mut extents = HashMap::new();
-        let protocols = self.modules.iter().flat_map(|module| &module.protocols);
-        let mut open: Vec<&Statement> = protocols.flat_map(|protocol| &protocol.body).collect();
-        while let Some(statement) = open.pop() {
-            extents.insert(statement.span, statement.extent);
-            open.extend(statement.kind.blocks().iter().flatten());
-        }
         let mut pieces = Vec::new();
         for difference in differences {
-            pieces.push(match difference {
-                Difference::Added(span) => (*extents.get(&span)?, std::cmp::Reverse(0), None),
-                Difference::Removed(span, side, later, text) => {
-                    let extent = *extents.get(&span)?;
-                    let at = if side == Side::Before { extent.start } else { extent.end };
-                    (Span { start: at, end: at, ..extent }, std::cmp::Reverse(later), Some(text))
-                }
-            });
+            let (span, side, number, head, text) = match difference {
+                Difference::Added(span) => (span, None, 0, None, String::new()),
+                Difference::Removed(span, side, number, text) => (span, Some(side), number, None, text),
+                Difference::Branch(span, side, number, head, text) => (span, Some(side), number, Some(head), text),
+            };
+            let extent = self.enclosing(span).last()?.extent;
+            let at = side.map(|side| if side == Side::Before { extent.start } else { extent.end });
+            let span = at.map_or(extent, |at| Span { start: at, end: at, ..extent });
+            pieces.push((span, std::cmp::Reverse(number), head, Some(text).filter(|text| !text.is_empty())));
         }
         pieces.sort();
         let mut places: Vec<Place> = Vec::new();
-        for (span, _, removed) in pieces {
+        for (span, _, head, removed) in pieces {
             match places.last_mut().filter(|last| last.span.file == span.file) {
                 Some(last) if last.span.end > span.start => return None,
                 Some(last)
-                    if self.text_at(Span { start: last.span.end, end: span.start, ..span }).trim().is_empty() =>
+                    if last.head.is_none()
+                        && head.is_none()
+                        && self.text_at(Span { start: last.span.end, end: span.start, ..span }).trim().is_empty() =>
                 {
                     last.span.end = if removed.is_some() { last.span.end } else { span.end };
                     last.removed.extend(removed);
                 }
-                _ => places.push(Place { span, removed: Vec::from_iter(removed) }),
+                _ => places.push(Place { span, removed: Vec::from_iter(removed), head }),
             }
         }
         Some(places)
@@ -123,12 +131,12 @@ impl Program {
         let indent = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
         let margin = lines.clone().filter(|line| !line.trim().is_empty()).map(indent).min().unwrap_or(0);
         let added = first.into_iter().chain(lines.map(|line| line.get(margin..).unwrap_or_default()));
-        let mut text = format!("patch {name} {{\n{}}}", added.map(|line| format!("  {line}\n")).collect::<String>());
-        if !place.removed.is_empty() {
-            text +=
-                &format!(" else {{\n{}}}", place.removed.iter().map(|line| format!("  {line}\n")).collect::<String>());
+        let text = braced(&format!("patch {name}"), &added.collect::<Vec<_>>().join("\n"));
+        if place.removed.is_empty() {
+            return place.head.clone().unwrap_or(text);
         }
-        text
+        let text = braced(&format!("{text} else"), &place.removed.join("\n"));
+        place.head.iter().fold(text, |text, head| braced(head, &text))
     }
 
     fn place_text(&self, span: Span) -> String {

@@ -12,6 +12,8 @@ const SHOWN_CAUSES: usize = 50;
 /// The text names at most this many sessions of a group.
 const SHOWN_SESSIONS: usize = 5;
 const HINT: &str = "; hint: ";
+const NO_PATCH_HINT: &str =
+    "hint: no patch was found; let them finish on their version, or write `patch NAME { NEW } else { OLD }` yourself";
 
 pub fn json(checked: &DeployCheckReply) -> Json {
     let listed = |sessions: &[CheckedSession]| -> Vec<_> {
@@ -88,7 +90,7 @@ pub fn text(checked: &DeployCheckReply) -> String {
     }
     let is_misfit = |session: &CheckedSession| session.reason.starts_with("the protocol has changed");
     if checked.suggested_patches.is_empty() && checked.incompatible_sessions.iter().any(is_misfit) {
-        lines.push("hint: keep the old messages as `patch NAME { NEW } else { OLD }`, and guard the code".to_owned());
+        lines.push(NO_PATCH_HINT.to_owned());
     }
     for patch in &checked.suggested_patches {
         lines.push("hint: put the change under a patch, and guard its code with `ctx.patched`:".to_owned());

@@ -23,6 +23,45 @@ fn replaced_messages_come_from_the_old_network() {
     assert_eq!(suggestion(REVIEW, &new).unwrap(), expected);
 }
 
+const REJECTION: &str =
+    " or {\n        reject() from approver to lead;\n        refund() from lead to billing;\n      }";
+
+#[test]
+fn a_removed_branch_returns_as_a_patch() {
+    let expected = "// protocol.scr, at line 15\nor {\n  patch no_reject {\n  } else {\n    reject() from approver to lead;\n    \
+                    refund() from lead to billing;\n  }\n}";
+    assert_eq!(suggestion(REVIEW, &REVIEW.replace(REJECTION, "")).unwrap(), expected);
+}
+
+#[test]
+fn a_removed_choice_returns_around_its_remaining_branch() {
+    let text = |body: &str| {
+        format!("global protocol P(role a, role b) {{\nask() from a to b;\n{body}\nend() from a to b;\n}}")
+    };
+    let old = text("choice at b { yes() from b to a; } or after 1h { late() from b to a; }");
+    let expected = "// protocol.scr, at line 3\nchoice at b {\n// protocol.scr, at line 3\n} or after 1h {\n  patch no_late {\n  \
+                    } else {\n    late() from b to a;\n  }\n}";
+    assert_eq!(suggestion(&old, &text("yes() from b to a;")).unwrap(), expected);
+}
+
+#[test]
+fn a_branch_that_only_continues_is_not_counted_as_removed() {
+    let old = include_str!("../../../../examples/review/review.scr");
+    let new = old.replace("} or after 3d {\n        expired() from approver to editor;\n      }", "}");
+    let text = suggestion(old, &new).unwrap();
+    assert!(
+        text.ends_with("{\n  patch no_expired {\n  } else {\n    expired() from approver to editor;\n  }\n}"),
+        "{text}"
+    );
+    assert_eq!(text.matches("patch").count(), 1, "{text}");
+}
+
+#[test]
+fn no_patch_is_offered_unless_it_restores_the_old_protocol() {
+    let old = "global protocol P(reliable role a, role b) { x() from a to b; choice at b { y() from b to a; } or { crash() from b to a; } }";
+    assert_eq!(suggestion(old, "global protocol P(role a, role b) { x() from a to b; }"), None);
+}
+
 #[test]
 fn a_dropped_role_stays_declared() {
     let text = suggestion(&with_legal(VETTING), REVIEW).unwrap();
