@@ -48,6 +48,8 @@ pub struct Checkpoint {
     pub received: Counts,
     /// The role never runs again, and the counts include its steps.
     pub down: bool,
+    /// The role had done something before it, such as a step or a message.
+    pub hides_events: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -130,6 +132,24 @@ pub enum MisfitKind {
     Unreachable,
     /// The past is not one of the old protocol.
     Journal,
+}
+
+impl Past {
+    /// The past with which a session can take new patches: every role replays from its start. Fails with a role that cannot.
+    ///
+    /// A patch may move a payment across a checkpoint in either direction, so even one that hides nothing cannot stay.
+    pub fn without_checkpoints(mut self) -> Result<Past, RoleId> {
+        let is_ignored = |it: &Checkpoint| {
+            Mutant::PatchIgnoresHiddenSteps.is_injected() && it.sent.is_empty() && it.received.is_empty()
+        };
+        for (id, role) in (0..).map(RoleId).zip(&mut self.roles) {
+            if role.checkpoint.as_ref().is_some_and(|it| it.hides_events && !is_ignored(it)) {
+                return Err(id);
+            }
+            role.checkpoint.take_if(|_| !Mutant::PatchKeepsCheckpoints.is_injected());
+        }
+        Ok(self)
+    }
 }
 
 impl Misfit {

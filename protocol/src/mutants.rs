@@ -46,6 +46,10 @@ pub enum Mutant {
     FitDropsUsedRole,
     /// The sends in a journal keep their old numbers in the new protocol.
     FitKeepsEdges,
+    /// A session takes a new patch although a checkpoint hides a step.
+    PatchIgnoresHiddenSteps,
+    /// A role of a session that takes a new patch resumes at its checkpoint.
+    PatchKeepsCheckpoints,
     /// The next instance of an application's role starts immediately after `abort`, and frames from the old instance are attributed to it.
     AbortedInstanceHeard,
     /// A timer that has fired is left out of the journal, so replay sets it again.

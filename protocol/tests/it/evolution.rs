@@ -10,6 +10,7 @@ mod edits;
 mod fit;
 mod interpreter;
 mod patches;
+mod payments;
 mod reference;
 mod sessions;
 

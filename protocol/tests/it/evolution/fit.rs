@@ -20,7 +20,7 @@ fn steps(steps: &[Step]) -> RolePast {
 fn saved(node: StateId, sent: &[(RoleId, u64)], received: &[(RoleId, u64)]) -> RolePast {
     let (sent, received) = (sent.iter().copied().collect(), received.iter().copied().collect());
     RolePast {
-        checkpoint: Some(Checkpoint { cursor: Cursor::at(node), sent, received, down: false }),
+        checkpoint: Some(Checkpoint { cursor: Cursor::at(node), sent, received, down: false, hides_events: true }),
         ..RolePast::default()
     }
 }

@@ -1,16 +1,16 @@
 //! Judges the fit check with a plain interpreter. A session that moves must finish on every continuation, also after a rewind, and a
-//! session whose position the new protocol reaches must move. `REKINDLE_SEEDS=8000` tries more than 100,000 moves.
+//! session whose position the new protocol reaches must move. `REKINDLE_SEEDS=5200` tries more than 100,000 moves.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use rekindle_protocol::fit::{Fit, MisfitKind, Step, fit};
+use rekindle_protocol::fit::{Fit, Step, fit};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::network::{Network, Participant};
 
 use super::edits::{self, Edited, Version};
 use super::interpreter::{CAPACITY, Configuration, Explored, State, explore};
 use super::sessions::{self, Role, Session};
-use super::sizes;
+use super::{payments, sizes};
 use crate::frontend::load;
 use crate::recovery::random::Rng;
 
@@ -135,7 +135,7 @@ impl<'a> Target<'a> {
 
 /// Tries sessions of one edit, with the edit made directly, and as a patch that is off.
 fn check_edit(seed: u64, counts: &mut Counts) -> Result<(), String> {
-    let rng = &mut Rng::new(seed);
+    let (rng, places) = (&mut Rng::new(seed), &mut Rng::new(!seed));
     let edited = edits::generate(rng);
     let Some(old) = compile(&edited.text(Version::Old), false) else { return Ok(()) };
     let patched = edited.text(Version::Patched);
@@ -164,12 +164,6 @@ fn check_edit(seed: u64, counts: &mut Counts) -> Result<(), String> {
             let past = session.past(&old);
             let (verdict, outcome) = match fit(&old, &new, &past) {
                 Ok(moved) => (target.check_move(&session, &moved), "moved".to_owned()),
-                // The search for the earliest position is bounded. The test limits how often that may refuse a session.
-                Err(misfit)
-                    if misfit.kind == MisfitKind::Unreachable && !is_patch_off && target.must_move(&session) =>
-                {
-                    (Ok(()), "not proved".to_owned())
-                }
                 Err(misfit) if is_patch_off || target.must_move(&session) => {
                     (Err(format!("it must move, but {misfit}")), String::new())
                 }
@@ -177,9 +171,11 @@ fn check_edit(seed: u64, counts: &mut Counts) -> Result<(), String> {
             };
             verdict.map_err(|fault| format!("{fault}\n{patched}patch off: {is_patch_off}\n{past:?}"))?;
             let has_checkpoint = session.roles.iter().any(|role| role.checkpoint.is_some());
+            let takes_patch = payments::takes_patch(places, &session, past)?;
             let kind = if is_patch_off { "a patch that is off" } else { edited.kind };
             let with = if has_checkpoint { "with" } else { "without" };
-            for key in ["moves".to_owned(), format!("{outcome}, {with} checkpoints"), format!("edit: {kind}")] {
+            let keys = ["moves".to_owned(), format!("{outcome}, {with} checkpoints"), format!("edit: {kind}")];
+            for key in keys.into_iter().chain(takes_patch.then(|| format!("moved payment, {with} checkpoints"))) {
                 *counts.entry(key).or_default() += 1;
             }
         }
@@ -195,10 +191,12 @@ fn a_session_moves_if_and_only_if_the_new_protocol_could_have_reached_it() {
         check_edit(seed, &mut counts).unwrap_or_else(|fault| panic!("REKINDLE_SEED={seed}: {fault}"));
     }
     println!("{counts:#?}");
-    let count = |key: &str| counts.get(key).copied().unwrap_or(0);
-    assert_eq!(count("not proved, without checkpoints"), 0);
-    assert!(100 * count("not proved, with checkpoints") <= count("moved, with checkpoints"));
-    let expected = ["moved, with checkpoints", "moved, without checkpoints", "refused: Unreachable, with checkpoints"];
+    let expected = [
+        "moved, with checkpoints",
+        "moved, without checkpoints",
+        "refused: Unreachable, with checkpoints",
+        "moved payment, with checkpoints",
+    ];
     assert!(seeds.count() < 300 || expected.iter().all(|key| counts.contains_key(*key)));
 }
 
@@ -212,6 +210,8 @@ fn a_mutant_of_each_condition_is_caught() {
         Mutant::FitSkipsReachability,
         Mutant::FitDropsUsedRole,
         Mutant::FitKeepsEdges,
+        Mutant::PatchIgnoresHiddenSteps,
+        Mutant::PatchKeepsCheckpoints,
     ] {
         let fault = |seed| Some((seed, check_edit(seed, &mut Counts::new()).err()?));
         let (seed, fault) =
@@ -253,11 +253,5 @@ fn every_session_moves_with_the_suggested_patch_off() {
         }
     }
     println!("edits without and with a patch: {counts:#?}");
-    for kind in ["insert a message", "add a role", "add a branch"] {
-        assert_eq!(counts.get(kind).map_or(0, |[missed, _]| *missed), 0, "{kind}");
-    }
-    // The old source is not kept, and the network does not say how a quorum or a lane was written.
-    for kind in ["rename a message", "change a payload", "remove a message"] {
-        assert!(counts.get(kind).is_none_or(|[missed, found]| missed <= found), "{kind}");
-    }
+    assert!(counts.values().all(|[missed, _]| *missed == 0));
 }

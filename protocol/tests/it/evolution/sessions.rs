@@ -131,6 +131,7 @@ impl<'a> Session<'a> {
                 sent: peers().map(|to| (id(to), self.sent((at, to), events).len() as u64)).collect(),
                 received: peers().map(|from| (id(from), self.taken((from, at), events).len() as u64)).collect(),
                 down: false,
+                hides_events: events > 0,
             });
             let stored = peers().flat_map(|from| {
                 let sent = (1..).zip(self.sent((from, at), base(from))).skip(self.taken((from, at), base(at)).len());

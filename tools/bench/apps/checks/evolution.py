@@ -31,7 +31,7 @@ async def main(options: argparse.Namespace) -> bool:
     cluster, count = Cluster(options), options.sessions
     await cluster.start()
     client = rekindle.AsyncClient(await cluster.endpoints(), timeout=STALL_TIMEOUT)
-    worker, durations = await attach(cluster, "first", APP), []
+    worker, durations, costs = await attach(cluster, "first", APP), [], []
     await start_many(cluster, client, APP, is_early, range(count), options.timeout)
     await until_all_wait(client)
     for release in ("edited", "patched"):
@@ -42,10 +42,13 @@ async def main(options: argparse.Namespace) -> bool:
         await until_at_most(cluster, 0, APP)
         await until_all_wait(client)
         durations.append(time.monotonic() - begun)
-        used = processes.describe(processes.growth(cpu, processes.cpu_seconds(), 1000 / count), "ms of CPU")
+        growth = processes.growth(cpu, processes.cpu_seconds(), 1000 / count)
+        costs.append(sum(growth.values()))
+        used = processes.describe(growth, "ms of CPU")
         memory = processes.describe(processes.growth({}, processes.memory_bytes(), 2**-20), "MiB")
         print(f"{release}: {count:,} sessions moved in {durations[-1]:.1f} s, each with {used}\n  memory: {memory}")
-    print(f"the change of the protocol took {durations[1] / durations[0]:.2f} times as long")
+    slower, dearer = durations[1] / durations[0], costs[1] / costs[0]
+    print(f"the change of the protocol took {slower:.2f} times as long, and {dearer:.2f} times the CPU time")
 
     async def finishes_rightly(number: int) -> bool:
         handle = client.session(f"{APP}-{number}")

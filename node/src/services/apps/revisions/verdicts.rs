@@ -7,7 +7,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rekindle_proto::v1;
-use rekindle_protocol::network::Network;
+use rekindle_protocol::fit::Past;
+use rekindle_protocol::network::{Network, declared_name};
 use rekindle_statemachine::apps::command::{Move, Places};
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
@@ -19,6 +20,8 @@ use rekindle_statemachine::shared::Shared;
 use super::changes::{Change, Variant};
 
 const OTHER_PROTOCOL: &str = "the protocol has changed";
+const SKIPS_PATCHES: &str = "skips the new patches, even if it has yet to reach them\
+    ; hint: if it must take the change, release that without a patch, and keep old workers for the sessions past it";
 /// A reply has at most this many different patches to write.
 const SUGGESTED_PATCHES: usize = 4;
 
@@ -57,6 +60,8 @@ pub(crate) struct Prospects {
     /// A loop whose head the session can still reach.
     border: Option<String>,
     has_old_code: bool,
+    /// The role whose checkpoint rules out the new patches, which the session's messages fit.
+    hiding_role: Option<String>,
 }
 
 pub(crate) enum Route {
@@ -94,13 +99,15 @@ impl Prospects {
         let has_run = session.placement.epoch.0 > 0;
         let unpatched = change.unpatched.as_ref().map_err(Clone::clone);
         let last = change.patched.as_ref().filter(|_| !has_run).map_or(unpatched, Ok);
-        // A checkpoint could hide an effect that the patch moves to a later place.
+        let mut hiding_role = None;
         if let Some(variant) = change.patched.as_ref().filter(|_| has_run)
             && check_protocol(session, specs, variant).is_ok()
-            && moves::past(session, specs.0).roles.iter().all(|role| role.checkpoint.is_none())
-            && let Ok(candidate) = candidate(&change, variant, session, specs, level)
         {
-            candidates.push_back(Candidate { is_optional: true, ..candidate });
+            let fitting = |past| candidate(&change, (variant, past), session, specs, level).ok();
+            match moves::past(session, specs.0).without_checkpoints() {
+                Ok(past) => candidates.extend(fitting(Some(past))),
+                Err(role) => hiding_role = fitting(None).map(|it| declared_name(it.network.role_name(role)).to_owned()),
+            }
         }
         match last.and_then(|variant| check_protocol(session, specs, variant).map(|()| variant)) {
             Ok(variant) => {
@@ -108,7 +115,7 @@ impl Prospects {
                 if has_run && (!is_same || session.host().is_some()) {
                     border = reshaping::open_border(session, specs.0, &variant.renumbered);
                 }
-                match candidate(&change, variant, session, specs, level) {
+                match candidate(&change, (variant, None), session, specs, level) {
                     Ok(candidate) => candidates.push_back(candidate),
                     Err(Obstacle { role, text }) => {
                         obstacle = Obstacle { role, text: format!("{OTHER_PROTOCOL}: {text}") }
@@ -117,7 +124,7 @@ impl Prospects {
             }
             Err(text) => obstacle = text.into(),
         }
-        Prospects { change, candidates, obstacle, border, has_old_code: true }
+        Prospects { change, candidates, obstacle, border, has_old_code: true, hiding_role }
     }
 
     /// Rules out the head of a loop, to which only the session's old code could take it.
@@ -150,6 +157,13 @@ impl Prospects {
         Some(match (finding, at_loop) {
             (Finding::Differs(_) | Finding::Unchecked(_), Some(at_loop)) => at_loop,
             (finding @ Finding::Differs(_), None) => finding.into(),
+            (Finding::Compatible, _) => {
+                let reason = |role| {
+                    format!("a checkpoint of role `{role}` hides its earlier calls, so the session {SKIPS_PATCHES}")
+                };
+                candidate
+                    .into_verdict(self.hiding_role.take().map(reason).map_or(Finding::Compatible, Finding::Unverified))
+            }
             (finding, _) => candidate.into_verdict(finding),
         })
     }
@@ -220,9 +234,10 @@ fn check_protocol(
     }
 }
 
+/// `restarted` is the session's past without its checkpoints, if it is to take new patches.
 fn candidate(
     change: &Change,
-    variant: &Variant,
+    (variant, restarted): (&Variant, Option<Past>),
     session: &AppSession,
     specs: (&RevisionSpec, &RevisionSpec),
     level: Level,
@@ -248,14 +263,15 @@ fn candidate(
         )
         .into());
     }
-    let places = if reshaping::has_same_machines(&variant.renumbered, current) {
+    let is_optional = restarted.is_some();
+    let places = if !is_optional && reshaping::has_same_machines(&variant.renumbered, current) {
         Vec::new()
     } else {
-        let places = change.places(variant, &moves::past(session, specs.0));
+        let places = change.places(variant, &restarted.unwrap_or_else(|| moves::past(session, specs.0)));
         places.map_err(|misfit| Obstacle { text: misfit.to_string(), role: misfit.role })?
     };
     let moved = moves::moved(session, specs, &compiled, &places)?;
-    Ok(Candidate { places, moved: Some(moved), ..unchanged(&variant.renumbered) })
+    Ok(Candidate { places, moved: Some(moved), is_optional, ..unchanged(&variant.renumbered) })
 }
 
 /// Adds a session's verdict to a reply, which lists at most `limit` sessions of each kind.

@@ -31,8 +31,9 @@ pub fn past(session: &AppSession, spec: &RevisionSpec) -> Past {
             return RolePast::default();
         }
         let checkpoint = journal.checkpoint.as_ref().map(|checkpoint| {
-            let Progress { cursor, sent, received, down, .. } = checkpoint.progress.clone();
-            fit::Checkpoint { cursor, sent, received, down }
+            let Progress { cursor, sent, received, down, now, .. } = checkpoint.progress.clone();
+            let hides_events = checkpoint.progress != Progress::start(Cursor::at(machine.initial), now);
+            fit::Checkpoint { cursor, sent, received, down, hides_events }
         });
         let stored = journal.stored.iter();
         let signals =
@@ -133,6 +134,9 @@ pub fn moved(
             update_waits(&mut moved, (id, machine), &places.end, target)?;
         }
     }
+    // The asking role describes the new answers when it replays the link.
+    let links = moved.signals.inbox.iter_mut().flat_map(|inbox| &mut inbox.links);
+    links.filter(|it| old.roles.get(it.to.index()) != new.roles.get(it.to.index())).for_each(|it| it.form.clear());
     (moved.network, moved.reshape, moved.earlier) = (Some(new), None, Vec::new());
     Ok(moved)
 }
@@ -216,6 +220,7 @@ fn renumber(session: &mut AppSession, id: RoleId, places: &Places) {
         returned.progress.cursor = places.end.clone();
     }
     let journal = &mut session.roles[id.index()].journal;
+    journal.checkpoint.take_if(|it| places.checkpoint.is_none() && it.progress.position == 0);
     if let Some((checkpoint, cursor)) = journal.checkpoint.as_mut().zip(places.checkpoint.as_ref()) {
         checkpoint.progress.cursor = cursor.clone();
     }
