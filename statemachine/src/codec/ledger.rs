@@ -156,6 +156,8 @@ struct StoredCall<'a> {
     #[serde(skip_serializing_if = "is_default")]
     rejected: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
+    asks: Option<RoleId>,
+    #[serde(skip_serializing_if = "is_default")]
     hidden: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     doubt: Option<Doubt>,
@@ -212,7 +214,7 @@ impl<'a> From<&'a Call> for StoredCall<'a> {
             }
             Detail::Child { started_as } => stored.started_as = Cow::Borrowed(started_as),
             Detail::Timer { deadline } | Detail::Wait { deadline } => stored.deadline = Cow::Borrowed(deadline),
-            Detail::Callback { rejected } => stored.rejected = *rejected,
+            Detail::Callback { rejected, asks } => (stored.rejected, stored.asks) = (*rejected, *asks),
         }
         stored
     }
@@ -234,7 +236,7 @@ impl From<StoredCall<'_>> for Call {
             Kind::Child => Detail::Child { started_as: stored.started_as.into_owned() },
             Kind::Timer => Detail::Timer { deadline: stored.deadline.into_owned() },
             Kind::Wait => Detail::Wait { deadline: stored.deadline.into_owned() },
-            Kind::Callback => Detail::Callback { rejected: stored.rejected },
+            Kind::Callback => Detail::Callback { rejected: stored.rejected, asks: stored.asks },
         };
         Call {
             detail,
@@ -319,7 +321,7 @@ mod tests {
     const CHILD: &[Setter] = &[|it| it.started_as = Cow::Owned(Some(String::new()))];
     const WAIT: &[Setter] =
         &[|it| it.deadline = Cow::Owned(Some(Box::new(Deadline { wait: 1, due: EntryTime(2), is_fixed: true })))];
-    const CALLBACK: &[Setter] = &[|it| it.rejected = Some(1)];
+    const CALLBACK: &[Setter] = &[|it| it.rejected = Some(1), |it| it.asks = Some(RoleId(1))];
 
     #[test]
     fn each_field_of_each_kind_of_call_keeps_its_bytes() {

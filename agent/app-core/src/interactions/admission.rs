@@ -103,7 +103,13 @@ impl CallLog {
     }
 
     /// Enters a callback. It claims a leftover only if the worker has made the same token.
-    pub(super) fn admit_callback(&mut self, track: &Track, key: &str, name: &str, env: &Env, reporter: &mut Reporter) {
+    pub(super) fn admit_callback(
+        &mut self,
+        track: &Track,
+        (key, name, asks): (&str, &str, Option<RoleId>),
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
         self.has_callbacks = true;
         let (role, position) = (track.role, track.progress.position);
         let call = Call {
@@ -111,7 +117,7 @@ impl CallLog {
             arguments: Some(0),
             position,
             execution: self.execution(role),
-            ..Call::new(Detail::Callback { rejected: None })
+            ..Call::new(Detail::Callback { rejected: None, asks })
         };
         let request = Request { role, key: key.to_owned(), call, sent: track.progress.sent.sum(), has_waited: true };
         let ruling = self.rule(&request, env);

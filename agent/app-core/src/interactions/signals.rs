@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal, Wi
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::posts::Receipt;
-use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
+use rekindle_statemachine::apps::rollback::effects::Detail;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Place;
 use rekindle_wire::frames::{FromWorker, LinkRequest, ToWorker};
@@ -221,10 +221,12 @@ pub(crate) fn note_rejection(track: &Track, note: &Note, env: &Env, reporter: &m
         Event::Signal(signal) if signal.number == *number => Some(&signal.label),
         _ => None,
     });
-    let is_new = |call: &Call| matches!(call.detail, Detail::Callback { rejected } if rejected < Some(*number));
-    let callback = calls.state.calls_of(track.role).find(|(_, it)| Some(&it.name) == label && is_new(it));
-    if let Some((key, call)) = callback {
-        let (key, call) = (key.clone(), Call { detail: Detail::Callback { rejected: Some(*number) }, ..call.clone() });
+    let callback = calls.state.calls_of(track.role).find(|(_, it)| Some(&it.name) == label);
+    if let Some((key, mut call)) = callback.map(|(key, call)| (key.clone(), call.clone()))
+        && let Detail::Callback { rejected, .. } = &mut call.detail
+        && *rejected < Some(*number)
+    {
+        *rejected = Some(*number);
         calls.record(track.role, &key, call, reporter);
     }
 }
@@ -246,9 +248,10 @@ pub(crate) fn open_callback(
     };
     let is_new = calls.call(role, key).is_none() && (is_live || was_displaced());
     if is_new {
-        calls.admit_callback(track, key, &name, env, reporter);
+        calls.admit_callback(track, (key, &name, link.as_ref().map(|it| it.to)), env, reporter);
     }
     let note = match link {
+        Some(link) if !(is_live || is_new) => Note::Expect { name, form: link.form, is_web: false },
         Some(link) => Note::OpenLink { link, public_url },
         None => Note::OpenCallback { name, public_url },
     };

@@ -206,7 +206,7 @@ PROTOCOL = """global protocol Two(role shop, role manager) {
   name(int) from shop to manager; reply(str) from manager to shop;
   confirm(int) from shop to manager; reply() from manager to shop;
 }"""
-app = rekindle.App("two", protocol=rekindle.Protocol(PROTOCOL), edition=3)
+app = rekindle.App("two", protocol=rekindle.Protocol(PROTOCOL), edition=3, evict_after=0.05)
 app.external("manager")
 
 @rekindle.step(readonly=True)
@@ -250,7 +250,7 @@ def test_each_question_has_the_payload_type_of_its_own_answer(client, tmp_path, 
 
 @pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
 @pytest.mark.parametrize(("cents", "choice"), [(5, "--keep"), (5, "--ask-again"), (9, "--ask-again")])
-def test_after_a_repair_the_operator_decides_on_the_answer_and_a_changed_question_has_a_new_link(
+def test_after_a_repair_the_operator_decides_on_the_answer_and_a_question_that_is_asked_again_has_a_new_link(
     cluster, client, tmp_path, two, cents, choice
 ):
     job = Job(client, tmp_path, app=two)
@@ -262,9 +262,27 @@ def test_after_a_repair_the_operator_decides_on_the_answer_and_a_changed_questio
     cluster.cli(*repair, choice, "reply")
     for answer in [4, "tea", None][choice == "--keep" :]:
         [url] = until(lambda: [url for url in set(job.mail()) if "<form" in http(url)[1]])
-        assert (url == first) == (cents == 5 and answer == 4)
+        assert url != first and reply(first, 6) == (200 if choice == "--keep" else 404)
         assert reply(url, answer) == 200
     assert job.result() == [cents, 3 if choice == "--keep" else 4, "tea", None]
+
+
+@pytest.mark.parametrize("answer", ["str", "Count"], ids=["protocol", "code"])
+def test_after_an_upgrade_a_link_takes_the_answers_of_the_new_revision(cluster, client, tmp_path, answer):
+    def deploy(name, alias):
+        source = TWO_QUESTIONS.replace('"two"', f'"retyped-{answer}"').replace("reply(int)", f"reply({name})")
+        (file := tmp_path / alias / "app.py").parent.mkdir()
+        file.write_text(f"{source}\nCount = {alias}\n")
+        return cluster.deploy(file)
+
+    job = Job(client, tmp_path, app=deploy("Count", "int"))
+    url = job.link(1)
+    until(lambda: job.handle.status().status == "waiting")
+    assert 'type="number"' in http(url)[1]
+    deploy(answer, "str")
+    job.handle.upgrade()
+    until(lambda: job.handle.status().status == "waiting")
+    assert [reply(url, it) for it in ([], "many")] == [400, 200]
 
 
 def test_a_cancelled_session_takes_no_answer(client, tmp_path):

@@ -1,5 +1,6 @@
 //! One interaction, as the ledger records it. Its stored layout is in the [`codec`](crate::codec).
 
+use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::precedence::Precedence;
@@ -73,6 +74,8 @@ pub enum Detail {
     /// `rejected` is the number of the last delivery that its role has rejected.
     Callback {
         rejected: Option<u64>,
+        /// For a link, the external role to which the next message is a question.
+        asks: Option<RoleId>,
     },
 }
 
@@ -180,7 +183,7 @@ impl Call {
         self.signature.is_some()
             || self.joined.is_some()
             || self.deadline().is_some()
-            || matches!(self.detail, Detail::Callback { rejected: Some(_) })
+            || matches!(self.detail, Detail::Callback { rejected: Some(_), .. })
             || self.step().is_some_and(|step| step.hidden.is_some())
             || self.doubt.is_some()
             || self.is_unkeyed
@@ -271,7 +274,7 @@ impl Call {
 
     /// Whether it is a callback, and one of these signals is a delivery that its role has not rejected.
     pub fn is_delivered(&self, signals: &[Signal]) -> bool {
-        let Detail::Callback { rejected } = self.detail else { return false };
+        let Detail::Callback { rejected, .. } = self.detail else { return false };
         signals.iter().any(|it| it.label == self.name && Some(it.number) > rejected)
     }
 

@@ -8,7 +8,7 @@ use super::cuts::repeat_signals;
 use super::preview::{Preview, is_named};
 use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
 use crate::apps::model::interactions::ledger::{Kind, Terms};
-use crate::apps::model::{AffectedStep, CALLBACK_PREFIX, Call, Corrections, Cut, Fate, Origin, Signal};
+use crate::apps::model::{AffectedStep, CALLBACK_PREFIX, Call, Corrections, Cut, Detail, Event, Fate, Origin, Signal};
 
 impl Preview<'_> {
     /// Adds the operator's choices to the terms, and returns an entry of the plan for each answer.
@@ -51,7 +51,31 @@ impl Preview<'_> {
                 entries.push(AffectedStep { fate, ..entry(cut.role, signal.name()) });
             }
         }
+        // An old URL must not answer the new question.
+        for role in self.trace.network.role_ids() {
+            let is_dropped = |call: &Call| self.link_answer(role, call).is_some_and(|it| terms.dropped.contains(&it));
+            for (_, link) in self.ledger.calls_of(role).filter(|(_, call)| is_dropped(call)) {
+                if !cuts.iter().any(|cut| cut.role == role && cut.to <= link.position) {
+                    return Err("a link from before the step has been answered, and cannot get a new URL\n\
+                                hint: use `--keep`, or repair a step before the link"
+                        .to_owned());
+                }
+                terms.renewed.push(link.name.clone());
+            }
+        }
         Ok(entries)
+    }
+
+    /// If the role's call is a link, the number of the signal that answers its question.
+    fn link_answer(&self, role: RoleId, call: &Call) -> Option<u64> {
+        let Detail::Callback { asks: Some(to), .. } = call.detail else { return None };
+        let mut questions = self.trace.exchanges.iter().filter(|it| (it.from, it.to) == (role, to));
+        let received = questions.find(|it| it.sent >= Some(call.position))?.received?;
+        match self.trace.timelines[to.index()].numbered().find(|(position, _)| *position > received) {
+            Some((_, Event::Signal(signal))) => Some(signal.number),
+            Some(_) => None,
+            None => self.signals.iter().find(|it| it.role == to).map(|it| it.number),
+        }
     }
 
     /// The role's callbacks, each with whether the cut leaves it to a claim.
