@@ -70,6 +70,7 @@ const FIELDS: &str = "
     AppListReply sessions next_page_token
     AppSession id app revision status started_ms finished_ms labels agent priority roles steps recoveries branches rollbacks
     AppSession orphaned_steps orphaned_step_count resolved_steps workflow wakes_ms held_by stranded retrying version outdated
+    AppSession patches_off
     AppSession.LabelsEntry key
     AppRetry role step attempts since_ms
     AppRole name external outputs question agents waits

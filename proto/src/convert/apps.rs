@@ -202,6 +202,7 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
     };
     let names: Vec<_> = roles.iter().map(|role| (role.name.as_str(), role.external)).collect();
     v1::AppSession {
+        patches_off: details.patches_off,
         rollbacks: details.rollbacks.iter().map(|it| rollbacks::rollback(it, &names)).collect(),
         result: details.result.map(Into::into),
         input: Some(details.input.into()),

@@ -71,7 +71,8 @@ layout! {
 
 layout! {
     Details: input, result, result_role, roles, steps, branches, recoveries, log;
-    extension: rollbacks, orphaned, published, waits, exchanges, timeline, unread if is_set, used_callbacks if is_set;
+    extension: rollbacks, orphaned, published, waits, exchanges, timeline, unread if is_set, used_callbacks if is_set,
+        patches_off if is_set;
 }
 
 layout! {

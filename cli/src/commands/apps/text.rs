@@ -114,6 +114,7 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         ("finished", if session.finished_ms > 0 { time(session.finished_ms) } else { String::new() }),
         ("step", session.retrying.as_ref().map(retry).unwrap_or_default()),
         ("version", session.version.clone()),
+        ("patches", session.patches_off.iter().map(|name| name.clone() + " off").collect::<Vec<_>>().join(", ")),
         ("agent", session.agent.clone()),
         ("key", session.key.clone()),
         ("priority", if session.priority == 0 { String::new() } else { session.priority.to_string() }),

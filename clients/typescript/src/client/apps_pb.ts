@@ -102,6 +102,7 @@ export const MESSAGES = {
     retrying: [230, "AppRetry", "optional"],
     version: [231, "string"],
     outdated: [232, "bool"],
+    patchesOff: [240, "string", "repeated"],
   },
   AppWaitRequest: {
     id: [1, "string"],

@@ -149,6 +149,7 @@ pub struct Session<'a> {
     rollbacks: Vec<Json>,
     orphaned_steps: Vec<Json>,
     resolved_steps: Vec<Json>,
+    patches_off: &'a [String],
 }
 
 impl<'a> Session<'a> {
@@ -184,6 +185,7 @@ impl<'a> Session<'a> {
             rollbacks: session.rollbacks.iter().map(rollbacks::json).collect(),
             orphaned_steps: session.orphaned_steps.iter().map(rollbacks::step).collect(),
             resolved_steps: session.resolved_steps.iter().map(rollbacks::resolution).collect(),
+            patches_off: &session.patches_off,
         }
     }
 }

@@ -30,7 +30,7 @@ import { Problem, call } from "../calls.js";
  *   steps: {role: string, key: string, name: string, fate: string}[]}} Rollback
  * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
- *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[],
+ *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[], patches_off: string[],
  *   published: {role: string, payload: unknown, payload_content_type?: string}[],
  *   orphaned_steps: Orphan[], resolved_steps: {step: Orphan, time_ms: number, who: string, reason: string}[]}} Session
  * @typedef {{role: string, key: string, name: string, arguments: string, fate: string}} Orphan

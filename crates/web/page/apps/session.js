@@ -131,7 +131,7 @@ export class AppSession {
 
 /** @param {Session} session */
 function about(session) {
-  const { started_ms, finished_ms, agent, key, priority } = session;
+  const { started_ms, finished_ms, agent, key, priority, patches_off } = session;
   return html(
     "p",
     { class: "about" },
@@ -143,6 +143,7 @@ function about(session) {
     agent !== null && `, on ${agent}`,
     key !== null && `, key ${key}`,
     priority !== 0 && `, priority ${priority}`,
+    patches_off.map((name) => `, patch ${name} off`).join(""),
   );
 }
 

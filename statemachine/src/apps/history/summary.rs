@@ -118,6 +118,7 @@ pub struct Details {
     pub unread: Vec<u64>,
     /// The names of the web callbacks that a finished session has used.
     pub used_callbacks: Vec<String>,
+    pub patches_off: Vec<String>,
 }
 
 impl Details {
@@ -176,6 +177,7 @@ impl Details {
             timeline: Timeline::default(),
             unread: Vec::new(),
             used_callbacks: Vec::new(),
+            patches_off: network.patches_off().into_iter().collect(),
         }
     }
 
