@@ -23,7 +23,7 @@ pub(crate) struct Test {
     /// A message of an app's external role, or a workflow's signal as NAME=JSON; may be repeated
     #[arg(long, value_name = "ROLE:LABEL[:JSON]")]
     pub(crate) signal: Vec<String>,
-    /// A patch of the app's protocol that the session has off; may be repeated
+    /// A patch of the app's protocol that the session has off; may be repeated. Default: each combination
     #[arg(long, value_name = "NAME", conflicts_with = "role")]
     pub(crate) patch_off: Vec<String>,
     /// The app file of a child session; may be repeated

@@ -72,7 +72,7 @@ def _dispatch(arguments: list[str]) -> None:
     )
     test.add_argument("--workflow", metavar="NAME", help="the workflow to run, if the app has several")
     test.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
-    test.add_argument("--patch-off", metavar="NAME", action="append", default=[], help="a patch that the session has off")
+    test.add_argument("--patch-off", metavar="NAME", action="append", help="a patch that the session has off")
     test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
     test.add_argument("--events", metavar="N", type=int, default=200, help="the most crash points per role or family")
     test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")

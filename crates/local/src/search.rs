@@ -35,14 +35,15 @@ use self::run::{Outcome, Run};
 pub fn serve(input: impl Read + 'static, output: impl Write + 'static) -> anyhow::Result<()> {
     let mut link = Link::new(input, output);
     let mut report = Report::default();
-    report.error = Plan::receive(&mut link).and_then(|plan| search(&plan, &mut link, &mut report)).err();
+    report.error =
+        Plan::receive(&mut link).and_then(|plans| search(&plans[0], &plans[1..], &mut link, &mut report)).err();
     let Payload { content_type, data } = Payload::json(serde_json::to_string(&report)?);
     link.direct_with(&Directive::Report { content_type: &content_type }, data);
     link.close();
     Ok(())
 }
 
-fn search(plan: &Plan, link: &mut Link, report: &mut Report) -> Result<(), Fault> {
+fn search(plan: &Plan, older: &[Plan], link: &mut Link, report: &mut Report) -> Result<(), Fault> {
     let (mut baseline, ending) = Run::start(plan, link, plan.options.inject.clone(), None)?.finish();
     baseline.transcript.publish(link, report);
     report.events = baseline.players.events(&plan.target);
@@ -69,6 +70,16 @@ fn search(plan: &Plan, link: &mut Link, report: &mut Report) -> Result<(), Fault
     }
     cancel_everywhere(plan, link, &baseline)?;
     report.untaken_branches = coverage.untaken();
+    // A session with patches off has its own steps and result. It must complete, or end as the newest does.
+    let expected = baseline.transcript.error.as_ref().map(|error| error.code);
+    for plan in older {
+        let (outcome, ending) = Run::start(plan, link, None, None)?.finish();
+        if let Some(mut fault) = ending.err().or(outcome.transcript.error.filter(|it| Some(it.code) != expected)) {
+            fault.message += "\nhint: a test covers each combination of patches, unless it names those that are off";
+            let off = Vec::from_iter(plan.target.network.patches_off()).join("` and `");
+            return Err(fault.in_later_run(&format!("the session has `{off}` off")));
+        }
+    }
     baseline.transcript.error.map_or(Ok(()), |error| Err(error.in_all_runs(report.crashes, report.inconclusive)))
 }
 

@@ -33,6 +33,11 @@ impl Program {
         self.choose(protocol).map(|id| self.patches_of(id)).unwrap_or_default()
     }
 
+    /// The sets of patches that an older session may have off, smallest first.
+    pub fn patch_combinations(&self, protocol: Option<&str>) -> Vec<BTreeSet<String>> {
+        combinations(&self.patches(protocol)).into_iter().rev().collect()
+    }
+
     pub(crate) fn patches_of(&self, id: ProtocolId) -> Vec<String> {
         let mut names = Vec::new();
         let mut protocols = Vec::from_iter(self.has_patches().then_some(id));

@@ -34,7 +34,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         "workflow": args.workflow,
         "signals": args.signal,
         "sizes": args.sizes.by_family(),
-        "patchesOff": args.patch_off,
+        "patchesOff": Some(&args.patch_off).filter(|names| !names.is_empty()),
         "maxCrashes": args.events,
         "isText": output.is_text(),
     });

@@ -93,7 +93,7 @@ class Plan:
     """Each further run is cancelled at another point."""
     check: Check | None = None
     replay: bool | None = None
-    patches_off: tuple[str, ...] = ()
+    patches_off: tuple[str, ...] | None = None
 
     @property
     def deployed(self) -> list[App]:

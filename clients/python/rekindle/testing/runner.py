@@ -57,7 +57,7 @@ class RunOptions(TypedDict, total=False):
     cancel: CancelPoints
     check: Check | None
     replay: bool | None
-    patches_off: Iterable[str]
+    patches_off: Iterable[str] | None
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ def run(
     cancel: CancelPoints = None,
     check: Check | None = None,
     replay: bool | None = None,
-    patches_off: Iterable[str] = (),
+    patches_off: Iterable[str] | None = None,
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
@@ -154,7 +154,8 @@ def run(
         check: Gets the `Outcome` of the first run and of each cancelled one, before the next begins. It may be async.
         replay: Whether a test without crashes replays each role at its waits and before it returns. By default, it
             does so in edition 3.
-        patches_off: The names of `patch` blocks that the session has off, as one that began before them does.
+        patches_off: The `patch` blocks that the session has off. By default all are on, and further runs, with their own
+            steps and results, cover each combination that an older session may have. `[]` omits those.
 
     Raises:
         SessionError: The session failed, paused, timed out or was cancelled. The cause is the role's exception.
@@ -164,26 +165,7 @@ def run(
         Deadlock: No role could continue.
         UsageError: The protocol does not have the role or the label of a signal.
     """
-    return simulate(
-        _definition(app),
-        input,
-        crash=crash,
-        signals=signals,
-        cancel_after=cancel_after,
-        strict=strict,
-        max_crashes=max_crashes,
-        id=id,
-        sizes=sizes,
-        apps=apps,
-        kill=kill,
-        steps=steps,
-        strict_mocks=strict_mocks,
-        state=state,
-        cancel=cancel,
-        check=check,
-        replay=replay,
-        patches_off=patches_off,
-    ).result
+    return simulate(**locals()).result
 
 
 @overload
@@ -211,26 +193,11 @@ def simulate(
     cancel: CancelPoints = None,
     check: Check | None = None,
     replay: bool | None = None,
-    patches_off: Iterable[str] = (),
+    patches_off: Iterable[str] | None = None,
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
-    plan = prepare(
-        app,
-        input,
-        signals=signals,
-        cancel_after=cancel_after,
-        strict=strict,
-        id=id,
-        sizes=sizes,
-        apps=apps,
-        steps=steps,
-        strict_mocks=strict_mocks,
-        state=state,
-        cancel=cancel,
-        check=check,
-        replay=replay,
-        patches_off=patches_off,
-    )
+    options = dict(locals())
+    plan = prepare(**{name: value for name, value in options.items() if name not in ("crash", "max_crashes", "kill")})
     try:
         return execute(plan, crash, max_crashes, kill)
     finally:
@@ -253,7 +220,7 @@ def prepare(
     cancel: CancelPoints = None,
     check: Check | None = None,
     replay: bool | None = None,
-    patches_off: Iterable[str] = (),
+    patches_off: Iterable[str] | None = None,
     command_line: bool = False,
 ) -> Plan:
     """Encodes what the session starts with."""
@@ -277,7 +244,7 @@ def prepare(
         cancels=cancel is not None,
         check=check,
         replay=None if replay is None else bool(replay),
-        patches_off=(patches_off,) if isinstance(patches_off, str) else tuple(patches_off),
+        patches_off=(patches_off,) if isinstance(patches_off, str) else None if patches_off is None else tuple(patches_off),
     )
 
 
@@ -382,10 +349,16 @@ def _signals(signals: Signals, app: App) -> list[ScriptedSignal]:
             for key, value in signals.items()
             for signal in (_messages_of(key, value) if family_of(key) in roles else [Send(key, value)])
         ]
+    elif not all(map(_is_signal, signals := list(signals))):
+        raise UsageError(f"`signals` needs a list of `(role, label, payload)` tuples or `Send`s, but is {signals!r}")
     return [
         ScriptedSignal(role, label, codecs.join(codecs.encode(payload)), milliseconds(after, "after"))
         for role, label, payload, after in (Signal("", *it) if isinstance(it, Send) else Signal(*it) for it in signals)
     ]
+
+
+def _is_signal(entry: Any) -> bool:
+    return isinstance(entry, Send) or (isinstance(entry, tuple | list) and 2 <= len(entry) <= 4 and isinstance(entry[1], str))
 
 
 def _messages_of(role: str, value: object) -> list[Signal]:

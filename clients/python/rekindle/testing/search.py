@@ -107,7 +107,6 @@ def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
         seed=plan.seed,
         start_ms=plan.start_ms,
         sizes=plan.sizes,
-        patches_off=plan.patches_off,
         cancel_after_ms=plan.cancel_after_ms,
         cancel=plan.cancels,
         outcomes=plan.cancels or plan.check is not None,
@@ -116,7 +115,7 @@ def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
         background=background_polls(),
         counts_notices=True,
         terms=terms | {"cancel_after": "`cancel_after`"},
-        **crashes,
+        **crashes | ({} if plan.patches_off is None else {"patches_off": plan.patches_off}),
     )
 
 

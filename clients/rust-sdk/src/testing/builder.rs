@@ -192,9 +192,10 @@ impl<O: Decode> Test<O> {
         self
     }
 
-    /// Runs the session with this `patch` block of the protocol off, as one that began before it.
-    pub fn patch_off(mut self, name: &str) -> Self {
-        self.options.patches_off.push(name.to_owned());
+    /// Runs the session only with these `patch` blocks of the protocol off, which may be none. By default all are on, and further
+    /// runs, with their own steps, cover each combination that an older session may have.
+    pub fn patches_off(mut self, names: &[&str]) -> Self {
+        self.options.patches_off = Some(names.iter().map(|name| (*name).to_owned()).collect());
         self
     }
 

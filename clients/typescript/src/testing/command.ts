@@ -12,19 +12,19 @@ interface Flags {
   workflow: string | null;
   signals: string[];
   sizes: Record<string, number>;
-  patchesOff?: string[];
+  patchesOff?: string[] | null;
   maxCrashes: number;
   isText: boolean;
 }
 
 /** @param flags JSON, as the binary passes them. */
 export async function runTest(app: App, flags: string): Promise<void> {
-  const { inputFile, workflow, signals, sizes, patchesOff = [], maxCrashes, isText } = JSON.parse(flags) as Flags;
+  const { inputFile, workflow, signals, sizes, patchesOff, maxCrashes, isText } = JSON.parse(flags) as Flags;
   const target = workflow === null ? app : app.workflows.get(workflow);
   if (target === undefined) throw new UsageError(`the workflows of app \`${app.name}\` are: ${[...app.workflows.keys()].join(", ")}`);
   // Standard output carries only the result.
   console.log = console.info = console.debug = console.error;
-  const options = { crash: "everywhere", signals: signals.map(parseSignal), sizes, patchesOff, maxCrashes };
+  const options = { crash: "everywhere", signals: signals.map(parseSignal), sizes, patchesOff: patchesOff ?? undefined, maxCrashes };
   const input = parseJson(readFileSync(inputFile, "utf8"));
   const { result = null, crashes, inconclusive, untakenBranches, warnings } = await simulate(target, input, options);
   for (const warning of new Set(warnings)) console.error(`warning: ${warning}`);

@@ -69,7 +69,7 @@ export interface TestOptions {
   id?: string;
   /** By family, instead of its `count`. */
   sizes?: Readonly<Record<string, number>>;
-  /** The names of `patch` blocks that the session has off, as one that began before them does. */
+  /** The `patch` blocks that the session has off. Default: none, and further runs, with their own steps, cover each combination. */
   patchesOff?: readonly string[];
   /** The other apps whose sessions it starts. */
   apps?: readonly App[];

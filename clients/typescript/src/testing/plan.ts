@@ -27,7 +27,7 @@ export class Plan {
   /** The fields of the request `search`. */
   readonly #search: object;
 
-  constructor(target: App, input: unknown, { crash, kill, cancel, check, replay, patchesOff = [], maxCrashes = 200, ...options }: TestOptions) {
+  constructor(target: App, input: unknown, { crash, kill, cancel, check, replay, patchesOff, maxCrashes = 200, ...options }: TestOptions) {
     const { id = "test", steps = {}, signals = [], apps = [], sizes, cancelAfter, strict, strictMocks, state, ...rest } = options;
     const [misspelt] = Object.keys(rest);
     if (misspelt !== undefined) throw new UsageError(`a test has no option \`${misspelt}\``);

@@ -47,7 +47,7 @@ pub(super) struct Signal {
     pub(super) content_type: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent keys of a frame")]
 pub(super) struct Options {
     /// `APP` or `APP.WORKFLOW`.
@@ -59,9 +59,8 @@ pub(super) struct Options {
     #[serde(default)]
     pub(super) content_type: String,
     pub(super) sizes: BTreeMap<String, u32>,
-    /// The patches of the protocol that the session has off.
-    #[serde(default)]
-    pub(super) patches_off: BTreeSet<String>,
+    /// The patches of the protocol that the session has off. Default: none, and then each valid combination in further runs.
+    pub(super) patches_off: Option<BTreeSet<String>>,
     pub(super) cancel_after_ms: Option<u64>,
     /// A crash in the first run.
     pub(super) inject: Option<Crash>,
@@ -102,7 +101,7 @@ pub(super) struct Crash {
     pub(super) spares_steps: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct Selection {
     /// A role or a family. Default: all.
     pub(super) role: Option<String>,
@@ -118,7 +117,7 @@ pub(super) struct Background {
 }
 
 /// How messages name the options of the test.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct Terms {
     /// `None` stands for the flag `--signal`.
     pub(super) signals: Option<String>,

@@ -1,6 +1,6 @@
 //! What all runs of a test share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rekindle_statemachine::apps::payload::Payload;
@@ -23,6 +23,7 @@ pub(super) struct Plan {
     input: Payload,
 }
 
+#[derive(Clone)]
 pub(super) struct Scripted {
     pub(super) role: Option<String>,
     pub(super) name: String,
@@ -42,8 +43,8 @@ impl Scripted {
 }
 
 impl Plan {
-    /// Reads the test's requests, and checks them before any role runs.
-    pub(super) fn receive(link: &mut Link) -> Result<Self, Fault> {
+    /// Reads the test's requests, and checks them before any role runs. The plans after the first have patches off.
+    pub(super) fn receive(link: &mut Link) -> Result<Vec<Self>, Fault> {
         let (mut manifests, mut signals) = (Vec::new(), Vec::new());
         let (options, data) = loop {
             match link.read()? {
@@ -63,17 +64,50 @@ impl Plan {
             let problem = "`cancel` excludes `crash` and `kill`: the steps that a crash repeats would confuse the check of each run";
             return Err(Fault::new(Kind::Usage, problem.to_owned()));
         }
-        let apps = manifests.iter().map(|(manifest, sources)| compile(manifest, sources, &options));
-        let apps = apps.collect::<Result<Vec<_>, _>>()?;
-        let target = find_target(&apps, &options.app)?;
         let input = Payload { content_type: options.content_type.clone(), data };
-        let plan = Plan { options, target, signals, apps, input };
-        let messages = plan.signals.iter().filter(|signal| signal.role.is_some());
+        let plan = |options: Options| -> Result<Plan, Fault> {
+            let apps = manifests.iter().map(|(manifest, sources)| compile(manifest, sources, &options));
+            let apps = apps.collect::<Result<Vec<_>, _>>()?;
+            let target = find_target(&apps, &options.app)?;
+            Ok(Plan { options, target, signals: signals.clone(), apps, input: input.clone() })
+        };
+        let mut plans = vec![plan(options)?];
+        // No session can have a combination that does not compile.
+        plans.extend(plans[0].older_options().into_iter().filter_map(|options| plan(options).ok()));
+        let messages = signals.iter().filter(|signal| signal.role.is_some());
         let distinct: BTreeMap<_, _> = messages.map(|signal| ((&signal.role, &signal.name), signal)).collect();
-        for signal in distinct.into_values() {
-            signal.send(&mut plan.start()?)?;
+        for (key, signal) in distinct {
+            let mut refusals = Vec::new();
+            for plan in &mut plans {
+                if let Err(refusal) = signal.send(&mut plan.start()?) {
+                    plan.signals.retain(|it| (&it.role, &it.name) != key);
+                    refusals.push(refusal);
+                }
+            }
+            if refusals.len() == plans.len() {
+                return Err(refusals.swap_remove(0));
+            }
         }
-        Ok(plan)
+        Ok(plans)
+    }
+
+    /// The options for sessions of earlier releases. The test's crashes and checks describe only the newest.
+    fn older_options(&self) -> Vec<Options> {
+        let (own, source) = (&self.options, &self.target.source);
+        let program = (own.patches_off.is_none() && !self.target.network.patches.is_empty()).then(|| source.load());
+        let programs = program.into_iter().flatten();
+        let older = |(number, off): (usize, BTreeSet<String>)| Options {
+            patches_off: Some(off),
+            seed: format!("{}/{number}/", own.seed),
+            crash: None,
+            inject: None,
+            ..own.clone()
+        };
+        programs
+            .flat_map(|it| it.patch_combinations(source.global_protocol.as_deref()))
+            .enumerate()
+            .map(older)
+            .collect()
     }
 
     /// A new cluster, on which the session has started.
@@ -138,7 +172,7 @@ fn compile(manifest: &[u8], sources: &Sources, options: &Options) -> Result<Arc<
             adapt(keys, &format!("{app}.{name}"), options)?;
         }
     }
-    let patches = (options.app.as_str(), &options.patches_off);
+    let patches = (options.app.as_str(), &options.patches_off.clone().unwrap_or_default());
     simulated::compile(&Value::Object(manifest).to_string(), &sources.protocol, &sources.sources, patches).map_err(
         |error| {
             let mut fault = Fault::new(Kind::InvalidApp, format!("app `{app}` is invalid: {error}"));

@@ -34,7 +34,7 @@ import rekindle
 
 app = rekindle.App({name!r}, edition=3, protocol=rekindle.Protocol({protocol!r}), evict_after=0.05)
 app.external("owner")
-SAVES = {saves}
+SAVES = {saves!r}
 EVERY = {{"checkpoint_every": 1}} if SAVES else {{}}
 
 def note(effect, session):
@@ -58,7 +58,7 @@ async def editor(ctx):
         await ctx.send("cashier", "bill")
         await ctx.receive("cashier")
     for number in range(ctx.restored or 1, 3):
-        if SAVES:
+        if SAVES is True:
             await ctx.checkpoint(number)
         await ctx.send("critic[*]", "read")
         await ctx.gather("critic")
@@ -81,7 +81,7 @@ async def editor(ctx):
 async def critic(ctx):
     number = ctx.restored or 0
     while True:
-        if SAVES:
+        if SAVES is True or (SAVES == "first" and number == 0):
             await ctx.checkpoint(number)
         if (await ctx.receive("editor")).label == "enough":
             return
@@ -231,7 +231,7 @@ def make_service(cluster, client, tmp_path):
 @pytest.mark.parametrize(
     ("name", "saves", "endings"),
     [
-        ("quick", False, ["no"]),
+        ("quick", "first", ["no"]),
         pytest.param("review", False, ENDINGS, marks=pytest.mark.slow),
         pytest.param("saving", True, ENDINGS, marks=pytest.mark.slow),
     ],
@@ -251,19 +251,24 @@ def test_a_patch_strands_no_session_and_the_check_names_those_that_need_it(clust
     assert f"patch legal {{ {CHANGE} }}" in " ".join(patch.split())
 
     def is_patched(id):
-        # A checkpoint rules the patch out, and the critics save one as they start.
-        return is_early(id) and not saves
+        # The critics' first checkpoints hide nothing. Any later one rules the patch out.
+        return is_early(id) and (saves is not True or place_of(id) == "billing")
 
     report = cluster.json("worker", service.write("patched"), "--check")
     assert report["compatible"] == len(ids) and without_patch(report) == {id for id in ids if not is_patched(id)}
+    skipping = {each["session"] for each in report["sessions"] if "skips the new patches" in each["reason"]}
+    assert skipping == {id for id in ids if saves is True and place_of(id) not in ("billing", "asking", "repaying")}
     service.serve("patched")
     until(lambda: service.sessions_by_version() == {"patched": len(ids)})
+    first, last = ids[0], ids[-1]
+    assert [cluster.json("session", "show", id)["patches_off"] for id in (first, last)] == [[], ["legal"]]
 
     # The patch has to stay while a session runs without it.
     report = cluster.json("worker", service.write("bare"), "--check", status=1)
     assert {each["session"] for each in report["incompatible_sessions"]} == {id for id in ids if not is_patched(id)}
     assert "with patch `legal` off" in report["incompatible_sessions"][0]["reason"]
     service.finish(ids, is_patched)
+    assert "patches  legal off" in cluster.run("session", "show", last).stdout
 
 
 @pytest.mark.slow
@@ -338,6 +343,34 @@ def test_the_test_kit_runs_a_session_with_a_patch_off(tmp_path):
     assert testing.run(app, patches_off=["legal"], crash="editor", **options) == ["yes", False, "patched"]
     with pytest.raises(rekindle.AppError, match="no patch `fee`; it has legal"):
         testing.run(app, patches_off=["fee"], **options)
+
+
+def test_the_test_kit_covers_a_session_without_the_patch_by_default(tmp_path):
+    file = Service(None, None, tmp_path, "kit").write("patched")
+    file.write_text(file.read_text().replace('await ctx.patched("legal")', "True"))
+    app, options = load(str(file)), {"id": "kit-nowhere", "signals": [("owner", "yes")]}
+    with pytest.raises(testing.ProtocolViolation, match="when the session has `legal` off: role `editor`"):
+        testing.run(app, **options)
+    assert testing.run(app, patches_off=[], **options) == ["yes", True, "patched"]
+
+
+def test_the_test_kit_sends_each_session_the_signals_that_its_protocol_has():
+    protocol = """global protocol Job(role boss, role person) { ask() from boss to person;
+      patch renamed { accept() from person to boss; } else { yes() from person to boss; } }"""
+    app, answers = rekindle.App("renamed", edition=3, protocol=rekindle.Protocol(protocol)), []
+    app.external("person")
+
+    @app.role("boss")
+    async def boss(ctx):
+        await ctx.step("note", answers.append, (await ctx.ask("person", "ask")).label)
+
+    testing.run(app, signals={"person": ["accept", "yes"]})
+    assert answers == ["accept", "yes"]
+    with pytest.raises(rekindle.UsageError, match="maybe"):
+        testing.run(app, signals={"person": "maybe"})
+    for signals in [("person", "accept", None), [("accept", None)]]:
+        with pytest.raises(rekindle.UsageError, match="needs a list of"):
+            testing.run(app, signals=signals)
 
 
 @pytest.mark.slow
