@@ -14,6 +14,7 @@ use rekindle_console::terminal::output::{Output, Tone, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_node::apps::service_revision;
 use rekindle_protocol::Releases;
+use rekindle_protocol::diagnostics::Colour;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::printable;
 use serde::Serialize;
@@ -37,6 +38,8 @@ struct Checked<'a> {
     unchecked: Vec<String>,
     /// The roles that the app leaves to other services.
     undeclared: Vec<String>,
+    /// Such as for an empty branch. As for a protocol alone, they do not fail the check.
+    protocol_warnings: String,
 }
 
 pub(crate) fn run(args: &Check, output: &Output) -> Result<ExitCode> {
@@ -71,6 +74,7 @@ fn read(args: &Check) -> Result<AppFile> {
             Some(InvalidProtocol { fix: Some(fix), file, .. }) if args.fix && written.insert(fix.text.clone()) => {
                 protocol_check::apply(file, fix)?;
             }
+            Some(InvalidProtocol { .. }) if args.fix => return app.inspect_err(|_| say(protocol_check::NO_FIX)),
             _ => return app,
         }
     }
@@ -91,12 +95,17 @@ fn judge(app: &AppFile) -> Result<Checked<'_>> {
     }
 
     let (mut protocols, mut unchecked, mut undeclared) = (Vec::new(), Vec::new(), Vec::new());
+    let mut protocol_warnings = String::new();
     for spec in specs {
         let keys = manifest["workflows"].get(&spec.workflow).unwrap_or(&manifest);
         if keys["protocol"].is_null() {
             continue;
         }
         protocols.push(spec.network.name.clone());
+        let (program, name) = (spec.source.load(), spec.source.global_protocol.as_deref());
+        let releases = program
+            .and_then(|it| it.with_external(spec.external_roles()).compile_releases(name, &spec.network.sizes()));
+        protocol_warnings.extend(releases.map(|it| it.notes.render(Colour::Off)));
         for role in spec.network.declared() {
             let name = if spec.workflow.is_empty() { role.to_owned() } else { format!("{}.{role}", spec.workflow) };
             match keys["roles"].get(role) {
@@ -109,7 +118,8 @@ fn judge(app: &AppFile) -> Result<Checked<'_>> {
         }
     }
     let passed = app.description.lint.warnings.is_empty();
-    Ok(Checked { app: revision.app, passed, protocols, report: &app.description.lint, unchecked, undeclared })
+    let report = &app.description.lint;
+    Ok(Checked { app: revision.app, passed, protocols, report, unchecked, undeclared, protocol_warnings })
 }
 
 fn text(checked: &Checked<'_>, output: &Output) -> String {
@@ -128,12 +138,15 @@ fn text(checked: &Checked<'_>, output: &Output) -> String {
     }
     let verdict = match warnings.len() {
         0 if checked.protocols.is_empty() => output.paint(Tone::Good, "no protocol to check"),
+        0 if !checked.protocol_warnings.is_empty() => {
+            output.paint(Tone::Change, "no warnings, except for its protocol")
+        }
         0 => output.paint(Tone::Good, "no warnings"),
         1 => output.paint(Tone::Bad, "1 warning"),
         count => output.paint(Tone::Bad, format!("{count} warnings")),
     };
     lines.push(format!("app {}: {verdict}", shown(&checked.app)));
-    lines.join("\n")
+    checked.protocol_warnings.clone() + &lines.join("\n")
 }
 
 fn labelled(label: &str, finding: &Finding) -> String {

@@ -27,6 +27,8 @@ struct Checked<'a> {
     fixed: Vec<String>,
 }
 
+pub(super) const NO_FIX: &str = "note: `--fix` cannot repair this: it only declares roles `on demand`, in a .scr file";
+
 /// The verdict on all protocols of a file.
 #[derive(Default)]
 struct Judged {
@@ -48,6 +50,9 @@ pub(super) fn run(args: &Check, output: &Output) -> Result<ExitCode> {
     }
     let Judged { report, valid, external, .. } = judged;
     let passed = !report.has_errors();
+    if args.fix && !passed {
+        say(NO_FIX);
+    }
     let (errors, warnings) = report.located().into_iter().partition(|finding| finding.severity == Severity::Error);
     let checked = Checked { file: &args.file, passed, protocols: valid, errors, warnings, fixed };
     output.value(&checked, |_| {

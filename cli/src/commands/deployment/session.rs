@@ -35,7 +35,7 @@ pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<
         } => {
             if let Some(flag) = app.first_flag() {
                 return Err(exit::usage(format!(
-                    "{flag} applies only to apps\nhint: with `app = \"NAME\"`, the file runs as one"
+                    "{flag} applies only to apps\nhint: start one with `--app NAME`, or set `app = \"NAME\"` in the file"
                 )));
             }
             check_session_name(session.as_deref())?;

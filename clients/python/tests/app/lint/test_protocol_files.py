@@ -55,8 +55,17 @@ def test_the_protocol_of_an_app_is_fixed(protocol):
 @pytest.mark.parametrize("text", [UNPROMPTED, "global protocol P(role a, role b) { x() from a }", ""])
 def test_a_protocol_without_a_fix_stays_as_it_is(protocol, text):
     protocol.write_text(text)
-    assert cli("check", protocol, "--fix", status=1).stdout.endswith(": invalid\n")
+    checked = cli("check", protocol, "--fix", status=1)
+    assert checked.stdout.endswith(": invalid\n") and "cannot repair this" in checked.stderr
     assert protocol.read_text() == text
+
+
+def test_the_check_of_an_app_warns_of_an_empty_branch(protocol):
+    protocol.write_text("global protocol P(role a, role b) { choice at a { x() from a to b; } or { } }")
+    header = "import rekindle\napp = rekindle.App('press', 'print.scr')\napp.external('b')\n"
+    (app := protocol.with_name("press.py")).write_text(header + "@app.role('a')\nasync def a(ctx):\n    await ctx.send('b', 'x')\n")
+    printed = cli("check", app).stdout
+    assert "this branch is empty and is ignored" in printed and printed.endswith("except for its protocol\n")
 
 
 def test_external_roles_change_the_verdict(protocol):
