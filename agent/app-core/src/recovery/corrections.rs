@@ -16,7 +16,7 @@ use crate::journal::Env;
 /// The number of calls that a pause describes.
 const SHOWN_CALLS: usize = 4;
 const CALLBACK_HINT: &str = "\nhint: the URL of a callback is in such a call, and is still valid; to replace it, repeat the repair with `--ask-again callback`";
-const UUID_HINT: &str = "\nhint: a provider may answer that UUID with the cancelled effect; repeat the command with `rewind` in place of `repair`, which renews the UUIDs that are drawn after the step";
+const UUID_HINT: &str = "\nhint: its provider may answer an old UUID with the cancelled effect; the UUIDs from before the repaired step or before a lasting effect stay the same, and after `--result` all do, unless you repeat the command with `rewind`";
 
 /// Takes the next decision of a repair, and returns whether there was one. `is_finished` is set if every role has returned.
 pub(super) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_finished: bool) -> bool {
@@ -139,7 +139,7 @@ fn objection(cause: &str, env: &Env, calls: &CallLog) -> Option<String> {
     }
     Some(format!(
         "the repair would {}, because {cause}; nothing has been compensated{hints}\n\
-         hint: `rekindle session resume {}` compensates what it can, and lists the rest in `orphaned_steps`{}",
+         hint: `rekindle session resume {}` compensates what it can, lists the rest in `orphaned_steps`, and then makes the new calls, which may repeat them{}",
         risks.join(", and "),
         env.id_for_shell(),
         discrepancies::undone_hint(&unclaimed_effects(calls), env, calls)

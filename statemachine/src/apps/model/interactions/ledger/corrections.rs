@@ -140,6 +140,10 @@ impl Rollbacks {
                 leftover.consent = Consent::Given;
                 leftover.call.is_reported |= class == Class::Irreversible;
             }
+            // Its repeat gets a new idempotency key, on which it relies.
+            if leftover.is_reversible_success() && !leftover.may_rely_on_uuid() {
+                leftover.holdings.clear();
+            }
             if correction.validity == Validity::Wrong || (class == Class::Inert && leftover.call.kind() == Kind::Step) {
                 leftover.is_discarded = true;
                 repeated.push(id.clone());

@@ -87,18 +87,18 @@ impl Rollbacks {
         }
     }
 
-    /// Lets a repair renew all UUIDs, if only reversible steps may hold one, and these run again or follow a step that does.
+    /// Lets a repair renew the UUIDs of the reversible steps that run again or follow one that does, as a rewind would.
     pub(super) fn release_draws(&mut self) {
         let wrong = self.select(|_, it| it.correction.is_some_and(|it| it.validity == Validity::Wrong));
-        let redone: BTreeSet<LeftoverId> = self.successors(wrong.iter()).into_iter().chain(wrong).collect();
-        let is_undone = |it: &Displaced| it.cut == self.count && it.is_reversible_success();
-        let holders = self.select(|_, it| !it.holdings.is_empty());
-        if self.all_draws().all(|(_, draws)| draws.batches.is_empty() && draws.held == 0)
-            && holders.iter().all(|id| redone.contains(id) && self.leftover(id).is_some_and(is_undone))
-        {
-            for id in &holders {
-                let Some(leftover) = self.leftover_mut(id) else { continue };
-                (leftover.holdings, leftover.call.is_unkeyed) = (Holdings::new(), false);
+        let mut redone: BTreeSet<LeftoverId> = self.successors(wrong.iter()).into_iter().chain(wrong).collect();
+        redone.retain(|id| self.leftover(id).is_some_and(|it| it.cut == self.count && it.is_reversible_success()));
+        let others = self.leftovers().filter(|(role, id, _)| !redone.contains(&(*role, (*id).clone())));
+        let held = self.draws_held_by(others.map(|(.., it)| it));
+        let has_older = self.has_standing_draws() || held.values().any(|number| *number > 0);
+        for id in &redone {
+            if let Some(leftover) = self.leftover_mut(id).filter(|it| !it.repeats_draws(&held)) {
+                leftover.holdings.clear();
+                leftover.call.is_unkeyed &= has_older;
             }
         }
     }
@@ -113,8 +113,12 @@ impl Rollbacks {
 
     /// For each role, the last batch that cannot be renewed.
     pub(super) fn held_draws(&self) -> Holdings {
+        self.draws_held_by(self.leftovers().map(|(.., it)| it).filter(|it| it.keeps_draws()))
+    }
+
+    fn draws_held_by<'a>(&self, leftovers: impl Iterator<Item = &'a Displaced>) -> Holdings {
         let mut held: Holdings = self.all_draws().map(|(role, draws)| (role, draws.held)).collect();
-        for (role, number) in self.leftovers().filter(|(.., it)| it.keeps_draws()).flat_map(|(.., it)| &it.holdings) {
+        for (role, number) in leftovers.flat_map(|it| &it.holdings) {
             held.entry(*role).and_modify(|last| *last = (*last).max(*number));
         }
         held
@@ -134,7 +138,7 @@ impl Rollbacks {
 }
 
 impl Displaced {
-    fn is_reversible_success(&self) -> bool {
+    pub(super) fn is_reversible_success(&self) -> bool {
         self.class() == Class::Reversible && self.success().is_some()
     }
 
