@@ -276,6 +276,16 @@ impl Blobs {
 }
 
 /// The operations of a store. Paths are relative to its root, and a path's children are the names that extend it.
+/// Awaits the method of the same name of either kind of store.
+macro_rules! forward {
+    ($backend:expr, $method:ident($($argument:expr),*)) => {
+        match $backend {
+            Backend::Directory(folder) => folder.$method($($argument),*).await,
+            Backend::Bucket(bucket) => bucket.$method($($argument),*).await,
+        }
+    };
+}
+
 impl Backend {
     fn open(url: &str) -> Result<Self, String> {
         match url.split_once("://") {
@@ -304,40 +314,25 @@ impl Backend {
     }
 
     async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<ContentDigest, CopyError> {
-        match self {
-            Backend::Directory(folder) => folder.write(path, from, limit).await,
-            Backend::Bucket(bucket) => bucket.write(path, from, limit).await,
-        }
+        forward!(self, write(path, from, limit))
     }
 
     async fn read(&self, path: &str) -> io::Result<Reader> {
-        match self {
-            Backend::Directory(folder) => folder.read(path).await,
-            Backend::Bucket(bucket) => bucket.read(path).await,
-        }
+        forward!(self, read(path))
     }
 
     async fn list(&self, path: &str) -> io::Result<Vec<String>> {
-        match self {
-            Backend::Directory(folder) => folder.list(path).await,
-            Backend::Bucket(bucket) => bucket.list(path).await,
-        }
+        forward!(self, list(path))
     }
 
     /// Removes a blob, if it exists.
     async fn remove(&self, path: &str) -> io::Result<()> {
-        match self {
-            Backend::Directory(folder) => folder.remove(path).await,
-            Backend::Bucket(bucket) => bucket.remove(path).await,
-        }
+        forward!(self, remove(path))
     }
 
     /// Removes everything below a path.
     async fn clear(&self, path: &str) -> io::Result<()> {
-        match self {
-            Backend::Directory(folder) => folder.clear(path).await,
-            Backend::Bucket(bucket) => bucket.clear(path).await,
-        }
+        forward!(self, clear(path))
     }
 }
 

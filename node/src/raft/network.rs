@@ -48,21 +48,21 @@ use super::peers::validation::Answer;
 use super::store::log_store::LogStore;
 use super::types::{TypeConfig, Vote};
 use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
-use crate::config::{NodeConfig, Timings};
+use crate::config::Timings;
 
 type Error = RPCError<TypeConfig>;
 
 /// Creates openraft's clients.
 pub(crate) struct Network {
-    id: u64,
-    cluster: String,
-    credential: Credential,
-    timings: Timings,
-    directory: Directory,
-    reachability: Reachability,
-    log: LogStore,
-    history: HistoryStore,
-    peer_reports: PeerReports,
+    pub(super) id: u64,
+    pub(super) cluster: String,
+    pub(super) credential: Credential,
+    pub(super) timings: Timings,
+    pub(super) directory: Directory,
+    pub(super) reachability: Reachability,
+    pub(super) log: LogStore,
+    pub(super) history: HistoryStore,
+    pub(super) peer_reports: PeerReports,
 }
 
 /// The client for one node and one purpose.
@@ -98,26 +98,6 @@ impl Interceptor for TargetStamp {
 }
 
 impl Network {
-    pub(super) fn new(
-        config: &NodeConfig,
-        directory: Directory,
-        (log, history): (LogStore, HistoryStore),
-        peer_reports: PeerReports,
-        reachability: Reachability,
-    ) -> Self {
-        Network {
-            id: config.id.0,
-            cluster: config.cluster.clone(),
-            credential: Credential::new(config.secret.as_ref()),
-            timings: config.timings,
-            directory,
-            log,
-            history,
-            peer_reports,
-            reachability,
-        }
-    }
-
     fn peer(&mut self, target: u64, node: &BasicNode, purpose: Purpose) -> Peer {
         self.directory.enter(target, &node.addr);
         let stamp = target_name(&self.cluster, target)

@@ -36,15 +36,15 @@ const LARGE_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The service between nodes.
 pub(crate) struct RaftService {
-    raft: Raft,
-    space: watch::Receiver<Space>,
-    reachability: Reachability,
-    validator: Arc<MessageValidator>,
-    receiver: SnapshotReceiver,
-    history: HistoryStore,
-    log_throttle: LogThrottle,
+    pub(super) raft: Raft,
+    pub(super) space: watch::Receiver<Space>,
+    pub(super) reachability: Reachability,
+    pub(super) validator: Arc<MessageValidator>,
+    pub(super) receiver: SnapshotReceiver,
+    pub(super) history: HistoryStore,
+    pub(super) log_throttle: LogThrottle,
     /// Ends the streams when the node stops.
-    stop: CancellationToken,
+    pub(super) stop: CancellationToken,
 }
 
 /// Accepts only calls from this cluster for this node: endpoints may be mixed up, and answering for another node would
@@ -73,28 +73,9 @@ impl Interceptor for TargetCheck {
 }
 
 impl RaftService {
-    pub(super) fn server(
-        raft: Raft,
-        validator: Arc<MessageValidator>,
-        (receiver, history): (SnapshotReceiver, HistoryStore),
-        space: watch::Receiver<Space>,
-        reachability: Reachability,
-        target_check: TargetCheck,
-        stop: CancellationToken,
-    ) -> InterceptedService<RaftServer<Self>, TargetCheck> {
-        let log_throttle = LogThrottle::default();
-        let server = RaftServer::new(RaftService {
-            raft,
-            space,
-            reachability,
-            validator,
-            receiver,
-            history,
-            log_throttle,
-            stop,
-        })
-        .max_decoding_message_size(MESSAGE_LIMIT)
-        .max_encoding_message_size(MESSAGE_LIMIT);
+    pub(super) fn server(self, target_check: TargetCheck) -> InterceptedService<RaftServer<Self>, TargetCheck> {
+        let server =
+            RaftServer::new(self).max_decoding_message_size(MESSAGE_LIMIT).max_encoding_message_size(MESSAGE_LIMIT);
         InterceptedService::new(server, target_check)
     }
 }

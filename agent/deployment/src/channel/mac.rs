@@ -62,6 +62,19 @@ fn mac<T: Authenticated>(secret: &SessionSecret, value: &T) -> [u8; 32] {
     content.0.finalize().into()
 }
 
+/// Every message has its MAC in the field `seal`.
+macro_rules! mac_in_seal {
+    () => {
+        fn mac(&self) -> &[u8] {
+            &self.seal
+        }
+
+        fn mac_mut(&mut self) -> &mut Vec<u8> {
+            &mut self.seal
+        }
+    };
+}
+
 impl Authenticated for v1::Envelope {
     fn content(&self, content: &mut MacInput) {
         let v1::Envelope { session, from, to, incarnation, index, label, payload, generation, border, seal: _ } = self;
@@ -74,13 +87,7 @@ impl Authenticated for v1::Envelope {
         content.bytes(payload);
     }
 
-    fn mac(&self) -> &[u8] {
-        &self.seal
-    }
-
-    fn mac_mut(&mut self) -> &mut Vec<u8> {
-        &mut self.seal
-    }
+    mac_in_seal!();
 }
 
 impl Authenticated for v1::Acknowledgement {
@@ -95,13 +102,7 @@ impl Authenticated for v1::Acknowledgement {
         }
     }
 
-    fn mac(&self) -> &[u8] {
-        &self.seal
-    }
-
-    fn mac_mut(&mut self) -> &mut Vec<u8> {
-        &mut self.seal
-    }
+    mac_in_seal!();
 }
 
 impl Authenticated for v1::HandOverRequest {
@@ -114,13 +115,7 @@ impl Authenticated for v1::HandOverRequest {
         }
     }
 
-    fn mac(&self) -> &[u8] {
-        &self.seal
-    }
-
-    fn mac_mut(&mut self) -> &mut Vec<u8> {
-        &mut self.seal
-    }
+    mac_in_seal!();
 }
 
 #[cfg(test)]

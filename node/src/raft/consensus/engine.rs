@@ -7,7 +7,7 @@ use futures::{FutureExt, future};
 use openraft::async_runtime::WatchReceiver;
 use rekindle_files::volume;
 use rekindle_net::log_throttle::LogThrottle;
-use rekindle_net::secret::Guard;
+use rekindle_net::secret::{Credential, Guard};
 use rekindle_proto::v1::raft_server::RaftServer;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -74,13 +74,17 @@ pub(crate) async fn start(
     let reachability = Reachability::default();
     let directory = Directory::new(Arc::clone(&environment.connector), config.timings.connect_timeout());
     let peer_reports = PeerReports::default();
-    let network = Network::new(
-        &config,
-        directory.clone(),
-        (log.clone(), history.clone()),
-        peer_reports.clone(),
-        reachability.clone(),
-    );
+    let network = Network {
+        id: config.id.0,
+        cluster: config.cluster.clone(),
+        credential: Credential::new(config.secret.as_ref()),
+        timings: config.timings,
+        directory: directory.clone(),
+        reachability: reachability.clone(),
+        log: log.clone(),
+        history: history.clone(),
+        peer_reports: peer_reports.clone(),
+    };
     let settings = Arc::new(settings(&config)?);
     let received = Received::default();
     // A node with an injected disk has no data directory.
@@ -119,15 +123,17 @@ pub(crate) async fn start(
     let snapshot_receiver = SnapshotReceiver::new(folder, config.timings.snapshot_timeout, received, supported);
     let target_check = TargetCheck { own, guard, log_throttle: LogThrottle::default() };
     let leader_activity = reachability.leader.clone();
-    let service = RaftService::server(
-        raft.clone(),
-        Arc::clone(&validator),
-        (snapshot_receiver, history.clone()),
+    let service = RaftService {
+        raft: raft.clone(),
         space,
         reachability,
-        target_check,
+        validator: Arc::clone(&validator),
+        receiver: snapshot_receiver,
+        history: history.clone(),
+        log_throttle: LogThrottle::default(),
         stop,
-    );
+    }
+    .server(target_check);
     let (leadership_tx, leadership) = watch::channel(Leadership::Unknown);
     let follow = tokio::spawn(follow_leadership(raft.clone(), leadership_tx));
     let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings));

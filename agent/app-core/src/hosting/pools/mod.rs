@@ -187,24 +187,7 @@ impl Pools {
     }
 
     pub(crate) fn attach(&mut self) -> ProcessId {
-        self.numbers += 1;
-        let (id, state) = (ProcessId(self.numbers), ProcessState::Attached);
-        let (revision, instances, site, session, wear) = Default::default();
-        self.processes.insert(
-            id,
-            Process {
-                revision,
-                state,
-                instances,
-                site,
-                ready: true,
-                pid: None,
-                session,
-                wear,
-                editions: BTreeMap::new(),
-            },
-        );
-        id
+        self.register(RevisionId::default(), ProcessState::Attached, None)
     }
 
     /// The number of instances in an attached worker, unless it is being stopped.
@@ -227,24 +210,16 @@ impl Pools {
     }
 
     fn spawn(&mut self, revision: RevisionId, role: Option<usize>, site: Option<SiteId>) -> ProcessId {
-        self.numbers += 1;
-        let (id, instances, wear) = (ProcessId(self.numbers), BTreeSet::new(), Usage::default());
-        let state = ProcessState::Spare(role);
-        self.processes.insert(
-            id,
-            Process {
-                revision,
-                state,
-                instances,
-                site,
-                ready: false,
-                pid: None,
-                session: None,
-                wear,
-                editions: BTreeMap::new(),
-            },
-        );
+        let id = self.register(revision, ProcessState::Spare(role), site);
         self.changes.push(Change::Spawn(id, revision, role));
+        id
+    }
+
+    fn register(&mut self, revision: RevisionId, state: ProcessState, site: Option<SiteId>) -> ProcessId {
+        self.numbers += 1;
+        let (id, ready) = (ProcessId(self.numbers), state == ProcessState::Attached);
+        let (instances, pid, editions, session, wear) = Default::default();
+        self.processes.insert(id, Process { revision, state, instances, site, ready, pid, editions, session, wear });
         id
     }
 
