@@ -97,9 +97,7 @@ class AsyncClient:
         debounce: Duration | None = None,
     ) -> AsyncHandle:
         """Starts a session, or returns the one that already has this id, running or finished."""
-        request = messages.start(app, input, id, sizes, timeout, delay, labels)
-        messages.start_or_signal(request, signal, reuse)
-        messages.set_flow(request, key, priority, debounce, has_id=id is not None)
+        request = messages.start(app, input, id, sizes, timeout, delay, labels, signal, reuse, key, priority, debounce)
         annotation = messages.result_type(app)
         reply = await _call(Attempts(self._router), "Start", request)
         if not reply.created and not reply.debounced_id and id is not None and signal is None:
@@ -316,8 +314,7 @@ class AsyncHandle(Generic[Result]):
             InvalidRequest: The step is out of reach, or an output or an answer needs a decision. Nothing has changed.
         """
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        options.force = force
-        repairs.add_repair(options, result, confirm, undone)
+        repairs.add_repair(options, force, result, confirm, undone)
         reply = await _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
@@ -361,8 +358,7 @@ class AsyncHandle(Generic[Result]):
             InvalidRequest: The step is unknown or before the kept journal, or `result` is refused. Nothing has changed.
         """
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        request.force = force
-        repairs.add_repair(request, result, confirm, undone)
+        repairs.add_repair(request, force, result, confirm, undone)
         reply = await _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)

@@ -50,6 +50,11 @@ def start(
     timeout: Duration | None,
     delay: Duration | datetime | None,
     labels: Mapping[str, object] | None,
+    signal: tuple[str, Any] | str | None,
+    reuse: str | None,
+    key: object,
+    priority: int,
+    debounce: Duration | None,
 ) -> pb.AppStartRequest:
     """Builds the request of `start`."""
     if isinstance(delay, datetime):
@@ -59,7 +64,7 @@ def start(
     trace = tracing.carrier()
     # The system call releases the GIL to a worker's threads, so one provides both ids.
     random = os.urandom(32)
-    return pb.AppStartRequest(
+    request = pb.AppStartRequest(
         request_id=random[:16],
         app=_app_name(app),
         id=str(uuid.UUID(bytes=random[16:], version=4)) if id is None else _text(str(id), "the id"),
@@ -68,13 +73,10 @@ def start(
         delay_ms=None if delay is None else milliseconds(max(0, seconds(delay)), "delay"),
         labels=None if labels is None else _labels(labels),
         sizes=None if sizes is None else _sizes(sizes),
+        reuse_finished=reuse is not None,
         traceparent=trace.get("traceparent"),
         tracestate=trace.get("tracestate"),
     )
-
-
-def start_or_signal(request: pb.AppStartRequest, signal: tuple[str, Any] | str | None, reuse: str | None) -> None:
-    """Adds `signal` and `reuse` to the request of `start`."""
     if reuse not in (None, "finished"):
         raise InvalidRequest(f'`reuse` must be "finished" or None, but is {reuse!r}')
     if signal is not None:
@@ -83,23 +85,19 @@ def start_or_signal(request: pb.AppStartRequest, signal: tuple[str, Any] | str |
             raise InvalidRequest(f"`signal` must be a name or a pair `(name, payload)`, but is {signal!r}")
         request.signal = _text(pair[0], "the signal's name")
         request.signal_payload.CopyFrom(_payload(pair[1], "the signal"))
-    request.reuse_finished = reuse is not None
+    request.key = "" if key is None else _text(str(key), "the key")
+    request.priority = flow.check_priority(priority, InvalidRequest)
+    if debounce is not None:
+        if not request.key and id is None:
+            raise InvalidRequest("`debounce` needs a `key` or an `id`, which the starts of one burst share")
+        request.debounce_ms = milliseconds(debounce, "debounce")
+    return request
 
 
 def _app_name(app: object) -> str:
     if (definition := workflows.definition(app)) is None and callable(app):
         raise InvalidRequest(f"{app!r} is not a workflow: decorate it with `@app.workflow`")
     return _text(getattr(definition, "name", app), "the app")
-
-
-def set_flow(request: pb.AppStartRequest, key: object, priority: int, debounce: Duration | None, has_id: bool) -> None:
-    """Adds the arguments of flow control to the request of `start`."""
-    request.key = "" if key is None else _text(str(key), "the key")
-    request.priority = flow.check_priority(priority, InvalidRequest)
-    if debounce is not None:
-        if not request.key and not has_id:
-            raise InvalidRequest("`debounce` needs a `key` or an `id`, which the starts of one burst share")
-        request.debounce_ms = milliseconds(debounce, "debounce")
 
 
 def listing(

@@ -30,8 +30,9 @@ def resolution(id: str, step: str | None, reason: str) -> pb.AppResolveRequest:
     return pb.AppResolveRequest(request_id=os.urandom(16), id=id, step=step, reason=reason)
 
 
-def add_repair(request: pb.AppRewindRequest, result: object, confirm: Sequence[str], undone: Sequence[str]) -> None:
+def add_repair(request: pb.AppRewindRequest, force: bool, result: object, confirm: Sequence[str], undone: Sequence[str]) -> None:
     """Adds the options that `fork` lacks."""
+    request.force = force
     request.confirm.extend(_names("confirm", confirm))
     request.undone.extend(_names("undone", undone))
     if result is not ...:

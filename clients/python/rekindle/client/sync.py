@@ -109,9 +109,7 @@ class Client:
             SessionEnded: There is a `signal`, and the session with this id has finished.
             QueueFull: Too many sessions are queued; see `retry_after`.
         """
-        request = messages.start(app, input, id, sizes, timeout, delay, labels)
-        messages.start_or_signal(request, signal, reuse)
-        messages.set_flow(request, key, priority, debounce, has_id=id is not None)
+        request = messages.start(app, input, id, sizes, timeout, delay, labels, signal, reuse, key, priority, debounce)
         request.run_registration = self._run_registration
         annotation = messages.result_type(app)
         reply = _call(Attempts(self._router), "Start", request)
@@ -372,8 +370,7 @@ class Handle(Generic[Result]):
             InvalidRequest: The step is out of reach, or an output or an answer needs a decision. Nothing has changed.
         """
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        options.force = force
-        repairs.add_repair(options, result, confirm, undone)
+        repairs.add_repair(options, force, result, confirm, undone)
         reply = _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
@@ -417,8 +414,7 @@ class Handle(Generic[Result]):
             InvalidRequest: The step is unknown or before the kept journal, or `result` is refused. Nothing has changed.
         """
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        request.force = force
-        repairs.add_repair(request, result, confirm, undone)
+        repairs.add_repair(request, force, result, confirm, undone)
         reply = _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)

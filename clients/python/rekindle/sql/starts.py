@@ -87,9 +87,7 @@ def start_in(
     Raises:
         SessionExists: The outbox has a start of another workflow with this id.
     """
-    request = messages.start(workflow, input, id, sizes, timeout, delay, labels)
-    messages.start_or_signal(request, None, reuse)
-    messages.set_flow(request, key, priority, None, has_id=True)
+    request = messages.start(workflow, input, id, sizes, timeout, delay, labels, None, reuse, key, priority, debounce=None)
     _check(request)
     keep_ms = _keep_ms(workflow) if keep is None else milliseconds(keep, "keep")
     # Scoped sessions and transaction objects lead to their session or connection.
