@@ -46,7 +46,7 @@ class AttemptFailed(Exception):
     @classmethod
     def of(cls, error: Exception, is_retried: bool) -> AttemptFailed:
         """Describes an exception."""
-        secrets = sorted(_secrets(error), key=len, reverse=True)
+        secrets = _secrets(error)
         content_type, body = codecs.join(failures.encode(_Reduced.of(error) or error, False))
         # The full text is masked before `summary` cuts it, which could leave the beginning of a key.
         text = _mask(f"{type(error).__name__}: {error}".encode(errors="backslashreplace"), secrets).decode()
@@ -60,7 +60,7 @@ class AttemptFailed(Exception):
 
     def reportable(self, error: Exception) -> Exception:
         """`error` itself, or its masked copy if its traceback quotes a credential."""
-        secrets = list(_secrets(error))
+        secrets = _secrets(error)
 
         def is_clean(candidate: Exception) -> bool:
             text = user_traceback(candidate).encode(errors="backslashreplace")
@@ -119,9 +119,8 @@ class RecordedRetry(Retry):
 
 def is_transient(error: Exception) -> bool:
     """Whether an exception stands for a rate limit, a server error, a timeout or a lost connection."""
-    for cause in _causes(error):
-        if "insufficient_quota" in _codes(cause):
-            return False
+    if any("insufficient_quota" in _codes(cause) for cause in _causes(error)):
+        return False
     for cause in _causes(error):
         status = getattr(cause, "status_code", None) or getattr(getattr(cause, "response", None), "status_code", None)
         if isinstance(status, int) and status >= 400:
@@ -185,19 +184,20 @@ def _parse_retry_after(headers: dict[str, str]) -> float | None:
 
 def text_mask() -> Callable[[str], str]:
     """Returns a function that masks the environment's credentials, and escapes lone surrogates."""
-    secrets = sorted(_secrets(Exception()), key=len, reverse=True)
+    secrets = _secrets(Exception())
     return lambda text: _mask(text.encode(errors="backslashreplace"), secrets).decode(errors="replace")
 
 
-def _secrets(error: Exception) -> set[bytes]:
-    """The credentials in the environment and in the failed request."""
+def _secrets(error: Exception) -> list[bytes]:
+    """The credentials in the environment and in the failed request, longest first."""
     named = list(os.environ.items())
     for cause in _causes(error):
         # The property of httpx raises if there is no request.
         with contextlib.suppress(RuntimeError):
             named += _headers(getattr(cause, "request", None)).items()
     values = (value.removeprefix("Bearer ") for name, value in named if _SECRET_NAME.search(name))
-    return {encoded for value in values if len(encoded := os.fsencode(value)) >= _MIN_SECRET_BYTES}
+    secrets = {encoded for value in values if len(encoded := os.fsencode(value)) >= _MIN_SECRET_BYTES}
+    return sorted(secrets, key=len, reverse=True)
 
 
 def _mask(data: bytes, secrets: list[bytes]) -> bytes:
