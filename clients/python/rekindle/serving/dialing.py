@@ -26,10 +26,10 @@ class Greeting(NamedTuple):
     """When `attach` was sent."""
 
 
-def own_frame(header: Header, instance: int = 0) -> bytes:
-    """Encodes a frame without a body."""
+def own_frame(header: Header, instance: int = 0, body: bytes = b"") -> bytes:
+    """Encodes a frame."""
     head = json.dumps(header).encode()
-    return PREFIX.pack(instance, len(head), 0) + head
+    return PREFIX.pack(instance, len(head), len(body)) + head + body
 
 
 def dial(address: str, authority: bytes | None, attach: Header, identity: tuple[str, str] | None = None) -> Greeting:

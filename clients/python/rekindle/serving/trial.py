@@ -11,9 +11,9 @@ from typing import Any
 
 from ..app import App
 from ..worker.transport import Header
-from ..worker.transport.connection import PREFIX
 from ..worker.transport.lease import Lease
 from . import manifest
+from .dialing import own_frame
 from .roles import RoleThread
 
 _POLL_INTERVAL = 1.0
@@ -25,9 +25,9 @@ def serve(
     """Runs the roles as an attached worker would, until the binary closes the connection. Returns its last frame."""
     revision = manifest.describe(app, roles)
     for file in files:
-        _send(stream, {"type": "session", "path": str(file)}, file.read_bytes())
+        stream.sendall(own_frame({"type": "session", "path": str(file)}, body=file.read_bytes()))
     described = {"manifest": revision.manifest, "sources": revision.sources, "roles": list(roles)}
-    _send(stream, {"type": "replay"}, json.dumps(described).encode())
+    stream.sendall(own_frame({"type": "replay"}, body=json.dumps(described).encode()))
     thread, closed = RoleThread(app, state, None), threading.Event()
     connection = thread.host(stream, Lease(0, 0, None), closed, logs_failures=False)
     try:
@@ -38,8 +38,3 @@ def serve(
         connection.disconnect()
         thread.close()
     return connection.farewell
-
-
-def _send(stream: socket.socket, header: Header, body: bytes) -> None:
-    head = json.dumps(header).encode()
-    stream.sendall(PREFIX.pack(0, len(head), len(body)) + head + body)
