@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import typing
-from collections import deque
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Any, NamedTuple, get_args, get_origin
 
 from . import custom
 from .fields import aliases, model_fields
-
-_COLLECTIONS = (list, tuple, set, frozenset, deque)
+from .state import COLLECTIONS
 
 
 class Shape(NamedTuple):
@@ -51,7 +49,7 @@ def declarations(cls: Any) -> dict[str, Any]:
 
 def generates(declaration: Any) -> bool:
     """Whether the default of a field may differ from one object to the next."""
-    return getattr(declaration, "default_factory", None) not in (None, dataclasses.MISSING, dict, *_COLLECTIONS)
+    return getattr(declaration, "default_factory", None) not in (None, dataclasses.MISSING, dict, *COLLECTIONS)
 
 
 def _visit(document: Any, value: Any, classes: tuple[Any, ...], shapes: set[Shape]) -> None:
@@ -64,7 +62,7 @@ def _visit(document: Any, value: Any, classes: tuple[Any, ...], shapes: set[Shap
     if (fields := _fields(cls)) is None:
         if isinstance(value, Mapping) and type(document) is dict:
             document, value = document.values(), value.values()
-        elif not isinstance(value, _COLLECTIONS):
+        elif not isinstance(value, COLLECTIONS):
             return
         for item, decoded in zip(document, value, strict=False):
             _visit(item, decoded, classes, shapes)
