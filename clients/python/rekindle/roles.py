@@ -50,7 +50,8 @@ class Role:
         self.name = name
         self.function: Callable[..., Awaitable[Any]] = function
         self.checkpoint_every = checkpoint_every
-        self._input = positional[1] if len(positional) > 1 else None
+        self.input_parameter = positional[1] if len(positional) > 1 else None
+        """The parameter that receives the session's input, if there is one."""
         self._names = names
         source_files.remember(getattr(inspect.unwrap(function), "__globals__", {}))
 
@@ -62,7 +63,7 @@ class Role:
     @cached_property
     def input_type(self) -> Any:
         """The annotation of the input; None without one."""
-        return self._resolve(self._input.annotation) if self._input else None
+        return self._resolve(self.input_parameter.annotation) if self.input_parameter else None
 
     @cached_property
     def result_type(self) -> Any:
@@ -71,18 +72,13 @@ class Role:
         return get_args(annotation)[0] if get_origin(annotation) is Done else annotation
 
     @property
-    def input_parameter(self) -> inspect.Parameter | None:
-        """The parameter that receives the session's input, if there is one."""
-        return self._input
-
-    @property
     def scope(self) -> Mapping[str, Any]:
         """The names that the role's function can see, among which the protocol's payload types are looked up."""
         return ChainMap(self._names, inspect.unwrap(self.function).__globals__)
 
     def arguments(self, content_type: str, body: codecs.Body, decode: Callable[..., Any] = codecs.decode) -> tuple[Any, ...]:
         """Decodes the session's input to the arguments that follow the context."""
-        if self._input is None or (not content_type and self._input.default is not self._input.empty):
+        if self.input_parameter is None or (not content_type and self.input_parameter.default is not inspect.Parameter.empty):
             return ()
         return (decode(content_type, body, self.input_type),)
 
