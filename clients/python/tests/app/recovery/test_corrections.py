@@ -83,6 +83,20 @@ async def order(ctx):
     return percent
 
 
+@rekindle.step(idempotent=True, compensate=release)
+async def hold(reference: str, percent: int) -> str:
+    URLS[rekindle.current().session].append(reference)
+    return note(f"hold {percent}")
+
+
+@app.workflow
+async def deposit(ctx):
+    await book(percent := await rate())
+    await hold(str(ctx.uuid()), percent)
+    await ctx.signal("end", about=percent)
+    return percent
+
+
 @app.workflow
 async def sale(ctx):
     percent = await rate()
@@ -308,6 +322,20 @@ def test_deleting_unresolved_steps_warns(cluster, admin):
     pause(handle)
     handle.terminate()
     assert "unresolved orphaned steps of 1 session" in cluster.cli("session", "delete", handle.id).stderr
+
+
+@pytest.mark.parametrize("remedy", ["rewind", "confirm"])
+def test_a_changed_step_does_not_reuse_its_uuid_in_silence(admin, remedy):
+    asks(handle := admin.start(deposit), "end", 90)
+    handle.repair("rate", result=9, confirm=["hold"] if remedy == "confirm" else [])
+    if remedy == "rewind":
+        assert "would compensate step `hold(" in pause(handle)
+        assert CALLS[handle.id] == ["rate", "book 90", "hold 90"]
+        handle.rewind(step="rate", result=9)
+    assert finish(handle, 9) == 9
+    assert CALLS[handle.id][3:] == ["undo hold 90", "undo book 90", "book 9", "hold 9"]
+    listed = [step.name for step in handle.status().orphaned_steps]
+    assert (len(set(URLS[handle.id])), listed) == ((2, []) if remedy == "rewind" else (1, ["hold"]))
 
 
 def test_a_bad_release_is_repaired_once(cluster, admin):

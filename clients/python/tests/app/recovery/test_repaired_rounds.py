@@ -18,7 +18,7 @@ PROTOCOL = """global protocol Panel(role chair, role judge[N], role manager) {
     or { stop() from chair to judge[*]; ask(Any) from chair to manager; approve() from manager to chair; }
   }
 }"""
-app = rekindle.App(f"rounds-{uuid.uuid4().hex}", protocol=rekindle.Protocol(PROTOCOL), edition=3, keep_checkpoints=2, max_restarts=0)
+app = rekindle.App(f"rounds-{uuid.uuid4().hex}", protocol=rekindle.Protocol(PROTOCOL), edition=3, max_restarts=0)
 app.external("manager")
 CALLS = defaultdict(list)
 """What has reached the provider, by session."""
@@ -53,7 +53,7 @@ async def mail(url: str) -> None:
     URLS[rekindle.current().session].append(url)
 
 
-@app.workflow(checkpoint_every=1)
+@app.workflow(checkpoint_every=1, keep_checkpoints=2)
 async def subscription(ctx, months: int):
     month, total = ctx.restored or (0, 0)
     if month == months and ctx.session in UNREADABLE:
@@ -69,6 +69,25 @@ async def subscription(ctx, months: int):
         month, total = month + 1, total + cents
     await ctx.signal("end", about=total)
     return total
+
+
+async def offer(ctx, padding: int):
+    if ctx.restored is None:
+        ctx.label("stage", "new")
+        await ctx.step("pad", "x".__mul__, padding, idempotent=True)
+        if (cents := await price(0)) == 10:
+            ctx.label("stage", "expensive")
+            ctx.label("review", "needed")
+            await ctx.publish("expensive")
+        await ctx.checkpoint(cents)
+    else:
+        cents = ctx.restored
+    await ctx.signal("end", about=cents)
+    return cents
+
+
+app.workflow(checkpoint_every=1)(offer)
+app.workflow(name="unkept", checkpoint_every=1, keep_checkpoints=0)(offer)
 
 
 @app.role("chair")
@@ -134,6 +153,25 @@ def test_a_repair_reaches_the_rounds_whose_journals_are_kept(cluster, admin):
     assert finish(handle, 27) == 27
     assert CALLS[handle.id] == ["undo charge 2: 10", "undo charge 1: 10", "charge 1: 7", "price 2", "charge 2: 10"]
     assert handle.status().orphaned_steps == []
+
+
+def test_a_repair_passes_the_last_checkpoint_by_default_and_reverts_what_was_shown(admin):
+    asks(handle := admin.start(f"{app.name}.offer", 0), "end", 10)
+    assert handle.status().labels == {"stage": "expensive", "review": "needed"}
+    with pytest.raises(InvalidRequest, match="since the last checkpoint"):
+        handle.fork(f"{handle.id}-fork", step="price")
+    handle.repair("price", result=7)
+    asks(handle, "end", 7)
+    assert (handle.status().labels, handle.query(wait=0)) == ({"stage": "new"}, None)
+    assert finish(handle, 7) == 7
+
+
+@pytest.mark.parametrize(("workflow", "padding"), [("unkept", 0), ("offer", 65 << 10), ("offer", 1 << 20)])
+def test_no_copy_is_kept_of_a_large_journal_or_if_the_app_declines(admin, workflow, padding):
+    asks(handle := admin.start(f"{app.name}.{workflow}", padding), "end", 10)
+    with pytest.raises(InvalidRequest, match="keep_checkpoints"):
+        handle.repair("price", result=7)
+    handle.terminate()
 
 
 def test_a_bad_release_is_repaired_in_every_round(cluster, admin):
