@@ -10,13 +10,15 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::values::{MAX_NAMES_PER_MESSAGE, ToStore};
 use rekindle_statemachine::apps::blobs::{Name, Reference};
-use rekindle_statemachine::apps::command::{AppCommand, Refusal};
+use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
 use rekindle_statemachine::apps::history::{self, Draft, Page};
 use rekindle_statemachine::apps::model::{Erasure, Tombstone};
 use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::apps::workflows::qualified;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{Generation, SessionId};
 
+use super::sessions::lookup;
 use super::{archive, stores, values};
 use crate::raft::history::HistoryStore;
 use crate::runtime::threads::run_blocking;
@@ -59,6 +61,36 @@ pub(crate) async fn erase(
         commit(cluster, term, AppCommand::Erase(Box::new(Erasure { sessions, others }))).await?;
     }
     Ok(v1::EraseSessionsReply { foreign_blobs: foreign_blobs.into_iter().collect() })
+}
+
+/// Answers a start or signal for a tombstone as the state machine would, because its entry would put the values back into the log.
+pub(super) async fn intercept(
+    cluster: &ClusterService,
+    command: &AppCommand,
+) -> Result<Option<AppReply>, RequestError> {
+    let (id, app) = match command {
+        AppCommand::Start(start) if !start.reuses_finished => {
+            (&start.id, start.signal.is_none().then(|| start.app.clone()))
+        }
+        AppCommand::Restore(restore) => (&restore.id, Some(restore.saved.name())),
+        AppCommand::Signal(signal) => (&signal.id, None),
+        AppCommand::Send { id, .. } | AppCommand::Callback { id, .. } => (id, None),
+        _ => return Ok(None),
+    };
+    let is_erased = || {
+        let state = cluster.replica.state();
+        let finished = || cluster.consensus.history().find(state.apps(), id).ok().flatten();
+        state.apps().history().last_erasure() > 0 && finished().is_some_and(|it| it.kind.is_erased())
+    };
+    // A new leader may not yet have applied the tombstone's deletion.
+    if !is_erased() || cluster.consensus.read_barrier().await.map(|_| !is_erased())? {
+        return Ok(None);
+    }
+    let app = app.ok_or_else(|| Refusal::Finished(id.clone()))?;
+    let summary = lookup::summary(cluster, id)?;
+    let name = cluster.replica.state().apps().resolve(&app).map_or_else(|_| app.clone(), |(_, spec)| spec.name());
+    let is_its_own = name == qualified(&summary.app, &summary.workflow);
+    if is_its_own { Ok(Some(AppReply::Started { created: false })) } else { Err(Refusal::IdInUse(id.clone()).into()) }
 }
 
 /// Commits a command in this term. Unlike a read barrier, that also settles the earlier proposals whose outcome is unknown.

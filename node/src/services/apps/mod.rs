@@ -91,6 +91,9 @@ impl AppsService {
         request: Option<RequestId>,
         command: AppCommand,
     ) -> Result<AppReply, RequestError> {
+        if let Some(reply) = erasure::intercept(&self.cluster, &command).await? {
+            return Ok(reply);
+        }
         // The commands that only prepare a change have no request id.
         let is_recorded = request.is_some() && self.cluster.replica.state().level().has(Feature::Operations);
         let command = match caller.operation().filter(|_| is_recorded) {

@@ -57,7 +57,7 @@ impl Launch {
             reply.created
         };
         if !created && !signals {
-            say(&format!("session {} already exists, and keeps its first input", shown(&id)));
+            say(&format!("session {} already exists, and does not take this input", shown(&id)));
         }
         Ok((id, created))
     }
