@@ -95,7 +95,7 @@ pub enum SecretError {
         path: PathBuf,
     },
     /// The file cannot be used.
-    #[error("cannot use the secret in {}: {source}", .path.display())]
+    #[error("cannot use the secret or key in {}: {source}", .path.display())]
     Io {
         /// The file that could not be accessed.
         path: PathBuf,

@@ -276,10 +276,11 @@ impl Admission {
                 if let Resource::Session(id) = asked.resource() { Some(SessionId(id.to_owned())) } else { None };
             slot.set(Obligation::Redact(Redactor { replica: Arc::clone(&self.replica), session }));
         }
-        if caller.access()?.hides_values && !hiding::allows(slot.hide_values()) {
+        let reveals_values = caller.access()?.hides_values && !hiding::allows(slot.hide_values());
+        caller.check_permission(asked)?;
+        if reveals_values {
             caller.require_values()?;
         }
-        caller.check_permission(asked)?;
         Ok(caller)
     }
 
@@ -505,7 +506,9 @@ impl Caller {
         if !self.access()?.hides_values {
             return Ok(());
         }
-        let message = format!("{self} cannot read values, and this call could reveal them\n{HINT}");
+        let message = format!(
+            "{self} cannot read values, and this call could reveal them\nhint: use a token without --no-values"
+        );
         Err(RequestError::Forbidden { message })
     }
 

@@ -33,7 +33,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 pub(super) const LOSSES: &str = "Whatever the cluster committed later is lost:\n  \
     * sessions that started later are unknown, and their ids can run again; signals, cancellations and deployments are undone\n  \
     * steps that ran later run again, even those that are not idempotent; output and incarnation numbers are reused\n  \
-    * tokens that were revoked later are valid again: check `rekindle cluster token list`";
+    * tokens that were revoked later are valid again: check `rekindle cluster token list`\n  \
+    * sessions that were erased later are readable again: run `rekindle session erase --from RECEIPT`";
 
 pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {

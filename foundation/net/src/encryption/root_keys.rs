@@ -156,7 +156,7 @@ impl DataKey {
             let given = if given.is_empty() { "no key".to_owned() } else { format!("only {}", given.join(", ")) };
             return Err(KeyError(format!(
                 "it is encrypted with key {id}, and this process has {given}\n\
-                 hint: pass that key with --key-file or --key-command"
+                 hint: pass that key with --key-file, --key-command or REKINDLE_KEY_FILE"
             )));
         };
         let byte = |at: usize| u8::from_str_radix(&record[at..at + 2], 16).ok();

@@ -58,11 +58,14 @@ impl Left {
             ),
         ];
         for (ids, kind, hint) in groups.into_iter().filter(|(ids, ..)| !ids.is_empty()) {
-            let more = if ids.len() > NAMED { ", …" } else { "" };
-            let (count, names) = (text::sessions(ids.len() as u64), shown(&ids[..ids.len().min(NAMED)].join(", ")));
-            say(&format!("warning: not deleted, {kind}: {count} ({names}{more})\nhint: {hint}"));
+            say(&format!("warning: not deleted, {kind}: {}\nhint: {hint}", counted(ids)));
         }
     }
+}
+
+pub(super) fn counted<S: std::borrow::Borrow<str>>(ids: &[S]) -> String {
+    let more = if ids.len() > NAMED { ", …" } else { "" };
+    format!("{} ({}{more})", text::sessions(ids.len() as u64), shown(&ids[..ids.len().min(NAMED)].join(", ")))
 }
 
 /// The children of the roots, then their children, and so on.
@@ -102,9 +105,7 @@ pub(super) fn warn_of_orphans<'a>(sessions: impl Iterator<Item = &'a v1::AppSess
     let ids: Vec<&str> =
         sessions.filter(|it| it.finished_ms > 0 && it.orphaned_step_count > 0).map(|it| it.id.as_str()).collect();
     if !ids.is_empty() {
-        let more = if ids.len() > NAMED { ", …" } else { "" };
-        let (count, names) = (text::sessions(ids.len() as u64), shown(&ids[..ids.len().min(NAMED)].join(", ")));
-        say(&format!("warning: the deletion erases the unresolved orphaned steps of {count} ({names}{more})"));
+        say(&format!("warning: the deletion erases the unresolved orphaned steps of {}", counted(&ids)));
     }
 }
 

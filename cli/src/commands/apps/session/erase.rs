@@ -5,10 +5,11 @@ mod family;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde::{Deserialize, Serialize};
@@ -22,8 +23,6 @@ use crate::commands::apps::text;
 const SESSIONS_PER_REQUEST: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_RECEIPT_BYTES: u64 = 1 << 30;
-/// The unfinished sessions that the refusal names.
-const NAMED: usize = 5;
 const ALWAYS_OUT_OF_REACH: [&str; 7] = [
     "backups, session snapshots and exports, and sessions that were started from those",
     "other sessions' copies of the signals that they exchanged with these",
@@ -40,6 +39,7 @@ struct Receipt {
     dry_run: bool,
     /// Whether every node and the blob store have removed the values.
     confirmed: bool,
+    confirmed_at: Option<String>,
     unconfirmed: Vec<String>,
     /// The related sessions that stay, each with the values that it has.
     copies: BTreeMap<String, String>,
@@ -47,7 +47,7 @@ struct Receipt {
 }
 
 /// The start time tells a session from a later one with its id.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Erased {
     session: String,
     started_at_ms: u64,
@@ -55,33 +55,35 @@ struct Erased {
 
 pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> Result<ExitCode> {
     let earlier = args.receipt.as_deref().filter(|file| file.exists()).map(Receipt::read).transpose()?;
-    let mut receipt = Receipt { dry_run: args.dry_run, confirmed: false, ..earlier.unwrap_or_default() };
+    let mut receipt =
+        Receipt { dry_run: args.dry_run, confirmed: false, confirmed_at: None, ..earlier.unwrap_or_default() };
+    let earlier = receipt.sessions.clone();
     let Family { levels, copies, .. } = select(client, args, &receipt).await?;
-    // A request without sessions makes the nodes remove the values of deleted ones.
-    let levels: Vec<_> = if levels.is_empty() { vec![Vec::new()] } else { levels.into_values().collect() };
-    let sessions = levels.concat();
-    refuse_unfinished(&sessions)?;
+    let sessions: Vec<_> = levels.values().flatten().cloned().collect();
+    refuse_unfinished(&sessions, args.from.is_some())?;
     deletion::warn_of_orphans(sessions.iter());
     receipt.add(&sessions, copies);
     if !args.dry_run {
         // A tombstone has lost its labels, so a repeated command could not list it.
         receipt.write(args.receipt.as_deref())?;
+        let mut foreign = BTreeSet::new();
         // Descendants go first, so that a repeated command still finds the rest through their ancestors.
-        for level in levels.iter().rev() {
-            for start in (0..level.len().max(1)).step_by(SESSIONS_PER_REQUEST) {
-                let batch = level.iter().skip(start).take(SESSIONS_PER_REQUEST);
-                let batch: Vec<_> =
-                    batch.map(|it| v1::ErasedSession { id: it.id.clone(), started_ms: it.started_ms }).collect();
-                for path in client.erase_sessions(batch).await?.foreign_blobs {
-                    receipt.out_of_reach.insert(format!("{path} in the blob store, which an earlier cluster wrote"));
-                }
-            }
+        let batches = levels.values().rev().flat_map(|level| level.chunks(SESSIONS_PER_REQUEST));
+        // A request without sessions makes the nodes remove the values of deleted ones.
+        for batch in batches.chain(sessions.is_empty().then_some(&[][..])) {
+            let batch = batch.iter().map(|it| v1::ErasedSession { id: it.id.clone(), started_ms: it.started_ms });
+            foreign.extend(client.erase_sessions(batch.collect()).await?.foreign_blobs);
         }
-        receipt.unconfirmed = await_confirmation(client, args.wait).await?;
+        let left =
+            foreign.iter().map(|path| format!("the earlier cluster's blob {path}, which you must delete yourself"));
+        receipt.out_of_reach.extend(left.clone());
+        receipt.unconfirmed = await_confirmation(client, args.wait).await?.into_iter().chain(left).collect();
         receipt.confirmed = receipt.unconfirmed.is_empty();
+        receipt.confirmed_at =
+            receipt.confirmed.then(|| humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
         receipt.write(args.receipt.as_deref())?;
     }
-    output.value(&receipt, Receipt::text)?;
+    output.value(&receipt, |it| it.text(&earlier))?;
     Ok(if receipt.confirmed || receipt.dry_run { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -91,6 +93,9 @@ async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Resul
     if !args.label.is_empty() {
         let filter = SessionFilter { label: args.label.clone(), ..SessionFilter::default() };
         ids.extend(list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions.into_iter().map(|it| it.id));
+        if ids.is_empty() {
+            say("warning: no session has these labels: they are misspelt, or its sessions are erased or deleted");
+        }
     }
     let restored = args.from.as_deref().map(Receipt::read).transpose()?.unwrap_or_default();
     let is_root = |it: &v1::AppSession| ids.contains(&it.id) || restored.lists(it) || continued.lists(it);
@@ -109,16 +114,19 @@ async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Resul
     Ok(family)
 }
 
-fn refuse_unfinished(sessions: &[v1::AppSession]) -> Result<()> {
+fn refuse_unfinished(sessions: &[v1::AppSession], is_restored: bool) -> Result<()> {
     let ids: Vec<&str> = sessions.iter().filter(|it| it.finished_ms == 0).map(|it| it.id.as_str()).collect();
-    if ids.is_empty() {
-        return Ok(());
-    }
-    let (count, names) = (text::sessions(ids.len() as u64), shown(&ids[..ids.len().min(NAMED)].join(", ")));
-    bail!(
-        "nothing was erased, because {count} may still need compensations: {names}\n\
-         hint: wait until they have finished, or end them with `rekindle session cancel` or `terminate`"
-    )
+    let hint = if is_restored {
+        "they finished after the backup: end them with `rekindle session terminate`, which repeats and undoes no step"
+    } else {
+        "wait until they have finished, or end them with `rekindle session cancel` or `terminate`"
+    };
+    ensure!(
+        ids.is_empty(),
+        "nothing was erased, because {} may still need compensations\nhint: {hint}",
+        deletion::counted(&ids)
+    );
+    Ok(())
 }
 
 /// Returns who has not confirmed within `wait`.
@@ -173,23 +181,26 @@ impl Receipt {
         self.out_of_reach.extend(ALWAYS_OUT_OF_REACH.map(str::to_owned));
     }
 
-    fn text(&self) -> String {
+    /// `earlier` are the sessions that the file had before this command.
+    fn text(&self, earlier: &BTreeSet<Erased>) -> String {
         let verb = match (self.dry_run, self.confirmed) {
             (true, _) => "would erase",
             (false, true) => "erased",
             (false, false) => "began to erase",
         };
-        let mut lines = vec![format!("{verb} {}", text::sessions(self.sessions.len() as u64))];
         let item = |text: &String| format!("  {}", shown(text));
-        lines.extend(self.sessions.iter().map(|it| item(&it.session)));
+        let added: Vec<_> = self.sessions.difference(earlier).map(|it| item(&it.session)).collect();
+        let mut lines = [vec![format!("{verb} {}", text::sessions(added.len() as u64))], added].concat();
+        let count = text::sessions(earlier.len() as u64);
+        lines.extend((!earlier.is_empty()).then(|| format!("and {count} that the receipt already listed")));
+        lines.push("out of reach:".to_owned());
+        lines.extend(self.out_of_reach.iter().map(item));
         if !self.dry_run && !self.confirmed {
             lines.push("not confirmed by:".to_owned());
             lines.extend(self.unconfirmed.iter().map(item));
         }
         lines.extend((!self.copies.is_empty()).then(|| "not included, although they hold copies:".to_owned()));
         lines.extend(self.copies.iter().map(|(id, values)| item(&format!("{id} has {values}"))));
-        lines.push("out of reach:".to_owned());
-        lines.extend(self.out_of_reach.iter().map(item));
         lines.join("\n")
     }
 }
