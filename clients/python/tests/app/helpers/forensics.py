@@ -68,7 +68,7 @@ def _decrypted(path: Path, files: dict[Path, bytes], root: bytes) -> Iterator[by
             yield _inflated(value[:-1], _DEFLATE) if value.endswith(b"\1") else value
     elif re.fullmatch(rb"[0-9a-f]{16}", name := data[32:_BLOB_HEADER_BYTES]):
         for other, wrapped in files.items():
-            if other.parent.name == "keys" and other.name.startswith(name.decode()):
+            if other.parent.name == "keys" and other.name.startswith(name.decode()) and not other.suffix:
                 yield _frames(unwrap(wrapped), data, _BLOB_HEADER_BYTES)
 
 

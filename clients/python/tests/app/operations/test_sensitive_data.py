@@ -1,21 +1,21 @@
-"""Erasure, encryption at rest, and tokens that cannot read values. Each test searches for the markers of `vault.py`."""
+"""Erasure and encryption at rest. Each test searches for the markers of `vault.py`."""
 
-import re
+import contextlib
 import shutil
-import urllib.error
-import urllib.request
+import subprocess
 from pathlib import Path
 
+import boto3
+import botocore.config
+import botocore.exceptions
 import pytest
 from helpers import APPS, forensics
+from helpers.markers import APP, DIARY, KINDS, finish, found, kinds, make_cluster, start
 
 import rekindle
-from tools.cluster import TIMEOUT, Cluster, ClusterError, cli, until
+from tools.cluster import TIMEOUT, cli, until
 
-APP = APPS / "vault" / "vault.py"
 NOTES = APPS / "archived" / "notes.py"
-KINDS = set("input result argument error signal question message checkpoint output published label log large child".split())
-ONLY_IN_JOURNALS = {"checkpoint"}
 KEY_EXIT_STATUS = 10
 
 
@@ -25,44 +25,17 @@ def key(tmp_path):
     return tmp_path / "key"
 
 
-def make_cluster(directory, key=None, nodes=1, **options):
-    directory.mkdir()
-    cluster = Cluster(directory, nodes=nodes, blobs=directory / "blobs", **options)
-    if key:
-        cluster.environment["REKINDLE_KEY_FILE"] = str(key)
-    return cluster
+def is_erased(handle):
+    with pytest.raises(rekindle.SessionErased):
+        handle.status()
+    return True
 
 
-def start(client, name, id):
-    """Returns a session that waits for its signal."""
-    handle = client.start("vault", f"<input of {name}>", id=id, labels={"person": f"<label of {name}>"})
-    until(lambda: handle.status().questions)
-    return handle
-
-
-def finish(handle, name):
-    handle.send("go", f"<signal of {name}>", question=until(lambda: handle.status().questions)[0])
-    assert handle.result(TIMEOUT) == f"<result of {name}>"
-    return handle
-
-
-def kinds(text, name):
-    return {kind.decode() for kind in re.findall(rf"<(\w+) of {name}>".encode(), text)}
-
-
-def found(cluster, name, key=None):
-    """The files in which each kind of marker can be read."""
-    files = {}
-    for path, content in forensics.readable(cluster.directory, key):
-        for kind in kinds(content, name):
-            files.setdefault(kind, set()).add(str(path.relative_to(cluster.directory)))
-    return files
-
-
-def code_of(call):
-    with pytest.raises(rekindle.ClientError) as raised:
-        call()
-    return raised.value.code
+def restart(cluster, *agent_flags, **variables):
+    cluster.kill(1, "agent")
+    cluster.environment |= variables
+    cluster.start_node(1)
+    cluster.start_agent("agent", *agent_flags)
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
@@ -82,11 +55,18 @@ def test_an_erased_session_leaves_no_value_in_any_file(tmp_path, key, is_encrypt
         receipt = cluster.json("session", "erase", "first")
         assert receipt["confirmed"] and receipt["sessions"] == planned["sessions"] and len(receipt["sessions"]) == 3
         assert not found(cluster, "ada", key)
-        assert found(cluster, "bob", key).keys() >= KINDS - ONLY_IN_JOURNALS
+        assert found(cluster, "bob", key).keys() == KINDS
 
         cluster.restart_node(1)
-        assert code_of(handle.status) == code_of(fork.status) == "SESSION_ERASED"
-        assert not client.start("vault", "again", id="first").created
+        assert is_erased(handle) and is_erased(fork)
+        assert not client.start("vault", "<input of ada>", id="first", labels={"person": "<label of ada>"}).created
+        with pytest.raises(rekindle.SessionEnded):
+            handle.send("go", "<signal of ada>")
+        with pytest.raises(rekindle.SessionEnded):
+            handle.signal("owner", "answer", "<answer of ada>")
+        with pytest.raises(rekindle.SessionExists):
+            client.start("other", "<input of ada>", id="first")
+        assert not found(cluster, "ada", key)
         assert not list(client.list(labels={"person": "<label of ada>"}))
         assert len(list(client.list(labels={"erased": "true"}))) == 3
         assert kept.fork("other", step="inflate").result(TIMEOUT) == "<result of bob>"
@@ -107,7 +87,9 @@ def test_nodes_that_are_absent_or_killed_during_an_erasure_complete_it(tmp_path,
             return [line.partition(",")[0] for line in receipt["unconfirmed"]] == [f"node {absent}"]
 
         until(is_confirmed_by_the_others)
-        assert {Path(file).parts[0] for files in found(cluster, "ada", key).values() for file in files} == {f"n{absent}"}
+        assert {Path(file).parts[0] for files in found(cluster, "ada", key).values() for file in files} == {
+            f"n{absent}"
+        }
         cluster.start_node(absent)
         until(lambda: not found(cluster, "ada", key))
 
@@ -142,28 +124,29 @@ def test_an_erasure_rewrites_an_archive_and_is_repeated_after_a_restore(tmp_path
     with make_cluster(tmp_path / "restored", key, snapshot=backup) as restored, restored.client() as client:
         assert client.session("first").result(TIMEOUT) == ["<INPUT OF ADA>", "first"]
         assert not found(restored, "ada")
-        outcome = restored.json("session", "erase", "--from", receipt)
-        assert code_of(client.session("first").status) == "SESSION_ERASED"
+        outcome = restored.json("session", "erase", "--from", receipt, status=1)
+        assert is_erased(client.session("first"))
         assert client.session("second").result(TIMEOUT) == ["<INPUT OF BOB>", "second"]
         for files in found(restored, "ada", key).values():
-            assert all(any(file.removeprefix("blobs/") in line for line in outcome["out_of_reach"]) for file in files)
+            assert all(any(file.removeprefix("blobs/") in line for line in outcome["unconfirmed"]) for file in files)
 
 
 @pytest.mark.slow
 def test_a_key_is_added_to_existing_data_and_rotated(tmp_path, key):
     with make_cluster(tmp_path / "cluster") as cluster, cluster.client() as client:
 
-        def restart(**variables):
-            cluster.kill(1, "agent")
-            cluster.environment |= variables
-            cluster.start_node(1)
-            cluster.start_agent()
+        def has_logs(session):
+            return "<diary of ada>" in cluster.run("session", "logs", session).stdout
 
         cluster.deploy(APP)
         finish(start(client, "eve", "earlier"), "eve")
         handle = start(client, "ada", "first")
         assert found(cluster, "ada")
-        restart(REKINDLE_KEY_COMMAND=f"cat {key}")
+        cluster.cli("session", "start", DIARY, "--session", "earlier-diary")
+        until(lambda: "diary" in found(cluster, "ada"))
+        restart(cluster, REKINDLE_KEY_COMMAND=f"cat {key}")
+        cluster.cli("session", "start", DIARY, "--session", "diary")
+        until(lambda: has_logs("earlier-diary") and has_logs("diary"))
         finish(handle, "ada")
         assert not found(cluster, "ada")
         assert found(cluster, "eve").keys() == {"large"}, "earlier blobs stay readable"
@@ -171,12 +154,13 @@ def test_a_key_is_added_to_existing_data_and_rotated(tmp_path, key):
 
         old = shutil.copy(key, tmp_path / "old")
         new_id = cluster.json("cluster", "key", "rotate", key)["key"]
-        restart()
+        restart(cluster)
         finish(start(client, "bob", "second"), "bob")
         key.write_text(key.read_text().split()[0])
-        restart()
+        restart(cluster)
         cluster.cli("cluster", "snapshot", "save", "backup")
-        assert found(cluster, "ada", key).keys() >= KINDS - ONLY_IN_JOURNALS and not found(cluster, "ada")
+        until(lambda: has_logs("earlier-diary") and has_logs("diary"))
+        assert found(cluster, "ada", key).keys() >= KINDS and not found(cluster, "ada")
 
         cluster.kill(1, "agent")
         del cluster.environment["REKINDLE_KEY_COMMAND"]
@@ -188,66 +172,81 @@ def test_a_key_is_added_to_existing_data_and_rotated(tmp_path, key):
                 assert f"encrypted with key {new_id}, and this process has {given}" in cluster.log_tail(name)
 
 
-@pytest.fixture(scope="module")
-def guarded(tmp_path_factory):
-    cluster = make_cluster(tmp_path_factory.mktemp("tokens") / "cluster", secure=True)
-    cluster.web = cluster.ports.reserve()
-    cluster.node_flags = ["--web", cluster.web]
-    with cluster:
+@pytest.mark.slow
+def test_a_rotation_completes_from_whatever_a_kill_leaves(tmp_path, key):
+    """A key file is replaced through a draft. The blob store gets a second copy through a draft, and then loses the first."""
+    with make_cluster(tmp_path / "cluster", key) as cluster, cluster.client() as client:
+
+        def wrapped_keys():
+            patterns = ("n1/IDENTITY*", "agent/*.key*", "blobs/keys/*")
+            return {file: file.read_bytes() for pattern in patterns for file in cluster.directory.glob(pattern)}
+
+        def run_and_kill(fork):
+            restart(cluster)
+            client.session("first").fork(fork, step="inflate").result(TIMEOUT)
+            cluster.kill(1, "agent")
+            return wrapped_keys()
+
         cluster.deploy(APP)
-        cluster.cli("cluster", "token", "create", "full", "full", "--permission", "operate")
-        cluster.cli("cluster", "token", "create", "blind", "blind", "--permission", "operate", "--no-values")
-        del cluster.environment["REKINDLE_SECRET_FILE"]
-        yield cluster
+        finish(start(client, "ada", "first"), "ada")
+        before = wrapped_keys()
+        new_id = cluster.json("cluster", "key", "rotate", key)["key"].encode()
+        after = run_and_kill("rotated")
+        assert len(after) == len(before) == 4 and all(new_id in text for text in after.values())
+
+        for file, text in after.items():
+            file.unlink()
+            file.with_name(f"{file.name}.new").write_bytes(text[: len(text) // 2])
+        for file, text in before.items():
+            file.write_bytes(text)
+        assert all(new_id in text for text in run_and_kill("with-drafts").values())
+
+        for file, text in before.items():
+            if file.parent.name == "keys":
+                file.write_bytes(text)
+        assert all(new_id in text for text in run_and_kill("with-two-copies").values())
+
+        key.write_text(key.read_text().split()[0])
+        restart(cluster)
+        cluster.cli("cluster", "snapshot", "save", "backup")
+        assert found(cluster, "ada", key).keys() == KINDS and not found(cluster, "ada")
 
 
-def client_with(cluster, token):
-    return cluster.client(token_file=cluster.directory / token, tls_dir=cluster.directory / "tls/client")
+@pytest.mark.slow
+def test_values_in_s3_are_encrypted_rewrapped_and_erased(tmp_path, key):
+    with make_cluster(tmp_path / "cluster", key, agents=()) as cluster, cluster.client() as client:
+        address = cluster.ports.reserve()
+        url, store = f"http://{address}", ("--blobs", "s3://values/blobs")
+        command = ["moto_server", "-H", "127.0.0.1", "-p", address.partition(":")[2]]
+        cluster.processes["s3"] = cluster.launch(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        cluster.blobs = None
+        cluster.environment |= {"AWS_ENDPOINT": url, "AWS_REGION": "us-east-1", "NO_PROXY": "127.0.0.1"}
+        cluster.environment |= {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret"}
+        config = botocore.config.Config(proxies={}, retries={"total_max_attempts": 1})
+        s3 = boto3.client(
+            "s3", "us-east-1", endpoint_url=url, aws_access_key_id="key", aws_secret_access_key="secret", config=config
+        )
 
+        def create_bucket():
+            with contextlib.suppress(botocore.exceptions.EndpointConnectionError):
+                return s3.create_bucket(Bucket="values")
 
-def replies(cluster, token, id, *routes):
-    """What each command and each HTTP route that reads prints about a session, including refusals."""
-    commands = [["list"], ["show", id, "--steps"], ["logs", id], ["query", id], ["export", id, "--to", f"{token}.export"]]
-    texts = [cluster.run("session", *command, "-o", "json", "--token-file", token) for command in commands]
-    texts = [done.stdout + done.stderr for done in texts]
-    headers = {"Authorization": f"Bearer {(cluster.directory / token).read_text().strip()}"}
-    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        def in_bucket(name, key=None):
+            shutil.rmtree(copy := tmp_path / "bucket", ignore_errors=True)
+            for stored in s3.list_objects_v2(Bucket="values")["Contents"]:
+                (copy / stored["Key"]).parent.mkdir(parents=True, exist_ok=True)
+                # The agent may have collected it since.
+                with contextlib.suppress(s3.exceptions.NoSuchKey):
+                    (copy / stored["Key"]).write_bytes(s3.get_object(Bucket="values", Key=stored["Key"])["Body"].read())
+            return {kind for _, content in forensics.readable(copy, key) for kind in kinds(content, name)}
 
-    def get(path):
-        try:
-            with direct.open(urllib.request.Request(f"http://{cluster.web}{path}", headers=headers), timeout=TIMEOUT) as reply:
-                return reply.read().decode()
-        except urllib.error.HTTPError as error:
-            with error:
-                return error.read().decode()
-
-    paths = ["/apps", "/sessions", *(f"/sessions/{id}{route}" for route in ("", "/query", "/timeline", *routes))]
-    texts += [get(f"/api/v1{path}") for path in paths]
-    return "\n".join(texts).encode()
-
-
-def test_a_token_without_values_operates_a_session_and_sees_no_marker(guarded):
-    with client_with(guarded, "full") as full, client_with(guarded, "blind") as blind:
-        start(full, "ada", "first")
-        assert kinds(replies(guarded, "full", "first"), "ada") >= {"question", "published"}
-        assert not kinds(replies(guarded, "blind", "first"), "ada")
-        handle = blind.session("first")
-        handle.pause()
-        handle.resume()
-        handle.send("go", "<signal of ada>", question=until(lambda: handle.status().questions)[0])
-        full.session("first").result(TIMEOUT)
-        routes = ["/result", "/outputs", "/stream", "/logs"]
-        assert kinds(replies(guarded, "full", "first", *routes), "ada") >= KINDS - ONLY_IN_JOURNALS - {"question"}
-        assert not kinds(seen := replies(guarded, "blind", "first", *routes), "ada")
-        assert b"[hidden]" in seen and b'"inflate"' in seen
-        assert code_of(lambda: list(blind.list(labels={"person": "<label of ada>"}))) == "FORBIDDEN"
-    with pytest.raises(ClusterError, match="cannot read values"):
-        guarded.cli("deploy", APP, "--token-file", "blind")
-
-
-def test_a_token_expires(guarded):
-    for name, time in (("brief", "1ms"), ("long", "1h")):
-        flags = ["--permission", "read", "--expires-in", time, "--secret-file", "tls/secret"]
-        guarded.cli("cluster", "token", "create", name, name, *flags)
-    until(lambda: "has expired" in guarded.run("session", "list", "--token-file", "brief").stderr)
-    guarded.cli("session", "list", "--token-file", "long")
+        cluster.wait_for("s3", create_bucket)
+        cluster.start_agent("agent", *store)
+        cluster.deploy(APP)
+        for name in ("ada", "bob"):
+            finish(start(client, name, name), name)
+        assert in_bucket("ada", key) == {"large"} and not in_bucket("ada")
+        cluster.cli("cluster", "key", "rotate", key)
+        restart(cluster, *store)
+        assert cluster.json("session", "erase", "ada")["confirmed"]
+        assert in_bucket("bob", key) == {"large"} and not in_bucket("ada", key) and not found(cluster, "ada", key)

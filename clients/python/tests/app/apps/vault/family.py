@@ -1,0 +1,21 @@
+"""Workflows whose sessions pass a text on to children, successors and other sessions."""
+
+import rekindle
+
+app = rekindle.App("family", edition=3)
+
+
+@app.workflow
+async def nest(ctx, input: tuple[str, int]):
+    text, depth = input
+    return await ctx.call(nest, (text, depth - 1)) if depth else text
+
+
+@app.workflow
+async def visit(ctx, text: str):
+    """Reads one signal. A second one that it finds unread starts the next run."""
+    await ctx.call(nest, (text, 0))
+    await ctx.signal("leave")
+
+
+app.schedule("0 0 1 1 *", workflow=nest, input=("<schedule of sam>", 0), name="yearly")
