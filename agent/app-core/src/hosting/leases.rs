@@ -175,7 +175,7 @@ pub(super) fn end(host: &mut Host, process: ProcessId, is_confirmed: bool, now: 
 
 /// Counts a death against each busy instance. Returns the earlier suspects among them, if they are all of one session.
 fn blame(host: &mut Host, app: &str, instances: &BTreeSet<InstanceId>) -> BTreeSet<InstanceId> {
-    let (mut blamed, mut sessions, mut busy) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let (mut blamed, mut sessions, mut busy) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
     let placements = instances.iter().filter_map(|id| host.instances.get(id));
     let in_step: BTreeSet<_> = placements
         .filter(|it| host.sessions.get(&it.session).is_some_and(|hosted| hosted.session.runs_a_step(it.role)))
@@ -189,11 +189,17 @@ fn blame(host: &mut Host, app: &str, instances: &BTreeSet<InstanceId>) -> BTreeS
             continue;
         }
         if host.attached.suspects.is_suspect(placed.session, session, placed.role) {
-            blamed.insert(*id);
+            blamed.insert(*id, session.may_send(placed.role));
             sessions.insert(placed.session);
         }
         busy.push((placed.session, session, placed.role));
     }
     host.attached.suspects.note_death(app, &busy);
-    if sessions.len() == 1 { blamed } else { BTreeSet::new() }
+    // Likewise, the role whose turn it is in the protocol is a likelier cause than one that has to receive.
+    let has_sender = blamed.values().any(|may_send| *may_send);
+    blamed
+        .into_iter()
+        .filter(|(_, may_send)| sessions.len() == 1 && *may_send == has_sender)
+        .map(|(id, _)| id)
+        .collect()
 }

@@ -196,6 +196,11 @@ impl Session {
         self.slots.get(role.index()).is_none_or(Slot::is_blocked)
     }
 
+    pub(crate) fn may_send(&self, role: RoleId) -> bool {
+        let Some(Slot { track, .. }) = self.slots.get(role.index()) else { return false };
+        track.progress.cursor.answers(track.machine(self.network())).next().is_some()
+    }
+
     pub(crate) fn runs_a_step(&self, role: RoleId) -> bool {
         self.slots.get(role.index()).and_then(|slot| slot.role.as_ref()).is_some_and(|it| it.instance.runs_a_step())
     }

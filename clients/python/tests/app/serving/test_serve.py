@@ -220,6 +220,46 @@ def test_an_item_is_no_dead_letter_because_its_neighbour_kills_the_process(tmp_p
     assert [(it.returncode, it.stdout) for it in runs] == 3 * [(9, "")] + [(0, "[2, 4]\n")], runs[-1].stderr
 
 
+BYSTANDER = """
+import os
+import rekindle
+
+app = rekindle.App("served-bystander", edition=3, protocol=rekindle.Protocol('''
+global protocol Scan(reliable role desk, role ocr, role spell) {
+  scan() from desk to ocr;
+  choice at ocr { text() from ocr to desk; } or { crash from ocr to desk; }
+  scan() from desk to spell;
+  choice at spell { text() from spell to desk; } or { crash from spell to desk; }
+}'''))
+
+
+@app.role()
+async def desk(ctx):
+    return [(await ctx.ask(role, "scan")).label for role in ("ocr", "spell")]
+
+
+@app.role()
+async def ocr(ctx):
+    await ctx.receive("desk")
+    os._exit(9)
+
+
+@app.role()
+async def spell(ctx):
+    await ctx.receive("desk")
+    await ctx.send("desk", "text")
+"""
+
+
+@pytest.mark.slow
+def test_a_role_that_only_waits_takes_no_crash_branch_when_a_peer_kills_their_process(cluster, tmp_path):
+    (tmp_path / "bystander.py").write_text(BYSTANDER)
+    log = tmp_path / "log"
+    with Supervisor(cluster, log, tmp_path / "bystander.py"), cluster.client() as client:
+        until(lambda: "serving app" in log.read_text())
+        assert client.start("served-bystander").result(TIMEOUT, or_paused=True) == ["crash", "text"]
+
+
 RECOVERING = """
 import os, sys
 import rekindle
