@@ -358,7 +358,8 @@ def _signals(signals: Signals, app: App) -> list[ScriptedSignal]:
 
 
 def _is_signal(entry: Any) -> bool:
-    return isinstance(entry, Send) or (isinstance(entry, tuple | list) and 2 <= len(entry) <= 4 and isinstance(entry[1], str))
+    is_message = isinstance(entry, tuple | list) and 2 <= len(entry) <= 4 and isinstance(entry[1], str)
+    return is_message or isinstance(entry, Send)
 
 
 def _messages_of(role: str, value: object) -> list[Signal]:

@@ -44,7 +44,9 @@ def test_one_fix_makes_the_protocol_run(protocol):
 
 
 def test_the_protocol_of_an_app_is_fixed(protocol):
-    roles = "".join(f"@app.role('{role}')\nasync def {role}(ctx):\n    await play(ctx)\n" for role in ("author", "editor", "bank"))
+    roles = "".join(
+        f"@app.role('{role}')\nasync def {role}(ctx):\n    await play(ctx)\n" for role in ("author", "editor", "bank")
+    )
     header = "import rekindle\napp = rekindle.App('press', 'print.scr')\napp.external('chief')\nplay = None\n"
     (app := protocol.with_name("press.py")).write_text(header + roles)
     assert "`rekindle check --fix` makes this edit" in cli("check", app, status=1).stderr
@@ -63,7 +65,9 @@ def test_a_protocol_without_a_fix_stays_as_it_is(protocol, text):
 def test_the_check_of_an_app_warns_of_an_empty_branch(protocol):
     protocol.write_text("global protocol P(role a, role b) { choice at a { x() from a to b; } or { } }")
     header = "import rekindle\napp = rekindle.App('press', 'print.scr')\napp.external('b')\n"
-    (app := protocol.with_name("press.py")).write_text(header + "@app.role('a')\nasync def a(ctx):\n    await ctx.send('b', 'x')\n")
+    (app := protocol.with_name("press.py")).write_text(
+        header + "@app.role('a')\nasync def a(ctx):\n    await ctx.send('b', 'x')\n"
+    )
     printed = cli("check", app).stdout
     assert "this branch is empty and is ignored" in printed and printed.endswith("except for its protocol\n")
 

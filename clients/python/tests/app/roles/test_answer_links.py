@@ -300,7 +300,11 @@ ASK = "ask() from a to b; yes() from b to a;"
     [
         (ASK, False, "that role is not external"),
         ("ask() from a to b;", True, "send no answer"),
-        (f"par {{ {ASK} }} and {{ other() from a to b; no() from b to a; }}", True, "another question at the same time"),
+        (
+            f"par {{ {ASK} }} and {{ other() from a to b; no() from b to a; }}",
+            True,
+            "another question at the same time",
+        ),
     ],
 )
 def test_a_link_needs_a_single_question_of_an_external_role(make_app, body, is_external, problem):
