@@ -6,6 +6,7 @@ pub(crate) mod durations;
 mod feeds;
 mod handle;
 mod models;
+mod proxies;
 mod rollback;
 pub(crate) mod routing;
 pub(crate) mod settings;

@@ -14,6 +14,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::proxies::Proxied;
 use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, fill, new_request_id, retry};
 use rekindle_proto::convert::apps::payload;
 use rekindle_proto::status::RequestError;
@@ -29,7 +30,7 @@ const SMALL_VALUE_BYTES: usize = 256 << 10;
 /// Large enough for a session with both its input and its result.
 const MAX_MESSAGE_BYTES: usize = 2 * BLOB_BYTES + (16 << 20);
 
-type Service = ApplicationsClient<InterceptedService<Channel, Credential>>;
+type Service = ApplicationsClient<InterceptedService<Proxied, Credential>>;
 
 /// A stream that yields each item of a session once, in order. An error ends it.
 pub type Feed<T> = BoxStream<'static, Result<T, ClientError>>;
@@ -282,7 +283,7 @@ impl Client {
     }
 
     fn applications(&self, channel: Channel) -> Service {
-        ApplicationsClient::with_interceptor(channel, self.dialer.credential.clone())
+        ApplicationsClient::with_interceptor(Proxied(channel), self.dialer.credential.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }

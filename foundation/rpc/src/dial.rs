@@ -15,6 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
 use super::error::ClientError;
+use super::proxies::Proxied;
 use super::{Client, retry};
 use rekindle_proto::status::{FOREIGN_REFUSAL, Verdict, verdict};
 use rekindle_proto::v1;
@@ -91,7 +92,7 @@ pub(crate) struct ConnectError {
 }
 
 /// The gRPC client of the `Cluster` service, which adds the credential to each call.
-pub(crate) type ClusterStub = ClusterClient<InterceptedService<Channel, Credential>>;
+pub(crate) type ClusterStub = ClusterClient<InterceptedService<Proxied, Credential>>;
 
 /// Validates a `host:port` endpoint, and strips a leading `http://`.
 pub fn normalise(endpoint: &str) -> Result<String, ClientError> {
@@ -157,7 +158,7 @@ impl Dial for Dialer {
     }
 
     fn cluster(&self, channel: Channel) -> ClusterStub {
-        ClusterClient::with_interceptor(channel, self.credential.clone())
+        ClusterClient::with_interceptor(Proxied(channel), self.credential.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }

@@ -21,6 +21,7 @@ mod erasure;
 mod error;
 mod lookup;
 mod members;
+mod proxies;
 mod reads;
 mod retry;
 mod tokens;

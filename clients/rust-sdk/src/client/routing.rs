@@ -9,6 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Extensions, Request, Response, Status};
 use tonic_types::StatusExt;
 
+use super::proxies::Proxied;
 use super::settings::{Settings, endpoint};
 use super::v1::applications_client::ApplicationsClient;
 use crate::error::{Error, ErrorKind, summary};
@@ -22,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A session with its input and its result.
 const MESSAGE_BYTES: usize = 2 * VALUE_BYTES + (16 << 20);
 
-pub(crate) type Api = ApplicationsClient<Channel>;
+pub(crate) type Api = ApplicationsClient<Proxied>;
 
 /// The connections of one client.
 pub(crate) struct Router {
@@ -135,7 +136,7 @@ impl Attempts {
     {
         loop {
             let (address, channel) = self.router.channel()?;
-            let api = Api::new(Channel::clone(&channel)).max_decoding_message_size(MESSAGE_BYTES);
+            let api = Api::new(Proxied(Channel::clone(&channel))).max_decoding_message_size(MESSAGE_BYTES);
             self.current = Some((Instant::now(), address, channel));
             let metadata = self.router.settings.metadata.clone();
             let attempt = rpc(api, Request::from_parts(metadata, Extensions::new(), request.clone()));

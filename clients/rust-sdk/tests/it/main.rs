@@ -2,3 +2,4 @@
 
 mod baseline;
 mod kit;
+mod proxies;

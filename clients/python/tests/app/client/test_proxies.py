@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-import socket
+import socketserver
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,7 +11,7 @@ import pytest
 
 import rekindle
 from rekindle.client import apps_pb2 as pb
-from tools.cluster import TIMEOUT
+from tools.cluster import TIMEOUT, Commands
 
 WAITS = 130
 
@@ -55,26 +55,44 @@ def test_waits_of_tasks_do_not_hold_up_other_calls(endpoint):
     assert asyncio.run(main()) == [None] * (WAITS + 1)
 
 
-def refuse(listener, status):
-    """Answers each request of one HTTP/2 connection with nothing but this status."""
+def refuse(connection, status):
+    """Answers each request of one HTTP/2 connection with this status and an error page."""
 
     def frame(kind, flags, stream, body=b""):
         return len(body).to_bytes(3, "big") + bytes([kind, flags]) + stream + body
 
-    headers, settings, ends_stream = 1, 4, 5
-    with listener.accept()[0] as connection, connection.makefile("rb") as incoming, contextlib.suppress(ConnectionError):
+    data, headers, settings = 0, 1, 4
+    ends_stream, ends_headers = 1, 4
+    with connection, connection.makefile("rb") as incoming, contextlib.suppress(ConnectionError):
         incoming.read(len(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
         connection.sendall(frame(settings, 0, bytes(4)))
         while header := incoming.read(9):
             incoming.read(int.from_bytes(header[:3], "big"))
             if header[3] == headers:
-                connection.sendall(frame(headers, ends_stream, header[5:], b"\x08\x03%d" % status))
+                connection.sendall(frame(headers, ends_headers, header[5:], b"\x08\x03%d" % status))
+                connection.sendall(frame(data, ends_stream, header[5:], b"<html>refused</html>"))
+
+
+@contextlib.contextmanager
+def refusing_proxy(status):
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), lambda connection, *_: refuse(connection, status)) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
 
 
 @pytest.mark.parametrize(("status", "code"), [(403, "FORBIDDEN"), (413, "LIMIT")])
 def test_a_refusal_by_a_proxy_is_not_retried(status, code):
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        threading.Thread(target=refuse, args=(listener, status), daemon=True).start()
-        with rekindle.Client(f"127.0.0.1:{listener.getsockname()[1]}") as client, pytest.raises(rekindle.ClientError, match=str(status)) as error:
-            client.session("s").cancel()
+    with refusing_proxy(status) as proxy, rekindle.Client(proxy) as client, pytest.raises(rekindle.ClientError, match=str(status)) as error:
+        client.session("s").cancel()
     assert error.value.code == code
+
+
+def test_the_cli_reports_a_refusal_by_a_proxy():
+    with refusing_proxy(403) as proxy:
+        run = Commands().run("session", "list", "--endpoints", proxy)
+    assert "answered with HTTP status 403" in run.stderr
+    assert "no leader" not in run.stderr

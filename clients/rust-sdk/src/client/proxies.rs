@@ -1,0 +1,1 @@
+../../../../foundation/rpc/src/proxies.rs
