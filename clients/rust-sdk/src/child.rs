@@ -211,9 +211,13 @@ impl Child {
         &self.id
     }
 
+    pub(crate) fn instance(&self) -> &Arc<Instance> {
+        &self.requested.instance
+    }
+
     /// Waits for the session and returns its result.
     pub async fn result<T: Decode>(self) -> Result<T, Error> {
-        let instance = Arc::clone(&self.requested.instance);
+        let instance = Arc::clone(self.instance());
         let is_exposed = instance.state().rules.settles_calls && !stop::is_in_cleanup();
         if let Some(request) = self.requested.end.as_ref().map(|(request, _)| *request).filter(|_| is_exposed) {
             instance.admit("child", None).await?;

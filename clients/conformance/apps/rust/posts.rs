@@ -28,12 +28,12 @@ async fn pair(ctx: Context) -> Result<Vec<u32>> {
 async fn parent(ctx: Context, directory: PathBuf) -> Result<(Vec<u32>, Vec<String>)> {
     let child = ctx.child("posts-rust.pair", &()).start().await?;
     let id = child.id().to_owned();
-    ctx.send_signal(&id, "add", &1).await?;
+    child.send("add", &1).await?;
     ctx.run(CRASH_ONCE, directory).await?;
     ctx.send_signal(&id, "add", &2).await?;
     let numbers: Vec<u32> = child.result().await?;
     let idle = ctx.child("posts-rust.pair", &()).start().await?;
-    ctx.cancel_child(idle.id()).await?;
+    idle.cancel().await?;
     let cancelled = code_of(idle.result().await);
     let finished = code_of(ctx.send_signal(&id, "add", &3).await);
     let foreign = code_of(ctx.cancel_child(ctx.session()).await);
