@@ -32,6 +32,7 @@ mod wakers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::Location;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::channel::oneshot;
@@ -75,6 +76,7 @@ pub(crate) struct Instance {
     /// Shared by the attempts that have timed out and may yet have to be compensated.
     pub(crate) stragglers: Arc<RwLock<()>>,
     pub(crate) threads: Arc<Threads>,
+    pub(crate) has_dropped_heartbeat: Arc<AtomicBool>,
     pub(crate) wakers: Wakers,
     /// Whether the agent accepts `expect`, `unread` and `straggling`.
     pub(crate) is_extended: bool,
@@ -192,6 +194,7 @@ impl Instance {
             wakers: Wakers::new(),
             is_extended,
             stragglers: Arc::default(),
+            has_dropped_heartbeat: Arc::default(),
             state: Mutex::new(state),
         }
     }

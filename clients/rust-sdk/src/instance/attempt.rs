@@ -51,6 +51,8 @@ pub(crate) struct Attempt {
     pub(crate) idempotency_key: String,
     pub(crate) has_read_key: Arc<AtomicBool>,
     pub(crate) pulse: Heartbeat,
+    /// Shared by the attempts of an instance, so that it warns once.
+    pub(crate) has_dropped_heartbeat: Arc<AtomicBool>,
     pub(crate) beginning: Beginning,
     /// Ends the content type of a successful outcome.
     pub(crate) undo_description: String,
@@ -177,9 +179,12 @@ impl Attempt {
     }
 
     fn send_heartbeat(&self) {
-        let is_accepted = self.identity.start.ledger.as_ref().is_some_and(|ledger| ledger.heartbeats);
-        if let Some(json) = self.pulse.0.borrow().clone().filter(|_| is_accepted) {
+        let Some(json) = self.pulse.0.borrow().clone() else { return };
+        if self.identity.start.ledger.as_ref().is_some_and(|ledger| ledger.heartbeats) {
             self.current_port().write(ToAgent::Heartbeat { request: self.request, json });
+        } else if !self.has_dropped_heartbeat.swap(true, Ordering::Relaxed) {
+            let text = "a heartbeat saves no progress below feature level 10; upgrade all nodes and agents".to_owned();
+            self.current_port().write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
         }
     }
 

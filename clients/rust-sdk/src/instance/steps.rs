@@ -309,6 +309,7 @@ impl Steps {
             idempotency_key,
             has_read_key: Arc::default(),
             pulse: Heartbeat(watch::Sender::new(run.heartbeat)),
+            has_dropped_heartbeat: Arc::clone(&instance.has_dropped_heartbeat),
             beginning,
             undo_description,
             identity,
