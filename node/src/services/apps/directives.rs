@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::apps::directive::{Assignment, ToAgent, relocation_directive};
+use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, relocation_directive};
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::{Apps, SessionRef};
@@ -15,7 +15,8 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 #[derive(Debug)]
 pub struct Directives {
     host: Host,
-    assigned: BTreeMap<Generation, Epoch>,
+    /// With the number of the last signal in a notification.
+    assigned: BTreeMap<Generation, (Epoch, u64)>,
     delegated: BTreeSet<Generation>,
     revisions: BTreeSet<RevisionId>,
     /// The base of callback URLs, for sessions that have not created one yet.
@@ -67,13 +68,16 @@ impl Directives {
             };
             drafts.extend(self.revision_of(apps, &session).map(Draft::Complete));
             let epoch = session.placement.epoch;
-            let is_known = self.assigned.insert(generation, epoch) == Some(epoch);
+            let earlier = self.assigned.insert(generation, (epoch, 0)).filter(|(its, _)| *its == epoch);
+            let (is_known, sent) = (earlier.is_some(), earlier.map_or(0, |(_, sent)| sent));
             let pin = session.binding.pin.clone().filter(|_| is_known).map(|pin| ToAgent::Pin(generation, pin));
             let following = relocation_directive(&session).into_iter().chain(pin);
             // `Notify` cannot carry a rewind, so resend the assignment. An agent that already runs the session reads
             // only the notices and the rewind from it.
             drafts.push(if is_known && session.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
-                Draft::Complete(ToAgent::Notify { session: generation, epoch, notices: (&*session).into() })
+                let notices = Notices::after_signal(&session, sent);
+                self.assigned.insert(generation, (epoch, notices.signals.last().map_or(sent, |signal| signal.number)));
+                Draft::Complete(ToAgent::Notify { session: generation, epoch, notices })
             } else {
                 let deadline = apps.deadline(&session);
                 Draft::Assign(session, deadline)

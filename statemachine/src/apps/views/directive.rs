@@ -313,6 +313,7 @@ pub struct Notices {
     pub grants: Vec<Grant>,
     /// By the number of the post.
     pub receipts: BTreeMap<u64, Receipt>,
+    /// The agent keeps the signals that it has been sent, so a notification may omit them.
     pub signals: Vec<Signal>,
     pub reshape: Option<Box<Reshape>>,
     pub layout: Option<Box<Layout>>,
@@ -320,6 +321,13 @@ pub struct Notices {
 
 impl From<&AppSession> for Notices {
     fn from(session: &AppSession) -> Self {
+        Notices::after_signal(session, 0)
+    }
+}
+
+impl Notices {
+    /// For an agent that has the signals up to the number `sent`.
+    pub fn after_signal(session: &AppSession, sent: u64) -> Self {
         Notices {
             version: session.version,
             stop: session.lifecycle.stop.as_ref().map(|stop| stop.reason.clone()),
@@ -328,7 +336,7 @@ impl From<&AppSession> for Notices {
             fired: session.timers.fired().collect(),
             grants: session.flow.grants().collect(),
             receipts: session.posts.as_ref().map(|posts| posts.awaited(session.placement.epoch)).unwrap_or_default(),
-            signals: session.signals.buffered.clone(),
+            signals: session.signals.buffered.iter().filter(|signal| signal.number > sent).cloned().collect(),
             reshape: session.reshape.clone(),
             layout: session.placement.layout.clone(),
         }

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Refusal, Start};
-use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::directive::{Assignment, Notices};
 use rekindle_statemachine::apps::flow::Debounce;
+use rekindle_statemachine::apps::inbox::Delivery;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::saved::{Restore, Saved};
@@ -230,4 +231,17 @@ fn a_terminated_session_keeps_its_key_until_its_agent_has_stopped_it() {
     cluster.vacate();
     cluster.schedule();
     assert_eq!(cluster.running(), ["second", "other"]);
+}
+
+#[test]
+fn a_notification_omits_the_signals_that_its_agent_has() {
+    let mut cluster = Cluster::new(keyed(None, None));
+    cluster.start(start("s", "", 0)).expect("started");
+    for _ in 0..3 {
+        let delivery = Box::new(Delivery { name: "add".to_owned(), ..Delivery::default() });
+        cluster.apply(AppCommand::Send { id: SessionId("s".to_owned()), delivery }).expect("buffered");
+    }
+    let numbers = |notices: Notices| notices.signals.iter().map(|signal| signal.number).collect::<Vec<_>>();
+    assert_eq!(numbers(Assignment::from(cluster.session("s")).notices), [1, 2, 3]);
+    assert_eq!(numbers(Notices::after_signal(cluster.session("s"), 2)), [3]);
 }
