@@ -50,13 +50,16 @@ fn deliver(context: &mut ApplyContext<'_>, generation: Generation, post: &Post) 
     let is_child = |session: &AppSession| session.children.parent.is_some_and(|it| it.generation == generation);
     let receiver = context.state.find(&post.to).filter(|it| is_child(it) || reaches(context.state, sender, it));
     let to = excerpt(&post.to.0, limits::ID_BYTES);
+    // A child that has finished is known only by its id. That begins with its parent's, of which a long one is shortened.
+    let stem = format!("{}:", sender.id);
+    let has_stem = post.to.0.starts_with(&stem[..stem.floor_char_boundary(limits::ID_BYTES / 2)]);
     match (&post.signal, receiver) {
         (Some(signal), Some(_)) => {
             signals::send(context, &post.to, signal)?;
             Ok(context.state.find(&post.to).map_or(0, |receiver| receiver.signals.count))
         }
         (Some(_), None) => Err(Refusal::UnknownSession(SessionId(to))),
-        (None, Some(other)) if !is_child(other) => {
+        (None, other) if !other.map_or(has_stem, is_child) => {
             Err(Refusal::Invalid(format!("session `{to}` is not a child of `{}`", sender.id)))
         }
         // Another request would lift a pause of its cleanup.

@@ -33,6 +33,8 @@ async def parent(ctx: rekindle.Context) -> list[object]:
         await idle
     numbers = await child
     await ctx.cancel_child(child.id)
+    with pytest.raises(rekindle.InvalidRequest, match="`unknown` is not a child"):
+        await ctx.cancel_child("unknown")
     return [repr(it) for it in numbers]
 
 
@@ -106,16 +108,27 @@ def test_the_pool_recipe_is_exact_after_a_crash_at_every_event(tmp_path: Path, m
     assert testing.run(recipe("pool", tmp_path, monkeypatch).demo, crash="everywhere") == ["gpu", "gpu"]
 
 
-def test_the_pool_recipe_frees_the_resource_of_a_terminated_holder(cluster: Cluster, client: rekindle.Client, tmp_path: Path) -> None:
+def test_a_report_of_the_window_recipe_ends_without_its_window(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert testing.run(recipe("window", tmp_path, monkeypatch).report, ("finished", 3)) is None
+
+
+@pytest.mark.slow
+def test_the_pool_recipe_frees_the_resources_of_a_terminated_holder(cluster: Cluster, client: rekindle.Client, tmp_path: Path) -> None:
     for file in (APP, write_recipe("pool", tmp_path)):
         cluster.deploy(file)
-    desk, holder = client.start("pool.pool", ["gpu"]), client.start("posts.inbox")
-    desk.send("desk", (holder.id, True))
-    job = client.start("pool.job", desk.id)
-    until(lambda: "granted" in cluster.cli("session", "show", holder.id, "--steps").stdout)
-    assert not job.status().finished
+    desk, holder = client.start("pool.pool", ["a", "b"]), client.start("posts.inbox")
+    heir = client.start("posts.inbox")
+
+    def has(handle: rekindle.Handle, ticket: str) -> bool:
+        return ticket in cluster.cli("session", "show", handle.id, "--steps").stdout
+
+    for number, user in enumerate((holder, holder, heir, heir)):
+        desk.send("desk", (f"ticket-{number}", user.id))
+    until(lambda: has(holder, "ticket-1"))
+    assert not has(heir, "ticket")
     holder.terminate()
-    assert job.result(TIMEOUT) == "gpu"
+    until(lambda: has(heir, "ticket-3"))
+    heir.terminate()
     desk.terminate()
 
 
