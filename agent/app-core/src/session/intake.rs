@@ -182,7 +182,6 @@ fn stream_of_step(
 }
 
 /// Records the frame, or queues it as an action or a request.
-#[expect(clippy::too_many_lines, reason = "one arm for each frame")]
 fn dispatch(
     role: &mut Role,
     track: &mut Track,
@@ -260,15 +259,31 @@ fn dispatch(
             role.schedule_checkpoint(env.now);
             Action::Checkpoint { state: logged(payload(content_type), "a checkpoint")?, abandoned }
         }
-        FromWorker::Call { ref content_type, .. } => {
-            let input = logged(payload(content_type.clone()), "the input of a child session")?;
-            return requests::accept((track, instance), env, (reporter, calls), header, input);
+        request => return accept_request(role, track, env, (reporter, calls), request, payload(None).data),
+    };
+    role.instance.actions.push_back(action);
+    Ok(())
+}
+
+/// Handles a frame that asks for a step, a timer, a child or a signal, or that concerns the session's clients.
+fn accept_request(
+    role: &mut Role,
+    track: &mut Track,
+    env: &Env,
+    (reporter, calls): (&mut Reporter, &mut CallLog),
+    header: FromWorker,
+    data: Bytes,
+) -> Result<(), Violation> {
+    let instance = &mut role.instance;
+    let payload = |content_type: Option<String>| Payload { content_type: content_type.unwrap_or_default(), data };
+    let body = match &header {
+        FromWorker::Call { content_type, .. } => {
+            let input = payload(content_type.clone());
+            input.check("the input of a child session")?;
+            input
         }
-        FromWorker::Listen { ref content_type, .. } => {
-            let about = payload(content_type.clone());
-            return requests::accept((track, instance), env, (reporter, calls), header, about);
-        }
-        FromWorker::Publish { ref content_type } | FromWorker::Reply { ref content_type, .. } => {
+        FromWorker::Listen { content_type, .. } => payload(content_type.clone()),
+        FromWorker::Publish { content_type } | FromWorker::Reply { content_type, .. } => {
             let value = payload(content_type.clone());
             return signals::accept(instance, env, header, value);
         }
@@ -277,23 +292,18 @@ fn dispatch(
         | FromWorker::DeadLetters { .. }
         | FromWorker::Expect { .. }
         | FromWorker::Unread { .. }
-        | FromWorker::Callback { .. } => {
-            return signals::accept(instance, env, header, Payload::default());
-        }
-        FromWorker::Step { call: Some(ref call), .. } if call.marker && env.rules.ledger => {
+        | FromWorker::Callback { .. } => return signals::accept(instance, env, header, Payload::default()),
+        FromWorker::Step { call: Some(call), .. } if call.marker && env.rules.ledger => {
             requests::accept((track, instance), env, (reporter, calls), header, Payload::default())?;
             role.steps.mark((track, instance), env, reporter, calls);
             return Ok(());
         }
-        FromWorker::Step { request, .. } if header.is_foreseen() => {
+        &FromWorker::Step { request, .. } if header.is_foreseen() => {
             requests::accept((track, instance), env, (reporter, calls), header, Payload::default())?;
             return forecasts::verify(track, instance, request);
         }
-        _ if header.post().is_some() => {
-            return requests::accept((track, instance), env, (reporter, calls), header, payload(None));
-        }
-        request => return requests::accept((track, instance), env, (reporter, calls), request, Payload::default()),
+        _ if header.post().is_some() => payload(None),
+        _ => Payload::default(),
     };
-    role.instance.actions.push_back(action);
-    Ok(())
+    requests::accept((track, instance), env, (reporter, calls), header, body)
 }
