@@ -168,7 +168,7 @@ pub(super) fn orphans(steps: &[v1::AppAffectedStep], limit: usize) -> String {
     // The first group takes the other fates.
     let groups = [
         ("", "orphaned steps, which may have taken effect and were not undone", ""),
-        ("unreceived", "unreceived results, of calls that succeeded after their callers had stopped waiting", ""),
+        ("unreceived", "unreceived results, of calls that succeeded without a caller or beside a cancelled one", ""),
         ("refused", "refused steps, which a stopped role asked for outside `ctx.cleanup`", ""),
         ("failed", "failed cleanups", ": "),
         ("changed", "changed requests, which got the outcomes of the recorded ones", ": "),
