@@ -1,32 +1,38 @@
-"""Gives each seed a program, a schedule and a stop, for which the rules allow only one course."""
+"""Gives each seed a program, a stop, and the schedule of each course that the rules allow."""
 
 from __future__ import annotations
 
 import itertools
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Literal
 
 from .programs import Op, Writer
 from .reference import STOP, Reference, Run
 
-_MAX_ORDERS = 24
+_MAX_ORDERS = 512
 
 
 @dataclass
 class Case:
-    """A program with the gates of its reference."""
+    """A program with the reference of each right course.
+
+    Attributes:
+        flaws: Those of the programs that the seed gave before this one.
+    """
 
     program: Op
-    reference: Reference
+    courses: list[Reference]
     stop: Literal["cancel", "timeout", "none"]
     is_killed: bool = False
+    flaws: list[str] = field(default_factory=list)
 
 
 def generate(seed: int, language: str, is_calm: bool = False) -> Case:
     """In a calm case, nothing is stopped or abandoned, and each failure of a child is caught."""
     random = Random(seed)
     is_killed, is_stopped, is_timed = random.random() < 0.2, random.random() < 0.8 and not is_calm, random.random() < 0.1
+    flaws = []
     for attempt in itertools.count():
         program = Writer(f"{seed}/{attempt}", language, is_killed).program()
         stop_at = None
@@ -35,50 +41,51 @@ def generate(seed: int, language: str, is_calm: bool = False) -> Case:
             # Later gates are in cleanups more often, and have more to compensate.
             stop_at = max(random.choices(range(len(gates) or 1), k=2))
         case = schedule(program, language, stop_at, seed)
-        if case and case.reference.roles and (_is_calm(case.reference) or not is_calm):
+        if flaw := case.courses[-1].flaw:
+            flaws.append(flaw)
+        elif case.courses[0].roles and (all(map(_is_calm, case.courses)) or not is_calm):
             break
-    assert case is not None
-    if is_timed and case.stop == "cancel":
+    case.flaws = flaws
+    if is_timed and case.stop == "cancel" and len(case.courses) == 1:
         case.stop = "timeout"
     if is_killed:
         _plant_crash(case, random)
     return case
 
 
-def schedule(program: Op, language: str, stop_at: int | None, seed: int = 0) -> Case | None:
-    """Runs the reference, and writes its gates into the program. Returns None if the program has several right courses."""
-    reference = _only_course(program.to_json(), language != "python", stop_at, seed)
-    if reference is None:
-        return None
-    gates = dict(reference.gates)
+def schedule(program: Op, language: str, stop_at: int | None, seed: int = 0) -> Case:
+    """Runs the reference, and writes its gates into the program. Of several courses, the client opens those of the one that occurs."""
+    courses = _courses(program.to_json(), language != "python", stop_at, seed)
     for op in program.walk():
-        op.watches = op.id in reference.watchers
-        if op.kind == "step" and op.id in reference.roles:
+        op.watches = any(op.id in it.watchers for it in courses)
+        if op.kind == "step" and (own := [it for it in courses if op.id in it.roles]):
             # An equal call claims a step that has no gate of its own.
-            op.lingers = op.id not in gates
-            op.gate = gates.get(op.id, [reference.abandoned.get(op.id, f"cancel {op.id}")])
-    return Case(program, reference, "cancel" if STOP in gates else "none")
+            op.lingers = any(op.id not in dict(it.gates) for it in own)
+            gate = dict(own[0].gates).get(op.id, [own[0].abandoned.get(op.id, f"cancel {op.id}")])
+            op.gate = gate if len(courses) == 1 else [f"release {op.id}"]
+    return Case(program, courses, "cancel" if any(STOP in dict(it.gates) for it in courses) else "none")
 
 
-def _only_course(program: dict[str, Any], is_lasting: bool, stop_at: int | None, seed: int) -> Reference | None:
-    """Tries every order of the free events, and keeps the order of effects on which all agree."""
-    first: Reference | None = None
+def _courses(program: dict[str, Any], is_lasting: bool, stop_at: int | None, seed: int) -> list[Reference]:
+    """Tries every order of the free events, up to a run with a flaw. A course keeps the order of effects on which all its runs agree."""
+    courses: list[Reference] = []
     untried: list[list[int]] = [[]]
-    for _ in range(_MAX_ORDERS):
+    for orders in itertools.count(1):
         choices = untried.pop()
         run = Run(seed, is_lasting, stop_at, choices)
         reference = run.play(program)
-        first = first or reference
-        if reference.flaw or reference != first:
-            return None
+        for depth in range(len(choices), len(run.options)):
+            untried += [[*choices, *[0] * (depth - len(choices)), other] for other in range(1, run.options[depth])]
+        run.require(orders < _MAX_ORDERS or not untried, f"its free events have more than {_MAX_ORDERS} orders")
+        if reference not in courses:
+            courses.append(reference)
+        first = courses[courses.index(reference)]
         for kept, found in ((first.after, reference.after), (first.settled, reference.settled)):
             for id in kept:
                 kept[id] &= found.get(id, set())
-        for depth in range(len(choices), len(run.options)):
-            untried += [[*choices, *[0] * (depth - len(choices)), other] for other in range(1, run.options[depth])]
-        if not untried:
-            return first
-    return None
+        if reference.flaw or not untried:
+            break
+    return courses
 
 
 def _is_calm(reference: Reference) -> bool:
@@ -88,7 +95,7 @@ def _is_calm(reference: Reference) -> bool:
 
 def _plant_crash(case: Case, random: Random) -> None:
     """Kills the worker in a cleanup or a compensation, or else in any step."""
-    reference, steps = case.reference, {op.id: op for op in case.program.walk()}
+    reference, steps = case.courses[0], {op.id: op for op in case.program.walk()}
     undos = [(id, "undo") for ids in reference.undos.values() for id in ids]
     cleanups = sorted(reference.effects & reference.cleanups or (set() if undos else reference.effects))
     moments: list[tuple[int, Any]] = [*itertools.product(cleanups, ("before", "after")), *undos]

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ from ..kills import Killer
 from ..oracle.evidence import Evidence
 from ..oracle.sessions import Ledger, Session
 from . import cases, judge
-from .reference import STOP
+from .reference import COURSE, STOP, Reference
 
 TWIN = "killed"
 """The suffix of the app whose workers are killed."""
@@ -25,10 +26,12 @@ _FIRST_POLL_INTERVAL = 0.02
 _MAX_POLL_INTERVAL = 0.3
 _FIRST_SESSION_TIMEOUT = 3
 _PATIENCE_SHARE = 1 / 5
+_FIRST_DOUBT_SECONDS = 1
+_MAX_DOUBTS = 2
 
 
 class _Early(Exception):
-    """The session's timeout may have come before the run reached the stop's gate."""
+    """The session's timeout may have come before the run reached the stop's gate, or a gate may have opened too early."""
 
 
 class Comparison:
@@ -42,6 +45,7 @@ class Comparison:
         self._seed, self._language, self._is_calm = seed, language, is_calm
         self._outcome = judge.Outcome()
         self._repeats = 0
+        self._has_doubt = False
 
     async def play(self, app: str, timeout: float) -> list[Violation]:
         """Runs the case until its sessions have finished, or for `timeout` seconds. Returns the broken rules."""
@@ -60,11 +64,13 @@ class Comparison:
 
     def counts(self) -> Counter[str]:
         """What has happened, for the summary."""
-        reference, events = self._case.reference, self._outcome.events
+        reference, events = self._case.courses[0], self._outcome.events
         counts = Counter(f"{it.event} events" for it in events if it.event in ("effect", "undo", "crash"))
         counts.update(f"`{op.kind}` cancelled" for op in self._case.program.walk() if f"cancel {op.id}" in reference.marks)
         counts.update(f"listed as `{fate}`" for fate in self._outcome.listed.values())
         counts.update({f"with stop `{self._case.stop}`": 1, "repeats with a longer timeout": self._repeats})
+        counts.update({"with several courses": len(self._case.courses) > 1, "lost successes": len(reference.lost)})
+        counts.update(f"replaced because {flaw}" for flaw in self._case.flaws)
         return counts + Counter({"cleanup steps": len(reference.cleanups), "abandoned steps": len(reference.abandoned)})
 
     async def report(self) -> dict[str, Any]:
@@ -76,11 +82,11 @@ class Comparison:
                 listed = list(map(asdict, info.orphaned_steps))
                 sessions[id] = {"status": [info.status, info.reason], "listed": listed, "log": [line.text for line in log]}
         case = self._case
-        return {"program": list(case.program.outline()), "stop": case.stop, "reference": asdict(case.reference), "sessions": sessions}
+        return {"program": list(case.program.outline()), "stop": case.stop, "courses": list(map(asdict, case.courses)), "sessions": sessions}
 
     async def _play(self, workflow: str, patience: float) -> None:
         while True:
-            path = self._own_ledger() if self._case.stop == "timeout" else self._path
+            path = self._own_ledger() if self._case.stop == "timeout" or len(self._case.courses) > 1 else self._path
             try:
                 return await self._attend(workflow, path, patience)
             except _Early:
@@ -103,11 +109,11 @@ class Comparison:
         job, started = {"op": case.program.to_json(), "path": str(path), "workflow": workflow}, time.time()
         await self._client.start(workflow, job, id=id, timeout=limit)
         ending, watch = asyncio.create_task(self._collect()), asyncio.create_task(self._watch(patience + (limit or 0)))
-        tasks = [ending, watch, asyncio.create_task(self._open_gates())]
+        tasks = [ending, watch, asyncio.create_task(self._open_gates()), asyncio.create_task(self._release_abandoned())]
         try:
             if limit and limit < patience:
                 await asyncio.wait([ending], timeout=started + limit - time.time())
-                if not self._has_reached(dict(case.reference.gates)[STOP], started + limit):
+                if not self._has_reached(dict(case.courses[0].gates)[STOP], started + limit):
                     raise _Early
             await asyncio.wait([ending, watch], return_when=asyncio.FIRST_COMPLETED)
             for task in (it for it in tasks if it.done()):
@@ -119,31 +125,66 @@ class Comparison:
             for task in tasks:
                 task.cancel()
         self._outcome.events = self._session.evidence.events
+        if self._has_doubt and self._repeats < _MAX_DOUBTS and judge.check(case, self._outcome):
+            self._has_doubt = False
+            raise _Early
 
     def _sessions(self) -> dict[int, str]:
         self._session.read()
         return {self._case.program.id: self._session.handle.id} | {it.id: it.session for it in self._session.evidence.of("start")}
 
-    def _has_reached(self, marks: list[str], before: float = float("inf")) -> bool:
+    def _has_reached(self, marks: Iterable[str], before: float = float("inf")) -> bool:
         self._session.read()
         return {f"{it.event} {it.id}" for it in self._session.evidence.events if it.time < before}.issuperset(marks)
 
     async def _open_gates(self) -> None:
-        """Sends the signals and the cancellation. The provider opens the other gates."""
-        signals = {op.id for op in self._case.program.walk() if op.kind == "signal"}
-        for id, marks in self._case.reference.gates:
-            if id not in signals and not (id == STOP and self._case.stop == "cancel"):
+        """Sends the signals and the cancellation. The provider opens the other gates, if there is only one course."""
+        kinds, courses = {op.id: op.kind for op in self._case.program.walk()}, self._case.courses
+        for gate in range(max(len(it.gates) for it in courses)):
+            if len(self._case.courses) == 1 and kinds.get(courses[0].gates[gate][0]) == "step":
                 continue
-            interval = _FIRST_POLL_INTERVAL
-            while not self._has_reached(marks):
-                await asyncio.sleep(interval)
-                interval = min(1.5 * interval, _MAX_POLL_INTERVAL)
+            courses = await self._reach(gate, courses)
+            id, _ = courses[0].gates[gate]
             with contextlib.suppress(rekindle.SessionEnded):
                 if id == STOP:
-                    await self._session.handle.cancel()
-                else:
+                    if self._case.stop == "cancel":
+                        await self._session.handle.cancel()
+                elif kinds[id] == "signal":
                     waiter = next(it.session for it in self._session.evidence.of("begin") if it.id == id)
                     await self._client.session(waiter).send(f"signal-{id}")
+                else:
+                    note(self._session.ledger.path, "release", id=id)
+
+    async def _reach(self, gate: int, courses: list[Reference]) -> list[Reference]:
+        """Waits until the run is at this gate of some courses, and returns those.
+
+        No mark tells a run that has arrived from one that is on its way to further marks. So it gets some time for those, and if it then
+        breaks a rule, it is repeated with more.
+        """
+        interval = _FIRST_POLL_INTERVAL
+        marks = [(it, it.reached(gate)) for it in courses]
+        while True:
+            reached = [(it, its) for it, its in marks if gate < len(it.gates) and self._has_reached(its)]
+            if reached:
+                course, own = max(reached, key=lambda pair: len(pair[1]))
+                noted = {mark for mark in own if mark.startswith(COURSE)}
+                is_doubtful = any(noted < its and any(mark.startswith(COURSE) for mark in its - own) for _, its in marks)
+                quiet = time.time() - self._session.ledger.path.stat().st_mtime
+                if not is_doubtful or quiet >= _FIRST_DOUBT_SECONDS * 3**self._repeats:
+                    self._has_doubt |= is_doubtful
+                    return [it for it, its in reached if its == own and it.gates[gate][0] == course.gates[gate][0]]
+            await asyncio.sleep(interval)
+            interval = min(1.5 * interval, _MAX_POLL_INTERVAL)
+
+    async def _release_abandoned(self) -> None:
+        """Of several courses, a step may have a gate in one, and be abandoned in another."""
+        held = {op.id for op in self._case.program.walk() if op.lingers and len(self._case.courses) > 1}
+        while held:
+            for id in sorted(held):
+                if any(self._has_reached([it.abandoned.get(id, f"cancel {id}")]) for it in self._case.courses):
+                    note(self._session.ledger.path, "release", id=id)
+                    held.remove(id)
+            await asyncio.sleep(_MAX_POLL_INTERVAL)
 
     async def _watch(self, patience: float) -> None:
         """A run that has left its course stands still. It then continues without gates, and returns if it stands again."""

@@ -1,4 +1,4 @@
-"""Compares the provider's ledger with that of the reference. It uses no clock.
+"""Compares the provider's ledger with that of each right course, and accepts any. It uses no clock.
 
 It has one allowance. An abandoned step may act before its role's next effect, if it is then claimed, compensated or listed.
 """
@@ -12,8 +12,8 @@ from itertools import combinations
 
 from ..history import Event, Violation
 from .cases import Case
+from .reference import COURSE, Reference
 
-_COURSE = ("start", "finish", "begin", "return", "error", "cancel")
 _UNDONE = ("compensated", "unsettled")
 
 
@@ -32,15 +32,18 @@ class Outcome:
 
 
 def check(case: Case, outcome: Outcome) -> list[Violation]:
-    """Returns the broken rules."""
-    judge = _Judge(case, outcome)
+    """Returns the broken rules of the course that the run is closest to."""
+    return min((_check(_Judge(case, reference, outcome)) for reference in case.courses), key=len)
+
+
+def _check(judge: _Judge) -> list[Violation]:
     rules = judge.effects(), judge.order(), judge.undos(), judge.reports(), judge.statuses(), judge.course()
     return [Violation(*violation) for rule in rules for violation in rule]
 
 
 class _Judge:
-    def __init__(self, case: Case, outcome: Outcome) -> None:
-        self._case, self._reference, self._outcome = case, case.reference, outcome
+    def __init__(self, case: Case, reference: Reference, outcome: Outcome) -> None:
+        self._case, self._reference, self._outcome = case, reference, outcome
         self._ops = {op.id: op for op in case.program.walk()}
         self._first: dict[str, int] = {}
         self._keys: dict[int, list[str]] = defaultdict(list)
@@ -94,15 +97,20 @@ class _Judge:
 
     def _precedes(self, first: int, second: int) -> bool:
         """An abandoned step, even if it is claimed, has no order with one that was running beside it."""
-        if not self._ops[first].lingers and not self._ops[second].lingers:
-            gates = [id for id, _ in self._reference.gates]
+        gates = [id for id, _ in self._reference.gates]
+        if first in gates and second in gates:
             return gates.index(first) < gates.index(second)
         return f"effect {first}" in self._reference.after.get(second, ())
 
     def reports(self) -> Iterator[tuple[str, str]]:
-        for id in sorted(self._reference.listed):
+        # Rust's `select!` ends at a refused branch, without beginning the later ones.
+        rivals = (it for op in self._ops.values() if op.kind == "race" and f"cancel {op.id}" in self._first for it in op.blocks[1])
+        for id in sorted(self._reference.listed - {it.id for it in rivals if f"begin {it.id}" not in self._first}):
             if self._fate(id) is None:
                 yield "unlisted", f"step {id} was refused or has failed a cleanup, and is not listed"
+        for id in sorted(self._reference.lost):
+            if id in self._keys and id not in self._undone and self._fate(id) is None:
+                yield "lost", f"step {id} succeeded beside a call that was abandoned with their block, and is not listed"
         for id in sorted(self._reference.effects):
             if (fate := self._fate(id)) and not (fate == "unreceived" and self._overlaps_abandoned_call(id)):
                 yield "needless report", f"step {id} is listed as {fate}, but its caller has received it"
@@ -132,5 +140,5 @@ class _Judge:
             stages = [*(gate for _, gate in self._reference.gates), marks]
             lacking = (sorted(set(stage) - reached) for stage in stages)
             yield "stuck", f"the run stood still without {', '.join(next(filter(None, lacking), ['its end']))}"
-        elif extra := [mark for mark in self._first if mark.startswith(_COURSE) and mark not in marks]:
+        elif extra := [mark for mark in self._first if mark.startswith(COURSE) and mark not in marks]:
             yield "course", f"asyncio has no {extra[0]}"

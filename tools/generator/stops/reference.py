@@ -14,7 +14,7 @@ import asyncio
 import importlib
 import itertools
 import zlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -28,6 +28,8 @@ _MAX_REFUSALS = 3
 Op = dict[str, Any]
 STOP = 0
 """The id of the stop's gate."""
+COURSE = ("start", "finish", "begin", "return", "error", "cancel")
+"""The marks that the program notes itself."""
 
 
 @dataclass
@@ -39,13 +41,14 @@ class Reference:
         effects: The steps whose success a caller received.
         abandoned: The steps whose caller gave up, with the mark that shows it.
         undos: The compensations of each role, in order.
+        lost: The steps that succeeded while a call was open, which was then abandoned with a block that held both.
         listed: The steps that a stop refused, or whose failure ended a cleanup.
         watchers: The roles that must note their stop themselves.
         cleanups: The steps that began after their role's stop, or after it had abandoned a call.
         has_uncaught_child: The failure of a child has failed its parent.
         after: What precedes the start of a step, as far as it happens at all: `effect ID` and `undo ID`.
         settled: Likewise, what precedes the compensations of a role.
-        flaw: Why no rule fixes the outcome of this run.
+        flaw: Why this host cannot judge the run.
     """
 
     marks: set[str] = field(default_factory=set)
@@ -55,6 +58,7 @@ class Reference:
     undos: dict[int, list[int]] = field(default_factory=dict)
     statuses: dict[int, str] = field(default_factory=dict)
     roles: dict[int, int] = field(default_factory=dict)
+    lost: set[int] = field(default_factory=set)
     listed: set[int] = field(default_factory=set)
     watchers: set[int] = field(default_factory=set)
     cleanups: set[int] = field(default_factory=set, compare=False)
@@ -62,6 +66,10 @@ class Reference:
     after: dict[int, set[str]] = field(default_factory=dict, compare=False)
     settled: dict[int, set[str]] = field(default_factory=dict, compare=False)
     flaw: str = ""
+
+    def reached(self, gate: int) -> set[str]:
+        """All marks before the gate with this index, or before the end."""
+        return {mark for _, marks in self.gates[: gate + 1] for mark in marks} if gate < len(self.gates) else self.marks
 
 
 class _Failure(Exception):
@@ -80,7 +88,8 @@ class _Call(asyncio.Future[None]):
         self.kind: str = op["kind"]
         self.begun = role.run.tick()
         self.abandoned: int | None = None
-        self.has_started = self.has_arrived = self.is_free = False
+        self.successes: list[int] = []
+        self.has_started = self.is_free = False
         self.child: _Role | None = None
         self.task = asyncio.current_task()
         self.is_shielded = role.is_shielded(self.task)
@@ -156,9 +165,11 @@ class _Role:
 
     def stop(self) -> None:
         run = self.run
-        run.require(not self.main.done(), "the stop follows the role's end")
+        if self.has_ended:
+            return
+        run.require(not self.main.done() or self is not run.roles[0], "the stop follows the role's end")
         self.stopped = run.stopping = run.tick()
-        self.is_stop_unseen = True
+        self.is_stop_unseen = not self.main.done()
         if not run.is_lasting:
             self._earlier_cancellations = {task: task.cancelling() for task in self._tasks}
             self.main.cancel()
@@ -167,10 +178,10 @@ class _Role:
         if any(call.is_protected for call in self.pending()):
             run.reference.watchers.add(self.id)
             self.note("stopped", self.id)
-        for call in self.pending():
-            if not call.is_protected:
-                self.abandon(call)
-                run.free.append(partial(call.end, _Stopped()))
+        # The SDKs fail these calls together, before any code runs.
+        for call in (it for it in self.pending() if not it.is_protected):
+            self.abandon(call)
+            call.end(_Stopped())
 
     def spread(self) -> bool:
         """A stop cancels every child outside a shield, and with it the task that waits for it. Returns whether there was one."""
@@ -190,22 +201,23 @@ class _Role:
         is_left = run.is_lasting and self.main.done()
         run.require(not (is_left and call.is_protected), "a cleanup outlasts its role")
         if call.kind == "step":
-            run.require(call.has_arrived or "errors" not in call.op, "the step may be at any attempt")
             if not call.op.get("long"):
                 run.reference.abandoned[call.id] = f"finish {self.id}" if is_left else f"cancel {call.id}"
         elif call.kind == "child":
-            run.require(call.child is not None, "the child may or may not start")
+            # The cancellation may or may not overtake the start.
+            if call.child is None and not self._awaits_child(call) and run.choose(2):
+                call.child = _Role(run, call.op, set(self.known))
             if call.child:
                 run.free.append(call.child.stop)
 
     def start_calls(self) -> None:
-        """A call starts once the children that were cancelled before it have ended."""
+        """An effect starts once the children that were cancelled before it have ended."""
         for call in (it for it in self.pending() if not it.has_started):
             earlier = [it for it in self.calls if it.abandoned is not None and it.abandoned < call.begun]
             is_claim = any(it.id == call.id for it in earlier)
             call.is_free = is_claim or call.kind == "child" or (call.kind == "sleep" and not call.op.get("long"))
-            if any(it.child and not it.child.has_ended for it in earlier):
-                self.run.require(call.kind in ("step", "child") and not is_claim, "the call may or may not wait for a child")
+            if call.kind in ("step", "child") and self._awaits_child(call):
+                self.run.require(not is_claim, "the claimed step may or may not wait for a child")
                 continue
             call.has_started = True
             known = self.known | {f"effect {it.id}" for it in earlier if it.kind == "step"}
@@ -214,11 +226,16 @@ class _Role:
             if call.is_free:
                 self.run.free.append(partial(self._start_child, call, known) if call.kind == "child" else partial(self.answer, call))
 
+    def _awaits_child(self, call: _Call) -> bool:
+        return any(it.child and not it.child.has_ended and it.abandoned is not None and it.abandoned < call.begun for it in self.calls)
+
     def answer(self, call: _Call) -> None:
         if call.done() or call.abandoned is not None:
             return
         if call.kind == "step" and not call.op.get("declines"):
             self.run.reference.effects.add(call.id)
+            for other in self.pending():
+                other.successes += [] if call.is_free else [call.id]
             self.run.reference.abandoned.pop(call.id, None)
             self.known.add(f"effect {call.id}")
             self._reversible += [call.id] if call.op.get("reversible") else []
@@ -282,11 +299,23 @@ def _causes(error: BaseException | None) -> list[_Call]:
     return [call for member in getattr(error, "exceptions", ()) for call in _causes(member)]
 
 
+def _paths(op: Op, outer: tuple[int, ...] = ()) -> Iterator[tuple[int, tuple[int, ...]]]:
+    """Each operation's id, with the ids that lead from the root to it."""
+    path = (*outer, op["id"])
+    yield op["id"], path
+    for inner in itertools.chain.from_iterable(op.get("blocks", ())):
+        yield from _paths(inner, path)
+
+
+def _innermost(one: tuple[int, ...], other: tuple[int, ...]) -> int:
+    return next(id for id in reversed(one) if id in other)
+
+
 class Run:
-    """One run. `seed` orders the gates, the stop is gate number `stop_at`, and `choices` orders the free events.
+    """One run. `seed` orders the gates, the stop is gate number `stop_at`, and `choices` orders the free events and decides races.
 
     Attributes:
-        options: How many free events there were, each time that there were several.
+        options: How many alternatives each choice had.
     """
 
     def __init__(self, seed: int, is_lasting: bool, stop_at: int | None, choices: Sequence[int] = ()) -> None:
@@ -314,7 +343,19 @@ class Run:
             self.loop.run_forever()
         finally:
             self.loop.close()
+        paths = dict(_paths(program))
+        for call in (it for role in self.roles for it in role.calls if it.abandoned is not None and it.kind in ("step", "child")):
+            ended = itertools.takewhile(lambda id: f"return {id}" not in self.reference.marks, reversed(paths[call.id]))
+            blocks = set(ended) - {call.id}
+            self.reference.lost |= {id for id in call.successes if _innermost(paths[id], paths[call.id]) in blocks}
         return self.reference
+
+    def choose(self, count: int) -> int:
+        """Takes one of so many alternatives."""
+        if count == 1:
+            return 0
+        self.options.append(count)
+        return next(self._choices, 0)
 
     def mark(self, mark: str) -> None:
         """Notes a mark, unless a real run could not tell it from an earlier one."""
@@ -345,10 +386,7 @@ class Run:
         if not events:
             self._open_gate()
             return
-        index = 0
-        if len(events) > 1:
-            self.options.append(len(events))
-            index = next(self._choices, 0)
+        index = self.choose(len(events))
         del self.free[index : index + 1]
         events[index]()
 
@@ -357,7 +395,6 @@ class Run:
         started = [call for role in self.roles for call in role.pending() if call.has_started]
         self.require(not any(role.is_stop_unseen for role in self.roles), "no mark shows that a stop has arrived")
         for call in (it for it in started if it.kind == "step"):
-            call.has_arrived = True
             self.mark(f"{'refusal' if call.op.get('long') else 'call'} {call.id}")
         marks, self._news = sorted(self._news), []
         held = [call for call in started if call.kind in ("step", "signal") and not call.op.get("long")]

@@ -27,7 +27,7 @@ def rules(case, ledger, listed=None, statuses=None):
     entries = [entry for it in ledger for entry in ([f"call {it}", f"effect {it}"] if isinstance(it, int) else [it])]
     events = [Event(at, kind, int(id), "s", "", "".join(key), "p", 0) for at, (kind, id, *key) in enumerate(map(str.split, entries))]
     fates = {(ROOT, f"step-{id}"): fate for id, fate in (listed or {}).items()}
-    return sorted({it.rule for it in check(case, Outcome(events, case.reference.statuses | (statuses or {}), fates))})
+    return sorted({it.rule for it in check(case, Outcome(events, case.courses[0].statuses | (statuses or {}), fates))})
 
 
 def test_a_cleanup_is_judged_by_its_effect():
@@ -95,8 +95,8 @@ def test_compensations_follow_the_cleanup_in_reverse_order():
 
 def test_only_a_shield_protects_a_cleanup_that_is_under_way():
     cleanup = [step(2), step(3)]
-    assert case_of(guarded([step(1)], cleanup), stop_at=1).reference.effects == {1}
-    assert case_of(guarded([step(1)], [Op("shield", 9, [cleanup])]), stop_at=1).reference.effects == {1, 2, 3}
+    assert case_of(guarded([step(1)], cleanup), stop_at=1).courses[0].effects == {1}
+    assert case_of(guarded([step(1)], [Op("shield", 9, [cleanup])]), stop_at=1).courses[0].effects == {1, 2, 3}
 
 
 def test_a_stop_ends_the_retries_of_a_step():
@@ -117,8 +117,22 @@ def test_a_lasting_stop_refuses_the_steps_outside_a_cleanup():
     assert rules(case, [2, 3], {2: "refused"}) == ["surplus"]
 
 
-def test_a_program_with_two_right_courses_is_not_run():
-    assert case_of(Op("race", 9, [[Op("sleep", 1)], [Op("sleep", 2)]], cancels=True)) is None
+def test_any_right_course_passes_but_no_mixture():
+    branches = [[Op("sleep", 1), Op("fail", 3)], [Op("sleep", 2)]]
+    case = case_of(Op("catch", 8, [[Op("race", 9, branches, cancels=True), step(4)], [step(5)]]))
+    assert rules(case, ["return 1", "cancel 2", 5]) == []
+    assert rules(case, ["return 2", "cancel 1", 4]) == []
+    assert rules(case, ["return 2", "cancel 1", 5]) != []
+    assert rules(case, [4, 5]) == ["surplus"]
+
+
+def test_a_success_that_is_lost_with_its_block_must_be_listed():
+    branches = [[step(1)], [step(2, errors=1, long=True)]]
+    case = case_of(Op("group", 9, branches))
+    assert rules(case, [1]) == ["lost"]
+    assert rules(case, [1], {1: "unreceived"}) == ["needless report"]
+    assert rules(case, ["begin 2", 1, "cancel 2"], {1: "unreceived"}) == []
+    assert rules(case_of(Op("race", 9, branches, cancels=True)), [1]) == []
 
 
 @pytest.mark.parametrize("language", ["python", "typescript", "rust"])
