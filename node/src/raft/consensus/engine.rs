@@ -1,6 +1,7 @@
 //! Starts and stops Raft with its service and background tasks.
 
 use std::error::Error;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::{FutureExt, future};
@@ -58,7 +59,6 @@ pub(crate) struct Engine {
 
 /// Recovers the log and state from disk. Participation and bootstrap are decided elsewhere. `clients` is the runtime
 /// that serves client requests.
-#[expect(clippy::too_many_lines, clippy::similar_names, reason = "one sequence, which opens each store in turn")]
 pub(crate) async fn start(
     config: NodeConfig,
     environment: Environment,
@@ -89,13 +89,8 @@ pub(crate) async fn start(
     let received = Received::default();
     // A node with an injected disk has no data directory.
     let own_directory = environment.disk.is_none().then(|| config.data_dir.clone());
-    let (folder, space) = (own_directory.clone(), log.space());
-    let has_free_space = move |bytes: u64| {
-        let free = folder.as_deref().map_or(Ok(u64::MAX), |folder| volume(folder).map(|volume| volume.free));
-        *space.borrow() == Space::Enough && free.is_ok_and(|free| free / 2 >= bytes)
-    };
     let supported = SupportedLevel(config.highest_level);
-    let compactor = Compactor::new(config.compaction, Box::new(has_free_space));
+    let compactor = compactor(&config, own_directory.clone(), log.space());
     let purgeable = compactor.purgeable();
     let state = StateStore::new(
         Arc::clone(&replica),
@@ -107,17 +102,7 @@ pub(crate) async fn start(
     );
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state).await?;
     let own = target_name(&config.cluster, config.id.0)?;
-    let space = log.space();
-    let validator = Arc::new(MessageValidator {
-        own: config.id.0,
-        peers: config.peers.keys().map(|id| id.0).collect(),
-        peer_reports: peer_reports.clone(),
-        log: log.clone(),
-        raft: raft.clone(),
-        supported,
-        transfer_timeout: config.timings.election_max,
-        announced: watch::Sender::new(None),
-    });
+    let validator = validator(&config, peer_reports.clone(), log.clone(), raft.clone());
     let directory = tokio::spawn(directory.follow(raft.clone()));
     let folder = own_directory.unwrap_or_else(std::env::temp_dir);
     let snapshot_receiver = SnapshotReceiver::new(folder, config.timings.snapshot_timeout, received, supported);
@@ -125,7 +110,7 @@ pub(crate) async fn start(
     let leader_activity = reachability.leader.clone();
     let service = RaftService {
         raft: raft.clone(),
-        space,
+        space: log.space(),
         reachability,
         validator: Arc::clone(&validator),
         receiver: snapshot_receiver,
@@ -144,7 +129,7 @@ pub(crate) async fn start(
         (leadership.clone(), hangs.clone()),
         config.timings,
     ));
-    let (scrubbed_tx, scrubbed) = watch::channel(0);
+    let (scrubbed_tx, last_scrub) = watch::channel(0);
     let scrubber = Scrubber {
         raft: raft.clone(),
         disk,
@@ -154,8 +139,6 @@ pub(crate) async fn start(
         scrubbed: scrubbed_tx,
     };
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));
-    let peers = Arc::new(config.peers);
-    let fair_queue = FairQueue::new();
     let (reads, confirming) = Reads::new(raft.clone());
     let (groups, committing) = GroupCommitter::new(raft.clone());
     let purging = tokio::spawn(purge(raft.clone(), purgeable));
@@ -170,19 +153,41 @@ pub(crate) async fn start(
         log,
         encoder: EntryEncoder::new(config.id, Arc::clone(&replica), history.clone()),
         history,
-        peers,
+        peers: Arc::new(config.peers),
         peer_reports,
         validator,
         leader_activity,
         replica,
-        fair_queue,
+        fair_queue: FairQueue::new(),
         reads,
         groups,
         leadership,
         hangs,
-        scrubbed,
+        scrubbed: last_scrub,
     };
     Ok(Engine { consensus, service, failure, tasks })
+}
+
+/// Lets the compactor count on half of the directory's free space.
+fn compactor(config: &NodeConfig, directory: Option<PathBuf>, space: watch::Receiver<Space>) -> Compactor {
+    let has_free_space = move |bytes: u64| {
+        let free = directory.as_deref().map_or(Ok(u64::MAX), |directory| volume(directory).map(|volume| volume.free));
+        *space.borrow() == Space::Enough && free.is_ok_and(|free| free / 2 >= bytes)
+    };
+    Compactor::new(config.compaction, Box::new(has_free_space))
+}
+
+fn validator(config: &NodeConfig, peer_reports: PeerReports, log: LogStore, raft: Raft) -> Arc<MessageValidator> {
+    Arc::new(MessageValidator {
+        own: config.id.0,
+        peers: config.peers.keys().map(|id| id.0).collect(),
+        peer_reports,
+        log,
+        raft,
+        supported: SupportedLevel(config.highest_level),
+        transfer_timeout: config.timings.election_max,
+        announced: watch::Sender::new(None),
+    })
 }
 
 impl Engine {
