@@ -15,6 +15,8 @@ use crate::journal::Env;
 
 /// The number of effects that a hint names.
 const LISTED_EFFECTS: usize = 8;
+const UNKNOWN: &str =
+    "ask its provider, and then set its result with `session repair --result`, or run it again with `session repair`";
 
 /// Adds a hint to a pause if a resume would repeat an effect, or would not repeat the step whose error has caused it.
 pub(crate) fn add(mut pause: Release, slots: &[Slot], env: &Env, stores: &Stores) -> Release {
@@ -30,9 +32,16 @@ pub(crate) fn add(mut pause: Release, slots: &[Slot], env: &Env, stores: &Stores
 fn hint(retry: &Retry, slots: &[Slot], env: &Env, stores: &Stores) -> Option<String> {
     let Slot { track, role, .. } = &slots[retry.role.index()];
     let mut failures = track.events().iter().rev().filter_map(Event::outcome).filter(|it| it.verdict == Verdict::Error);
+    let cause = role.as_ref().and_then(|it| it.restart.as_ref()).map_or("", |it| it.cause.as_str());
+    let is_cause = |it: &&StepOutcome| !it.error.is_empty() && cause.ends_with(&it.error);
+    let last = track.events().iter().rev().find_map(Event::outcome).filter(is_cause);
+    if let Some(step) = last.filter(|it| it.verdict == Verdict::Unknown && env.rules.corrections) {
+        return Some(format!(
+            "a resume only replays this error, unless new code can look up step `{}`; {UNKNOWN}",
+            step.attempt.name
+        ));
+    }
     if retry.steps.is_empty() {
-        let cause = &role.as_ref()?.restart.as_ref()?.cause;
-        let is_cause = |it: &&StepOutcome| !it.error.is_empty() && cause.ends_with(&it.error);
         let failure = failures.find(is_cause).filter(|_| !track.is_nondeterministic())?;
         return rewind_hint((track.role, &failure.attempt), slots, env, stores);
     }

@@ -140,7 +140,8 @@ fn classify(
         Ok(reply) => reply,
         Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => return Ok(None),
         Err(ClientError::Refused { reason, message, .. }) if !["FORBIDDEN", "UNAUTHENTICATED"].contains(&&*reason) => {
-            return Ok(Some((Outcome::Refused, message.replace(&format!("session `{id}`"), "the session"))));
+            let message = message.replace(&format!("session `{id}`"), "the session");
+            return Ok(Some((Outcome::Refused, message.replace("the session was not repaired: ", ""))));
         }
         Err(error) => return Err(error.into()),
     };
@@ -184,7 +185,10 @@ fn describe(groups: &[Group<'_>], left: usize, is_dry_run: bool) -> String {
     if left > 0 {
         lines.push(format!("{} left; repeat the command to continue", text::sessions(left as u64)));
     } else if groups.is_empty() {
-        lines.push("no session has a run of the step from that time".to_owned());
+        lines.push(
+            "no session has a run of that step from that time: check its name, unless all are repaired already"
+                .to_owned(),
+        );
     }
     lines.join("\n")
 }
