@@ -26,10 +26,9 @@ export class Notice {
   async #perform(request) {
     // A double click sends one request.
     if (this.#isBusy) return;
-    this.#isBusy = true;
+    [this.#isBusy, this.#text, this.#isError] = [true, "Working…", false];
     try {
       this.#text = await request();
-      this.#isError = false;
     } catch (error) {
       if (!(error instanceof Problem)) throw error;
       const isUnknown = error.status === 0 || error.status === 504;

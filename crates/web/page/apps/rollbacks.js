@@ -26,7 +26,7 @@ const STEP_FATES = {
   irreversible: "is kept for the same call; otherwise the session pauses",
 };
 /** @type {Record<string, string>} */
-const REPAIR_FATES = { ...STEP_FATES, kept: "keeps its outcome for the same call", uncompensated: "cannot be undone, so the session first pauses" };
+const REPAIR_FATES = { ...STEP_FATES, kept: "keeps its outcome if nothing before it changes, and otherwise runs again", uncompensated: "cannot be undone, so the session first pauses" };
 /** The fates of the effects that a rewind does not undo. */
 const LASTING = ["uncompensated", "retried", "kept", "emitted"];
 
@@ -90,18 +90,21 @@ function describePlan(question, { cuts, unaffected }, fates) {
 /**
  * Returns JSON text, or nothing if the user declines.
  * @param {import("./api.js").Entry} entry
+ * @param {string} [mistake] What the user has just entered.
+ * @returns {Promise<string | undefined>}
  */
-async function askForResult({ name, result }) {
+async function askForResult(entry, mistake) {
+  const { name, result } = entry;
+  const complaint = mistake !== undefined && 'That is not JSON. A string needs quotes, as in "yes".\n';
   const field = html("textarea", { id: "supplied", rows: 5, spellcheck: "false" });
-  const answer = sure(html("label", {}, `The result of step ${name}, as JSON:`, field), "Show the plan");
+  const answer = sure(html("span", {}, complaint, html("label", {}, `The result of step ${name}, as JSON:`, field)), "Show the plan");
   // The dialog may reuse the element of an earlier question.
   const shown = /** @type {HTMLTextAreaElement} */ (document.getElementById("supplied"));
   // The preview of an object is in the notation of the worker's language.
-  shown.value = result && isJson(result) ? result : "";
+  shown.value = mistake ?? (result && isJson(result) ? result : "");
   shown.placeholder = result ? `It was ${result}. An object is written as {"field": value}.` : "";
   if (!(await answer)) return undefined;
-  if (!isJson(shown.value)) throw new Problem(400, 'the result is not JSON. A string needs quotes, as in "yes".');
-  return shown.value;
+  return isJson(shown.value) ? shown.value : askForResult(entry, shown.value);
 }
 
 /** @param {string} text */
@@ -128,7 +131,11 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     const fields = JSON.stringify({ role, step: key, ...keys });
     // The text is not parsed, so that large numbers keep their digits.
     const body = result === undefined ? fields : `${fields.slice(0, -1)},"result":${result}}`;
-    return (await call(["v1", "sessions", id, verb], { method: "POST", body })).json();
+    const page = location.hash;
+    const reply = await call(["v1", "sessions", id, verb], { method: "POST", body });
+    // The plan would open over the page of another session.
+    if ("dry_run" in keys && location.hash !== page) throw new Problem(409, "the page was left before the plan arrived");
+    return reply.json();
   };
   /** @type {(question: string, plan: Rollback, fates: string[], act: string) => Promise<boolean>} */
   const confirm = (question, plan, fates, act) => sure(describePlan(question, plan, fates), act);
@@ -153,9 +160,9 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   };
   const setResult = async () => {
     const result = await askForResult(entry);
-    return result === undefined ? "" : repair(`Give step ${name} of ${id} this result?\n${result}\n`, "Set the result", result);
+    return result === undefined ? "" : repair(`Give step ${name} of session ${id} this result?\n${result}\n`, "Set the result", result);
   };
-  const runAgain = () => repair(`Run step ${name} of ${id} again?`, "Run it again");
+  const runAgain = () => repair(`Run step ${name} of session ${id} again?`, "Run it again");
   const fork = async () => {
     const { id: target, plan } = await post("fork", { dry_run: true });
     if (!(await confirm(`Fork ${id} as ${target}, from before step ${name}?`, plan, stepFates(plan), "Fork the session"))) return "";

@@ -20,7 +20,7 @@ import { explanation, statusBadge } from "./status.js";
 
 const PAGE = 50;
 const API_PAGE = 1000;
-/** Paused sessions, and failed ones, above the list. */
+/** How many sessions of each kind are shown above the list. */
 const ATTENTION = 5;
 const STATUSES = "running waiting queued delayed paused completed failed timed_out cancelled terminated".split(" ");
 const UNFINISHED = STATUSES.slice(0, STATUSES.indexOf("completed"));
@@ -85,10 +85,11 @@ export class Search {
       this.#form([...new Set(apps.flatMap((app) => [app, ...app.workflows]).map(({ name }) => name))], act),
       html("div", {}, (hasApps || apps.length > 0) && this.#selection.draw((limit) => this.#unfinished(limit), act)),
       exact.length > 0 && section("exact", "Exact id", exact),
-      attention.length > 0 &&
-        section("attention", "Need attention", attention, html(
+      attention.rows.length > 0 &&
+        section("attention", "Need attention", attention.rows, html(
           "span",
           { class: "facts" },
+          attention.hasMore && html("b", {}, "There are more."),
           html("a", { href: searchUrl({ status: NEEDS_ATTENTION }) }, "All paused and failed sessions"),
           html("a", { href: searchUrl({ status: RETRYING }) }, "All that retry a step"),
           html("a", { href: searchUrl({ status: ORPHANED }) }, "All with orphaned steps"),
@@ -204,28 +205,24 @@ async function load(filter, token, offset) {
     return get(["sessions"], { search, status: phases, since_ms, until_ms, limit, offset });
   };
   const attention = async () => {
-    if (filter.status || search || token || offset > 0) return [];
-    const [paused, stranded, retrying, failed, orphaned, files] = await Promise.all([
-      ofApps("paused", ATTENTION),
-      ofApps(STRANDED, ATTENTION),
+    if (filter.status || search || token || offset > 0) return { rows: [], hasMore: false };
+    const [paused, failed, stranded, orphaned, retrying, files] = await Promise.all([
+      ofApps("paused", ATTENTION + 1),
+      ofApps("failed,timed_out", ATTENTION + 1),
+      ofApps(STRANDED, ATTENTION + 1),
+      ofApps(ORPHANED, ATTENTION + 1),
       ofApps(RETRYING, PAGE),
-      ofApps("failed,timed_out", ATTENTION),
-      ofApps(ORPHANED, ATTENTION),
-      ofFiles("paused,failed", ATTENTION),
+      ofFiles("paused,failed", ATTENTION + 1),
     ]);
     // A failure cannot be resolved, so it leaves this section after a day.
     const recent = Date.now() - DAY_MS;
-    const sessions = [
-      ...[...paused.sessions, ...failed.sessions].filter((it) => (it.finished_ms ?? Infinity) > recent),
-      ...stranded.sessions,
-      ...retrying.sessions.filter((it) => !it.stranded && (it.retrying?.attempts ?? 0) >= WORRYING_ATTEMPTS).slice(0, ATTENTION),
-      ...orphaned.sessions,
-    ];
-    const rows = [
-      ...[...new Map(sessions.map((it) => [it.id, it])).values()].map((it) => appRow(it)),
-      ...files.sessions.filter((it) => it.phase === "paused" || it.started_at_ms > recent).map(deploymentRow),
-    ];
-    return rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);
+    const worrying = retrying.sessions.filter((it) => !it.stranded && (it.retrying?.attempts ?? 0) >= WORRYING_ATTEMPTS);
+    const kinds = [paused.sessions, failed.sessions.filter((it) => (it.finished_ms ?? Infinity) > recent), stranded.sessions, worrying, orphaned.sessions];
+    const deployments = files.sessions.filter((it) => it.phase === "paused" || it.started_at_ms > recent);
+    const sessions = new Map(kinds.flatMap((kind) => kind.slice(0, ATTENTION)).map((it) => [it.id, it]));
+    const rows = [...[...sessions.values()].map((it) => appRow(it)), ...deployments.slice(0, ATTENTION).map(deploymentRow)];
+    rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);
+    return { rows, hasMore: [...kinds, deployments].some((kind) => kind.length > ATTENTION) };
   };
   const exact = async () => {
     const { app, deployment } = search ? await find(search) : { app: undefined, deployment: undefined };

@@ -61,6 +61,8 @@ export function diagnosis({ status, reason, recoveries }, error) {
   const lastFailure = recoveries.at(-1)?.cause.slice(0, 60);
   // The log may hold an error from which the session has long recovered.
   const isFailure = status === "failed" || (lastFailure !== undefined && reason.includes(lastFailure));
+  // In a failed session, a compensation may have logged a later error.
+  const isCause = status !== "failed" || error?.text.includes(cause.split(": ").at(-1)?.split(" (")[0].slice(0, 40) ?? "");
   const heading = status === "failed" ? "Failed" : cause.includes("was rolled back across") ? "Paused at a discrepancy" : "Paused";
   const afterFailure = cause.includes(UNFINISHED_CLEANUP) ? AFTER_FAILED_CLEANUP : AFTER_FAILURE;
   const next = status === "failed" ? "Fork it from a step in the timeline to try again." : isFailure ? afterFailure : "Resume continues the session.";
@@ -69,7 +71,7 @@ export function diagnosis({ status, reason, recoveries }, error) {
     { id: "diagnosis" },
     html("h2", {}, heading),
     html("p", { class: "reason" }, withCode(cause)),
-    isFailure && error && html("pre", { class: "value", tabindex: 0, "aria-label": "Traceback" }, error.text),
+    isFailure && isCause && error && html("pre", { class: "value", tabindex: 0, "aria-label": "Traceback" }, error.text),
     html("p", {}, html("b", {}, "Next: "), withCode(hint?.replace(/\n(hint: )?/g, ". ") ?? next)),
   );
 }

@@ -242,10 +242,28 @@ def test_the_prompt_and_the_tokens_of_an_agent_are_readable(dev, page):
 
 
 @pytest.mark.slow
+def test_the_sessions_that_need_attention_say_that_they_are_cut(dev, page):
+    sessions = [dev.admin.start("counter.invoice") for _ in range(6)]
+    for session in sessions:
+        session.pause()
+    page.open(sessions[0])
+    page.click("Sessions")
+    page.reads("There are more.", "#attention")
+    for session in sessions:
+        session.terminate()
+
+
+@pytest.mark.slow
 def test_a_step_gets_another_result(dev, page):
     page.open(session := dev.admin.start("counter.invoice"))
     page.reads("190", "#signals")
-    for result, reply in (("nine", "is not JSON"), ('"nine"', "cannot take the supplied result"), (9, "charge")):
+    page.click("Set result")
+    page.fill("The result of step rate", "nine")
+    page.click("Show the plan")
+    page.reads("is not JSON", "dialog[open]")
+    assert page.browser.evaluate("document.getElementById('supplied').value") == "nine"
+    page.click("No")
+    for result, reply in (('"nine"', "cannot take the supplied result"), (9, "charge")):
         page.click("Set result")
         page.fill("The result of step rate", result)
         page.click("Show the plan")
