@@ -3,6 +3,7 @@
 mod calls;
 mod plans;
 mod program;
+mod repairs;
 mod stops;
 mod world;
 
@@ -242,6 +243,9 @@ fn oracle_edition() -> Option<u32> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    if std::env::var_os(repairs::SWITCH).is_some() {
+        return repairs::app().run().await;
+    }
     // An attached worker makes a new revision only if its manifest differs.
     let revision = std::env::var("REVISION").ok().and_then(|number| number.parse().ok()).unwrap_or(0);
     let twin = std::env::var("GENERATOR_TWIN").unwrap_or_default();

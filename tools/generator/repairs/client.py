@@ -114,7 +114,9 @@ class Repair:
         value = answer(question.payload) if kind == "ask" else (reference.values[int(id)] or 0) if id else 0
         note(self._path, "answer", [question.label, question.payload, value])
         self._answered.add(question.number)
-        await handle.send(question.label, value, question=question)
+        # An answer that the repair has kept may close the question first.
+        with contextlib.suppress(rekindle.StaleQuestion) if self._counts["repairs"] else contextlib.nullcontext():
+            await handle.send(question.label, value, question=question)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answers a line of JSON with a number, or with `null` if the worker is to crash."""

@@ -65,7 +65,9 @@ class Provider:
     def compensate(self, receipt: int) -> None:
         """Removes an effect, unless that has happened already."""
         if effect := self.standing.get(receipt):
-            if self.ledger()[effect.request.account][-1] is not effect:
+            own = self.ledger()[effect.request.account]
+            # An effect without a compensation stays only after a pause, which the judge checks.
+            if [it for it in own if it.request.kind in ("book", "hold")][-1] is not effect:
                 self.faults.append(f"{effect.request} is compensated before a later effect")
             del self.standing[receipt]
             self.compensations += 1

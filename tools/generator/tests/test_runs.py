@@ -101,6 +101,13 @@ def test_stopped_workflows_clean_up_as_in_asyncio(language):
     assert run(language, range(1, 41), "--stops", "--edition", "3") == 0
 
 
+@pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
+def test_a_repaired_session_ends_like_the_corrected_program(language, capsys):
+    assert run(language, range(1, 13), "--repairs") == 0
+    summary = capsys.readouterr().out
+    assert "finished without a pause" in summary and " paused" in summary
+
+
 def test_a_replay_takes_the_branch_of_its_first_run(capsys):
     assert run("python", range(1, 41), "--replays") == 0
     assert " replays" in capsys.readouterr().out
