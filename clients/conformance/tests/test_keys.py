@@ -1,7 +1,7 @@
 """Which UUIDs and idempotency keys a rollback renews. ../README.md describes the workflows."""
 
 import pytest
-from suites import EDITION, LANGUAGES, Scripts, completes, orphans, reaches
+from suites import LANGUAGES, Scripts, completes, orphans, reaches
 
 from tools.cluster import until
 
@@ -115,14 +115,25 @@ def test_a_repair_keeps_the_uuids(draws):
     assert draws.story() == "read:a charge:b reserve:c"
 
 
-def test_a_repair_pauses_before_it_reuses_the_uuid_of_a_compensated_step(draws):
-    handle, _ = repair(draws, "draw charge read draw reserve", False)
-    if EDITION == 1:
-        # Its apps list a discrepancy by default, and do not pause.
-        assert until(lambda: handle.status().orphaned_steps)
-        return
-    assert "UUID" in reaches(handle, "paused").reason
-    assert draws.story() == "charge:a read:a reserve:b undo-reserve:b read:a"
+@pytest.mark.parametrize(
+    ("script", "story"),
+    [
+        ("draw charge read draw reserve", "charge:a read:a reserve:b undo-reserve:b read:a reserve:c"),
+        ("read draw rent draw reserve", "read:a rent:b reserve:c undo-reserve:c undo-rent:b read:a rent:d reserve:e"),
+    ],
+)
+def test_a_repair_renews_the_uuids_after_a_step_that_runs_again(draws, script, story):
+    handle, first = repair(draws, script, False)
+    question(handle, first)
+    handle.send("go", True)
+    completes(handle)
+    assert draws.story() == story
+
+
+def test_a_repair_pauses_before_it_compensates_a_step_whose_only_key_may_be_an_older_uuid(draws):
+    handle, _ = repair(draws, "draw read rent", False)
+    assert "compensate step `rent" in reaches(handle, "paused").reason
+    assert draws.story() == "read:a rent:a"
     handle.terminate()
 
 
