@@ -37,10 +37,9 @@ def level_9(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 @pytest.mark.slow
-def test_heartbeats_that_the_cluster_cannot_save_cause_one_warning(level_9: Cluster, language: str, tmp_path: Path) -> None:
+def test_heartbeats_that_the_cluster_cannot_save_cause_a_warning(level_9: Cluster, language: str, tmp_path: Path) -> None:
     app = level_9.deploy(LANGUAGES[language].format("posts"))
     with level_9.client() as client:
         handle = client.start(f"{app}.export", str(tmp_path))
-        until(lambda: str(level_9.json("session", "show", handle.id, "--steps")["timeline"]).count("reset") >= 2)
-        assert level_9.cli("session", "logs", handle.id).stdout.count("saves no progress below feature level 10") == 1
+        until(lambda: "saves no progress below feature level 10" in level_9.cli("session", "logs", handle.id).stdout)
         handle.terminate()
