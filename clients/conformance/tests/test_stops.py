@@ -74,6 +74,15 @@ def test_a_finished_branch_of_a_stopped_block_is_listed(stops):
     assert (status, fates) == ("cancelled", ["unreceived"] * 2)
 
 
+@only_rust
+def test_the_last_success_of_a_join_that_tokio_has_ended_is_listed(stops):
+    handle = stops.start("unrecorded_wake")
+    until(lambda: "waiting" in stops.effects() and sum(step.succeeded for step in handle.status().steps) == 2)
+    (stops.directory / "expired").touch()
+    status, _, fates = stops.ending(handle)
+    assert (status, fates) == ("completed", ["unreceived"] * 2)
+
+
 def test_a_replay_listens_again_for_a_wait_that_the_crashed_run_has_withdrawn(stops):
     handle = stops.start("withdrawn_wait", "exception")
     handle.send("crash")

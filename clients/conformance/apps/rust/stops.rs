@@ -220,6 +220,16 @@ impl Role<'_> {
                 waiting.await?;
                 self.note("approved").await?;
             }
+            "unrecorded_wake" => {
+                // Like a timer of Tokio, the task wakes the role without the agent.
+                let expiry = tokio::spawn(job.clone().wait_for("expired"));
+                tokio::select! {
+                    biased;
+                    both = try_join(self.note("flight").into_future(), self.pay().into_future()) => { both?; }
+                    _ = expiry => {}
+                }
+                self.open().await?;
+            }
             "pay" => self.pay().await?,
             "second_wait" => {
                 let mut first = std::pin::pin!(ctx.signal("drop").receive::<()>());
