@@ -38,7 +38,9 @@ impl Family {
         ids: &BTreeSet<String>,
         labels: &[(String, String)],
     ) -> Result<Self> {
-        let runs = ids.iter().map(|id| (id.clone(), vec![(0..=u64::MAX, Some(0))])).collect();
+        // A label does not select the children of a deleted earlier run, which may have been another customer's.
+        let named = ids.iter().filter(|_| labels.is_empty());
+        let runs = named.map(|id| (id.clone(), vec![(0..=u64::MAX, Some(0))])).collect();
         let mut family = Family { runs, ..Family::default() };
         let sessions =
             oldest_first(client, |it| is_root(it) || source(it).is_some() || unnumbered(it).is_some()).await?;
@@ -58,6 +60,10 @@ impl Family {
                     .copies
                     .insert(other.to_owned(), format!("the signals that it shares as the {order} run of an id"));
                 family.runs.entry(former.to_owned()).or_default().push((started..=session.finished_ms, level));
+            }
+            let is_known = |id: &str| family.runs.get(id).into_iter().flatten().any(|(at, _)| at.contains(&started));
+            if let Some(former) = source(session).filter(|it| level.is_none() && ids.contains(*it) && !is_known(it)) {
+                family.copies.insert(id.clone(), format!("values of a deleted run of {former}, whose labels are lost"));
             }
             let Some(level) = level else { continue };
             if let Some(source) = source(session).filter(|_| inherited.is_none()) {
