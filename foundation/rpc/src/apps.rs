@@ -162,7 +162,8 @@ impl Client {
 
     /// Returns one page, newest first.
     pub async fn list_app_sessions(&self, request: v1::AppListRequest) -> Result<v1::AppListReply, ClientError> {
-        let mut page: v1::AppListReply = self.call_apps(None, request.clone(), rpc!(list)).await?;
+        let mut page: v1::AppListReply =
+            self.call_apps_within(TRANSFER_TIMEOUT, None, request.clone(), rpc!(list)).await?;
         // An older node ignores the end of the range.
         page.sessions.retain(|session| request.is_early_enough(session.started_ms));
         Ok(page)
