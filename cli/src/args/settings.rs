@@ -177,23 +177,8 @@ fn shape(argument: &Arg) -> &'static str {
 }
 
 fn unknown(key: &str, known: &BTreeMap<String, Arg>) -> String {
-    let nearest = known.keys().min_by_key(|known| distance(key, known)).map_or("", String::as_str);
+    let nearest = known.keys().min_by_key(|known| strsim::levenshtein(key, known)).map_or("", String::as_str);
     format!("there is no `{key}`\nhint: did you mean `{nearest}`? A key is the name of a flag with `_` for `-`")
-}
-
-/// How many characters have to be put in, left out or changed.
-fn distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (above, letter) in from.chars().enumerate() {
-        let mut corner = std::mem::replace(&mut row[0], above + 1);
-        for (at, other) in to.iter().enumerate() {
-            let changed = corner + usize::from(letter != *other);
-            corner = row[at + 1];
-            row[at + 1] = changed.min(corner + 1).min(row[at] + 1);
-        }
-    }
-    row.last().copied().unwrap_or_default()
 }
 
 /// Says which of the flags stand in the file: whoever reads the error has not written them on the command line.
@@ -281,10 +266,5 @@ mod tests {
         assert_eq!(of("data_dir"), std::env::home_dir().expect("a home directory").join("data").to_str());
         assert!(parsed(&NODE.replace("/data", "$DATA/1"), &[]).expect_err("a variable").contains("variable"));
         assert!(parsed(&NODE.replace("\"4s\"", "4"), &[]).expect_err("no unit").contains("\"4s\""));
-    }
-
-    #[test]
-    fn the_distance_is_that_of_the_shortest_way() {
-        assert_eq!([distance("", "ab"), distance("ab", "ab"), distance("kitten", "sitting")], [2, 0, 3]);
     }
 }
