@@ -121,11 +121,7 @@ class AsyncClient:
         page_size: int = 200,
         orphaned: bool = False,
     ) -> Items[SessionInfo]:
-        """Yields the sessions that match all filters, newest first.
-
-        The sessions have started at or after `since`, and before `until`. Each is a time or an age. `orphaned` selects those
-        with unresolved orphaned steps. Pages are fetched on demand.
-        """
+        """Yields the sessions that match all filters, newest first. See `Client.list`."""
         return Items(_pages(self._router, messages.listing(app, status, labels, since, until, page_size, orphaned)))
 
     async def close(self) -> None:
@@ -269,13 +265,7 @@ class AsyncHandle(Generic[Result]):
         await self._control("PAUSE", reason)
 
     async def resume(self, *, rollback: bool = False, accept_changes: bool = False, undone: str | Iterable[str] = ()) -> None:
-        """Continues a paused session.
-
-        With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
-        With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
-        latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
-        an equal call then runs again.
-        """
+        """Continues a paused session. See `Handle.resume`."""
         request = messages.control(self.id, "RESUME")
         request.rollback = rollback
         request.accept_changes = accept_changes
@@ -297,22 +287,7 @@ class AsyncHandle(Generic[Result]):
         ask_again: Sequence[str] = (),
         reason: str = "",
     ) -> rollbacks.Rollback:
-        """Corrects a step, redoes only the calls that change because of it, and returns the plan.
-
-        A later call keeps its outcome if it is equal and follows the same effects. The other effects are compensated, and
-        the session first pauses if one cannot be. `role`, `upgrade`, `dry_run`, `force` and `undone` are as for `rewind`.
-
-        Args:
-            step: A step's key, or its name for its last call.
-            result: The value that `step` gets. Without it, the step runs again.
-            confirm: The effects that may stay without a pause, and "output" for outputs.
-            keep: The later signals and external roles' messages that still count, and "callback" for callbacks.
-            ask_again: Those that no longer count. A callback gets a new URL.
-            reason: For the timeline and the audit log.
-
-        Raises:
-            InvalidRequest: The step is out of reach, or an output or an answer needs a decision. Nothing has changed.
-        """
+        """Corrects a step, redoes only the calls that change because of it, and returns the plan. See `Handle.repair`."""
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(options, force, result, confirm, undone)
         reply = await _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
@@ -339,24 +314,7 @@ class AsyncHandle(Generic[Result]):
         confirm: Sequence[str] = (),
         undone: Sequence[str] = (),
     ) -> rollbacks.Rollback:
-        """Takes a role back to before a step, with the roles that depend on it, and returns the plan.
-
-        The steps past that line are compensated if they can be, and run again. Other effects stay, and are listed in
-        `orphaned_steps`. A paused session is resumed.
-
-        Args:
-            role: Without `step`, it goes back to its checkpoint. Needed only if several roles have the step.
-            step: A step's key, or its name for its last call. Default: the last step, if it failed.
-            upgrade: Continue on the latest revision. An agent first replays what remains against it, as for `upgrade`.
-            dry_run: Only return the plan.
-            force: Skip that replay, and the trial of `result`.
-            result: The value that `step` gets instead of running again. A worker first decodes it by the step's return type.
-            confirm: With `result`, the later effects that stay and may happen twice, and "output" for outputs.
-            undone: The steps past the line that you have undone. They are not listed, and get new idempotency keys.
-
-        Raises:
-            InvalidRequest: The step is unknown or before the kept journal, or `result` is refused. Nothing has changed.
-        """
+        """Takes a role back to before a step, with the roles that depend on it, and returns the plan. See `Handle.rewind`."""
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(request, force, result, confirm, undone)
         reply = await _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
@@ -374,14 +332,7 @@ class AsyncHandle(Generic[Result]):
         return AsyncHandle(self._router, id, self._annotation, reply.created)
 
     async def upgrade(self, *, force: bool = False) -> None:
-        """Moves the session to the latest revision. A running one moves at the head of its next loop.
-
-        An agent first replays the session against the new code, unless `force` is set. If it cannot be replayed, the
-        logger `rekindle` gets a warning with the reason.
-
-        Raises:
-            ClientError: With the code `INCOMPATIBLE` if that replay differs.
-        """
+        """Moves the session to the latest revision. A running one moves at the head of its next loop. See `Handle.upgrade`."""
         request = messages.control(self.id, "UPGRADE")
         request.force = force
         reply = await _call(Attempts(self._router, waits=True), "Control", request)
