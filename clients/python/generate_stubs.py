@@ -27,7 +27,7 @@ def main() -> None:
             (HERE / "rekindle" / "client" / generated.name).write_text(
                 "# mypy: ignore-errors\n# ruff: noqa\n# fmt: off\n" + text
             )
-    subprocess.run([sys.executable, HERE.parent / "typescript" / "generate_messages.py"], check=True)
+    subprocess.run([sys.executable, HERE.parent / "typescript" / "generate_stubs.py"], check=True)
 
 
 if __name__ == "__main__":

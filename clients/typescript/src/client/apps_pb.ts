@@ -1,4 +1,4 @@
-// Generated from apps.proto by generate_messages.py. Do not edit.
+// Generated from apps.proto by generate_stubs.py. Do not edit.
 
 export const AppStatus = {
   delayed: 1,

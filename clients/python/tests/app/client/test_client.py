@@ -98,7 +98,7 @@ def test_the_stubs_match_the_proto_file(tmp_path):
 
 
 def test_the_typescript_messages_match_the_proto_file():
-    generator = runpy.run_path(str(PROTOS.parents[1] / "clients" / "typescript" / "generate_messages.py"))
+    generator = runpy.run_path(str(PROTOS.parents[1] / "clients" / "typescript" / "generate_stubs.py"))
     assert generator["OUTPUT"].read_text() == generator["generate"](), "run `python clients/python/generate_stubs.py`"
 
 

@@ -1,4 +1,4 @@
-"""Regenerates src/client/apps_pb.ts from apps.proto: `python generate_messages.py`. Needs grpcio-tools.
+"""Regenerates src/client/apps_pb.ts from apps.proto: `python generate_stubs.py`. Needs grpcio-tools.
 
 The package has no dependencies, so the output is tables, from which src/client/schema.ts derives codec and types.
 """
@@ -67,7 +67,7 @@ def lines(file: Any) -> Iterator[str]:
     for message in messages:
         inner = dict.fromkeys(value_of(field).message_type for field in message.fields)
         messages += [it for it in inner if it is not None and it not in messages]
-    yield "// Generated from apps.proto by generate_messages.py. Do not edit."
+    yield "// Generated from apps.proto by generate_stubs.py. Do not edit."
     for enum in dict.fromkeys(it.enum_type for message in messages for it in message.fields if it.enum_type):
         prefix = enum.values[0].name.removesuffix("UNSPECIFIED")
         yield f"\nexport const {enum.name} = {{"
