@@ -46,6 +46,7 @@ def _undo(result: tuple[str, int]) -> None:
 def _checked_timer(deadline: float, expire: Callable[[], None]) -> Iterator[None]:
     """Like a deadline of anyio, it reads the time when it fires, and waits again if that is too early."""
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def check() -> None:
         nonlocal timer
