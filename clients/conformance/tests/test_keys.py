@@ -119,6 +119,7 @@ def test_a_repair_keeps_the_uuids(draws):
     ("script", "story"),
     [
         ("draw charge read draw reserve", "charge:a read:a reserve:b undo-reserve:b read:a reserve:c"),
+        ("draw read rent", "read:a rent:a undo-rent:a read:b rent:b"),
         ("read draw rent draw reserve", "read:a rent:b reserve:c undo-reserve:c undo-rent:b read:a rent:d reserve:e"),
     ],
 )
@@ -131,9 +132,9 @@ def test_a_repair_renews_the_uuids_after_a_step_that_runs_again(draws, script, s
 
 
 def test_a_repair_pauses_before_it_compensates_a_step_whose_only_key_may_be_an_older_uuid(draws):
-    handle, _ = repair(draws, "draw read rent", False)
+    handle, _ = repair(draws, "draw charge read rent", False)
     assert "compensate step `rent" in reaches(handle, "paused").reason
-    assert draws.story() == "read:a rent:a"
+    assert draws.story() == "charge:a read:a rent:a"
     handle.terminate()
 
 

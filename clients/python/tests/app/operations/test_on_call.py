@@ -113,9 +113,9 @@ def test_the_timeline_tells_which_steps_a_rewind_refuses(shop):
     for step, is_refused in refused.items():
         shop.cli("session", "rewind", "rounds", "--step", step, "--dry-run", status=int(is_refused))
     refused = {it["name"]: it.get("refuses_result", False) for it in entries if it["kind"] == "step"}
-    assert refused == {"first": True, "second": False, "third": True}
+    assert refused == {"first": False, "second": False, "third": True}
     for step, is_refused in refused.items():
-        shop.cli("session", "rewind", "rounds", "--step", step, "--result", "1", "--dry-run", status=int(is_refused))
+        shop.cli("session", "repair", "rounds", "--step", step, "--result", "1", "--dry-run", status=int(is_refused))
 
 
 def test_the_timeline_calls_neither_a_rewind_an_error_nor_a_wait_a_timer(shop):
