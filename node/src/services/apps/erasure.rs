@@ -83,7 +83,7 @@ pub(super) async fn intercept(
         state.apps().history().last_erasure() > 0 && finished().is_some_and(|it| it.kind.is_erased())
     };
     // A new leader may not yet have applied the tombstone's deletion.
-    if !is_erased() || cluster.consensus.read_barrier().await.map(|_| !is_erased())? {
+    if !is_erased() || cluster.consensus.read_barrier().await.map(|()| !is_erased())? {
         return Ok(None);
     }
     let app = app.ok_or_else(|| Refusal::Finished(id.clone()))?;

@@ -98,7 +98,7 @@ pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, no
             change_inbox(session, |inbox| match inbox.links.iter_mut().find(|link| link.name == *name) {
                 Some(link) => link.form.clone_from(form),
                 None => inbox.expectations.describe(name, form, *is_web, |name| inbox.callbacks.contains_key(name)),
-            })
+            });
         }
         Note::Unread(number) => take_back(session, role, *number),
     }
