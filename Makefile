@@ -36,9 +36,10 @@ run: setup
 	$(REKINDLE) demo
 
 # The experiments of "Let It Recover", in under five minutes. Includes Erlang if `erlc` is installed.
+PAPER := bench strategies --paper --unit 10 --unit 100 --crashes 2 --crashes 4 --crashes 6 --log error --out $(TARGET)/paper
 paper: setup
 	$(BUILD_DEMO)
-	$(REKINDLE) bench strategies --paper --unit 10 --unit 100 --crashes 2 --crashes 4 --crashes 6 --runs 3 --log error --out $(TARGET)/paper
+	$(REKINDLE) $(PAPER) --runs 2
 
 # A deployment file: a crawl whose worker F1 is killed together with the leader.
 crawler: setup
@@ -193,9 +194,10 @@ bench-apps: setup
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# Copies the times of `make paper` into docs/reference/benchmarks.md, and its summary into the README. Run it on an idle machine.
-evaluation: paper
-	python3 tools/bench/evaluation.py $(TARGET)/paper/paper.txt
+# `make paper` on the optimised build. Copies its results into docs/reference/benchmarks.md and the README. Run it on an idle machine.
+evaluation: measure
+	$(TARGET)/measure/rekindle $(PAPER) --runs 3
+	python3 tools/bench/evaluation.py $(TARGET)/paper
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.
 bench-protocol:

@@ -3,10 +3,8 @@
 import re
 from pathlib import Path
 
-from tools.bench import evaluation
-
 ROOT = Path(__file__).parents[2]
-# For each row of the README's table that `make evaluation` does not write, how the lines with its figures begin.
+# For each row of the README's table, how the lines with its figures begin.
 SOURCES = [
     ("| W1, 32 orders", "| the same with default steps |"),
     ("| W1, one at a time, idempotent", "| W1, one at a time, default"),
@@ -20,7 +18,7 @@ def figures(text):
 
 
 def test_the_figures_of_the_readme_are_those_of_the_benchmarks():
-    readme = evaluation.ROWS.sub(r"\1", (ROOT / "README.md").read_text())
+    readme = (ROOT / "README.md").read_text()
     section = readme.split("## Performance")[1].split("\n## ")[0]
     lines = (ROOT / "docs/reference/benchmarks.md").read_text().splitlines()
     rows = [line for line in section.splitlines() if line.startswith("| ")][1:]

@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+from xml.etree import ElementTree
 
 import pytest
 from pages import ROOT
@@ -31,17 +32,22 @@ def test_the_paper_runs_and_its_report_reaches_the_manual(rekindle, tmp_path):
     assert list(cells) == [(unit, "ring", crashes) for unit in (2, 50) for crashes in (0, 1)]
     assert all((cell["erlang"] is None) == (shutil.which("erlc") is None) for cell in cells.values())
     assert all(cell["app"]["redone"] == 0 for cell in cells.values() if cell["crashes"] == 0)
+    assert all(cell[mode]["redone"] == 0 for cell in cells.values() for mode in ("steps", "python_steps") if cell["crashes"] == 0)
+    assert [cells[unit, "ring", 0]["limit"]["ms"] for unit in (2, 50)] == [60, 1500]
 
     report = (tmp_path / "paper.txt").read_text(encoding="utf-8")
-    assert len(re.findall(r"  app  +█* +\d+ ms", report)) == len(cells)
-    for name in ("README.md", evaluation.PAGE):
+    assert f"on the {paper['build']} build" in report
+    for mode in ("recovery line", "with checkpoints", "steps", "steps in Python"):
+        assert len(re.findall(rf"  {mode}  +█* +\d+ ms", report)) == len(cells)
+    for name in ("README.md", evaluation.PAGE, evaluation.CHART):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     for _ in range(2):
-        evaluation.publish(report, tmp_path)
+        evaluation.publish(tmp_path, tmp_path)
     page = (tmp_path / evaluation.PAGE).read_text(encoding="utf-8")
-    assert page.count(evaluation.measurements(report)) == 1
-    assert len(evaluation.times(report)) == 1 + len(cells)
+    assert len(re.findall(r"^\d+ +ring ", page, re.MULTILINE)) == len(cells)
     readme = (tmp_path / "README.md").read_text(encoding="utf-8")
-    assert readme.count("| runs that get stuck after crashes | 0 of 1 |") == 1
-    assert readme.count("| time to finish") == 2
+    assert readme.count("With the recovery line, 0 of 1 do.") == 1
+    assert re.findall(r"With (\d+) ms tasks", readme) == ["50", "2"]
+    bars = [it for it in ElementTree.parse(tmp_path / evaluation.CHART).iter() if "V" in it.get("d", "")]
+    assert len(bars) == 4 * len(cells)

@@ -39,6 +39,8 @@ use crate::scratch::Scratch;
 const CONCURRENT_UNIT_MS: u64 = 50;
 /// The time in which an agent loads the spare worker of an app that has just started.
 const SPARE_DELAY: Duration = Duration::from_millis(1_300);
+/// The time in which it replaces the Python workers that the previous run has killed, so that each run begins at rest.
+const RELOAD_DELAY: Duration = Duration::from_millis(700);
 const BUILD: &str = if cfg!(debug_assertions) { "debug" } else { "optimised" };
 
 pub(super) struct Experiment<'a> {
@@ -174,6 +176,9 @@ async fn play_apps(client: &Client, cases: &[Case], contender: Contender, direct
     let mut runs = Vec::new();
     for (deployed, cases) in apps {
         for case in cases.iter().map(as_app) {
+            if contender == Contender::PythonSteps {
+                tokio::time::sleep(RELOAD_DELAY).await;
+            }
             let run = app::play(client, &case, &deployed, &case.plan(directory)?).await?;
             runs.push(Run { strategy: contender.strategy().to_owned(), ..run });
         }
