@@ -79,7 +79,8 @@ class _Checker:
         if "exited or lost its connection" in pause and self._session.history.attached_deaths > _SUSPECT_DEATHS:
             return True
         has_failed = any(self._session.failures(role) > _MAX_RESTARTS for role in ("main", "helper"))
-        return has_failed and "replay" not in pause and "rolled back" not in pause
+        cause = pause.partition("\nhint: ")[0]
+        return has_failed and "replay" not in cause and "rolled back" not in cause
 
     def _check_replays(self, ops: list[Op], has_finished: bool) -> None:
         """Checks operations that every incarnation has to repeat with the same values."""

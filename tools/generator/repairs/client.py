@@ -70,7 +70,8 @@ class Repair:
         if info.status == "paused":
             reason = info.reason or ""
             note(self._path, "resume", reason)
-            self._violations += [Violation("second pause", reason)] if self._counts["paused"] else self._judge.check_pause(reason)
+            violations = self._judge.check_pause(reason, bool(self._counts["crashes"] or self._killer.killed))
+            self._violations += [Violation("second pause", reason)] if self._counts["paused"] else violations
             self._counts.update(["paused", *["of them for a UUID"] * ("`ctx.uuid()`" in reason)])
             if not self._violations:
                 await handle.resume()

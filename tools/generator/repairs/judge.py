@@ -45,10 +45,14 @@ class Judge:
     def _redone_kinds(self, reference: Reference) -> list[str]:
         return [request.kind for block in reference.requests[self._first_redone_block() :] for _, request in block]
 
-    def check_pause(self, reason: str) -> list[Violation]:
+    def check_pause(self, reason: str, has_lost_worker: bool) -> list[Violation]:
         """A repair pauses before it has compensated anything, and names a call that it would have to redo."""
         kinds = set(self._redone_kinds(self.first))
-        if not reason.startswith("the repair would ") or not any(_NAMES[kind] in reason for kind in kinds & _NAMES.keys()):
+        names = [_NAMES[kind] for kind in kinds & _NAMES.keys()]
+        # A step that was running at the repair has no result to compensate if its worker dies.
+        if has_lost_worker and not self.is_late:
+            names.append("(it may have taken effect)")
+        if not reason.startswith("the repair would ") or not any(name in reason for name in names):
             return [Violation("needless pause", reason)]
         return [Violation("late pause", reason)] if self._provider.compensations else []
 
