@@ -264,7 +264,8 @@ def test_a_step_gets_another_result(dev, page):
     assert page.browser.evaluate("document.getElementById('supplied').value") == "nine"
     page.click("No")
     for result, reply in (('"nine"', "cannot take the supplied result"), (9, "charge")):
-        page.click("Set result")
+        # The page ignores a click until the previous action has ended.
+        until(lambda: page.click("Set result") or page.browser.evaluate("Boolean(document.querySelector('dialog[open]'))"))
         page.fill("The result of step rate", result)
         page.click("Show the plan")
         page.reads(reply, "dialog[open]" if result == 9 else "body")
