@@ -120,6 +120,9 @@ def main() -> int:
     evolution = add_check("evolution", "a rollout that changes the protocol, against one that changes only the code")
     evolution.add_argument("--sessions", type=size, default=100_000, help="waiting sessions")
 
+    bad_release = add_check("bad-release", "one command repairs a wrong step of many orders, under kills, then an audit")
+    bad_release.add_argument("--sessions", type=size, default=10_000, help="orders, half of which have finished")
+
     for check in (faults, pool, races, flow):
         check.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
     for check in (faults, pool, races, restart_all, flow, migration):
