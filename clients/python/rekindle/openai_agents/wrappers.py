@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import functools
+import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from .. import hooks
 from . import settings
 
 _MARK = "_rekindle_original"
@@ -31,4 +31,9 @@ def wrap(owner: object, attribute: str, durable: Function) -> None:
 
 def deferred(function: Function, *args: Any, **kwargs: Any) -> Callable[[], Awaitable[Any]]:
     """Returns the body of a step that calls a function or a coroutine function."""
-    return functools.partial(hooks.call, functools.partial(function, *args, **kwargs))
+
+    async def body() -> Any:
+        result = function(*args, **kwargs)
+        return await result if inspect.isawaitable(result) else result
+
+    return body
