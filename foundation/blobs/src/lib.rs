@@ -275,7 +275,6 @@ impl Blobs {
     }
 }
 
-/// The operations of a store. Paths are relative to its root, and a path's children are the names that extend it.
 /// Awaits the method of the same name of either kind of store.
 macro_rules! forward {
     ($backend:expr, $method:ident($($argument:expr),*)) => {
@@ -286,6 +285,7 @@ macro_rules! forward {
     };
 }
 
+/// The operations of a store. Paths are relative to its root, and a path's children are the names that extend it.
 impl Backend {
     fn open(url: &str) -> Result<Self, String> {
         match url.split_once("://") {
