@@ -66,4 +66,4 @@ def test_a_compensation_before_a_later_effect_fails():
 def test_a_pause_names_an_effect_and_precedes_all_compensations(kind, undone, broken):
     judge, provider = after_first_run(kind)
     provider.compensations = undone
-    assert rules(judge.check_pause(PAUSE)) == broken
+    assert rules(judge.check_pause(PAUSE, has_lost_worker=False)) == broken
