@@ -123,6 +123,8 @@ class Instance:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self._approve(op, seconds))
                     group.create_task(self._crash_once(id))
+            case "leave":
+                await self._leave(op, seconds)
             case "fail":
                 raise Failure
             case "finally":
@@ -198,6 +200,24 @@ class Instance:
                 await self._run_all(op["blocks"][1])
             if not op["variant"]:
                 await asyncio.wait(tasks)
+
+    async def _leave(self, op: Op, seconds: float) -> None:
+        """A task that is late runs to its end, and nothing takes its result."""
+
+        async def work() -> str:
+            await self._run_all(op["blocks"][0])
+            return "result"
+
+        task, ended = asyncio.create_task(work()), asyncio.Event()
+        task.add_done_callback(lambda _: ended.set())
+        try:
+            if op["variant"]:
+                await asyncio.wait_for(asyncio.shield(task), seconds)
+            elif (await asyncio.wait([task], timeout=seconds))[1]:
+                raise TimeoutError
+        except TimeoutError:
+            self.note("late", op["id"])
+        await ended.wait()
 
     async def _wait(self, id: int, timeout: float | None) -> None:
         await self._ctx.signal(f"signal-{id}", timeout=timeout)

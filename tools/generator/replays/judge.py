@@ -76,13 +76,15 @@ def _effects(program: Op, events: list[Event], course: Course, listed: Collectio
             rivals = [it.id for it in op.walk() if it.id in abandoned and it.id in acted]
             results = [block[-1].id for block in op.blocks if block[-1].id in steps and ("return", block[-1].id) in at]
             lost |= {id for id in results if any(overlaps(id, other) for other in rivals)}
+        elif op.kind == "leave" and ("late", op.id) in at:
+            lost |= {step.id for step in op.blocks[0]}
     for id in sorted(steps):
         is_listed = f"step-{id}" in listed
         if id in lost and not is_listed and id not in undone:
             yield Violation("leftover", f"the result of step {id} was lost, and it is neither compensated nor listed")
         elif id in undone and id not in abandoned:
             yield Violation("undone", f"step {id} is compensated, although its caller has received it")
-        elif is_listed and id not in abandoned and not _may_overlap(program, id, at):
+        elif is_listed and id not in abandoned | lost and not _may_overlap(program, id, at):
             yield Violation("needless report", f"step {id} is listed, but no call was abandoned beside it")
         if len({event.value for event in events if (event.event, event.id) == ("effect", id)}) > 1:
             yield Violation("twice", f"step {id} has acted under two keys")

@@ -22,7 +22,7 @@ class Op:
 
     Attributes:
         ms: How long a step takes, or the delay of a timer.
-        variant: A step has a compensation, `wait` cancels what is late, or the wait of `approval` has a timeout.
+        variant: A step has a compensation, `wait` cancels what is late, `leave` uses `shield`, or the wait of `approval` has a timeout.
     """
 
     kind: str
@@ -45,7 +45,12 @@ class Writer(Dice):
     def program(self) -> Op:
         """With `variant`, each round begins with a checkpoint."""
         rounds = [[*self._block(0), self._wait()] for _ in range(self._pick(1, 2, 2, 3))]
-        return Op("program", self._id(), variant=self._chance(0.4), blocks=rounds)
+        program = Op("program", self._id(), variant=self._chance(0.4), blocks=rounds)
+        for round in rounds:
+            if self._chance(0.3):
+                steps = [self._op("step", _MAX_DEPTH) for _ in range(self._pick(1, 2))]
+                round.insert(-1, Op("leave", self._id(), self._pick(*_DELAYS_MS), self._chance(0.5), [steps]))
+        return program
 
     def _wait(self) -> Op:
         return Op("approval" if self._chance(0.15) else "signal", self._id(), self._pick(*_DELAYS_MS), self._chance(0.5))

@@ -44,9 +44,8 @@ pub(crate) fn abandon(
     instance.abandoned_calls.grace_ms = grace_ms.unwrap_or(0);
     instance.abandoned_calls.keys.insert(key.clone());
     let may_have_ended = !is_pending || track.recorded().is_some();
-    if may_have_ended && has_succeeded(track, calls, &key) && !has_succeeded(track, calls, &format!("{UNDO_KEY}{key}"))
-    {
-        note_success((track, instance), &key, env, reporter, calls);
+    if may_have_ended && has_succeeded(track, calls, &key) {
+        list((track, instance), &key, env, reporter, calls);
     }
     if env.rules.exact_replay {
         list_overlapping((track, instance), (&key, attempt, interrupted), env, reporter, calls);
@@ -84,10 +83,21 @@ fn list_overlapping(
         calls.decide(Decision::Replay { role: track.role, note }, env, reporter);
     }
     for key in lost {
-        if !has_succeeded(track, calls, &format!("{UNDO_KEY}{key}")) {
-            instance.abandoned_calls.keys.insert(key.clone());
-            note_success((track, instance), &key, env, reporter, calls);
-        }
+        list((track, instance), &key, env, reporter, calls);
+    }
+}
+
+/// Lists a success whose result is lost, unless it has been compensated.
+pub(crate) fn list(
+    (track, instance): (&Track, &mut Instance),
+    key: &str,
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+) {
+    if !has_succeeded(track, calls, &format!("{UNDO_KEY}{key}")) {
+        instance.abandoned_calls.keys.insert(key.to_owned());
+        note_success((track, instance), key, env, reporter, calls);
     }
 }
 

@@ -87,6 +87,7 @@ pub(super) fn accept(
                 | FromWorker::Log { .. }
                 | FromWorker::Stream { .. }
                 | FromWorker::Complete { .. }
+                | FromWorker::Unreceived { .. }
                 | FromWorker::Abandon { attempt: 1.., .. }
                 | FromWorker::Abandon { grace_ms: None, .. }
         )
@@ -99,6 +100,7 @@ pub(super) fn accept(
         FromWorker::Checkpoint { .. }
             | FromWorker::Withdraw { .. }
             | FromWorker::Abandon { .. }
+            | FromWorker::Unreceived { .. }
             | FromWorker::Stopped
             | FromWorker::Elapse { optional: false, .. }
     );
@@ -131,6 +133,10 @@ fn accept_stop(
                 reporter,
                 calls,
             );
+        }
+        FromWorker::Unreceived { key } if key.len() <= limits::KEY_BYTES && env.rules.exact_replay => {
+            let key = role.instance.matcher.key_of(&key);
+            abandonment::list((track, &mut role.instance), &key, env, reporter, calls);
         }
         FromWorker::Rejoin { key, attempt } => {
             abandonment::rejoin((track, &mut role.instance), (&key, attempt), env, reporter, calls);
@@ -238,7 +244,11 @@ fn dispatch(
         {
             return Ok(());
         }
-        FromWorker::Abandon { .. } | FromWorker::Rejoin { .. } | FromWorker::Omitted { .. } | FromWorker::Stopped => {
+        FromWorker::Abandon { .. }
+        | FromWorker::Unreceived { .. }
+        | FromWorker::Rejoin { .. }
+        | FromWorker::Omitted { .. }
+        | FromWorker::Stopped => {
             return accept_stop(role, track, env, (reporter, calls), header);
         }
         FromWorker::Elapse { timers, seen, optional } => {

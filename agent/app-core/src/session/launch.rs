@@ -138,6 +138,7 @@ fn ledger(
         links: env.rules.links,
         posts: env.rules.posts,
         heartbeats: env.rules.heartbeats,
+        unreceived: env.rules.exact_replay,
         firings: firings::recorded(track, env),
         reference: env.rules.matching.then_some(env.generation.0),
         uuids: calls.uuid_info(track.role),

@@ -184,6 +184,10 @@ pub enum FromWorker {
         #[serde(default, skip_serializing_if = "is_default")]
         interrupted: bool,
     },
+    /// A task has got the success of a step or child, but its own result has reached nobody.
+    Unreceived {
+        key: String,
+    },
     /// Timers of the role's own language are due. The worker fires them when `elapsed` answers, and has one such frame open at most.
     Elapse {
         /// Names them, in a form that only the SDK reads.

@@ -67,6 +67,9 @@ pub struct LedgerInfo {
     /// Likewise for `heartbeat`.
     #[serde(skip_serializing_if = "is_default")]
     pub heartbeats: bool,
+    /// Likewise for `unreceived`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unreceived: bool,
     /// The number of `elapsed` frames in the replay. The instance may send `elapse` and `stalled` only if this is set.
     #[serde(skip_serializing_if = "is_default")]
     pub firings: Option<usize>,

@@ -75,6 +75,8 @@ class Checkpoints(Base):
         run = self._enter("checkpoint")
         if run.inbox.listens:
             await run.inbox.settle()
+        if run.link.losses is not None and not run.tasks.running:
+            run.link.report_losses()
         if self._steps.abandoned.steps:
             await self._steps.compensate_unreceived(run)
         progress = run.progress

@@ -82,7 +82,7 @@ class Children(Steps):
             child.abandon(run, self._steps.attempts.grace_ms)
             raise
         if run.tasks.running:
-            run.tasks.note_result(partial(child.abandon, run, self._steps.attempts.grace_ms))
+            run.tasks.note_result(child.key, partial(child.abandon, run, self._steps.attempts.grace_ms))
         return result
 
     @overload

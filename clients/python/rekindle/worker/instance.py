@@ -348,6 +348,8 @@ class Instance:
             with mistakes.report_slow_steps(self.run, self.steps.attempts, failure):
                 while self.steps.pending:
                     await self.run.tasks.change()
+        if self.link.losses is not None:
+            self.link.report_losses()
         if self.steps.attempts.stragglers:
             await stragglers.wait(self.steps.attempts.stragglers, self._has_crashed)
         if failure is None and self.run.is_extended and not self.run.inbox.is_empty():

@@ -142,6 +142,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Withdraw { .. }
         | FromWorker::Abandon { .. }
         | FromWorker::Rejoin { .. }
+        | FromWorker::Unreceived { .. }
         | FromWorker::Elapse { .. }
         | FromWorker::Stalled { .. }
         | FromWorker::Omitted { .. }

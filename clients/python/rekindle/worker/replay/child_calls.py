@@ -25,7 +25,7 @@ class ChildCalls:
     def abandon(self, request: int, key: str, grace_ms: int | None) -> None:
         """With `grace_ms`, this cancels the child. The role then saves no checkpoint and does not end before the child has."""
         self.awaited.pop(request, None)
-        self._link.note_abandoned(request, key, 0, grace_ms)
+        self._link.note_abandoned(request, key, 0, grace_ms, request)
         if grace_ms is not None and request in self._timers:
             self._timers[request] = Answer()
             self.cancelled.add(request)

@@ -10,11 +10,12 @@ import asyncio
 import functools
 import itertools
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import Any
 
 from ..transport import introspection
 from ..transport.link import Link
+from ..transport.losses import Losses, Result
 from . import primitives
 from .scope import current_run
 
@@ -42,10 +43,22 @@ class RoleTask(asyncio.Task[Any]):
         self._hash = hash
         self.number = next(_numbers)
         """Orders the tasks by their creation."""
+        self.outcome = Result()
         super().__init__(coroutine, **options)
 
     def __hash__(self) -> int:
         return self._hash
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        if self.done():
+            self.outcome.keys.clear()
+        return super().__await__()
+
+    def result(self) -> Any:
+        """asyncio calls it for each waiter that gets the result."""
+        if self.done():
+            self.outcome.keys.clear()
+        return super().result()
 
     def cancel(self, msg: Any = None) -> bool:
         """Python 3.10 has no `cancelling`, so the task keeps its own record."""
@@ -54,6 +67,7 @@ class RoleTask(asyncio.Task[Any]):
             self.on_cancel()
         if self.on_discard is not None:
             discard, self.on_discard = self.on_discard, None
+            self.outcome.keys.clear()
             discard()
         return super().cancel(msg)
 
@@ -68,10 +82,17 @@ class RoleTask(asyncio.Task[Any]):
 
     def add_done_callback(self, fn: Callable[[Any], object], /, **options: Any) -> None:
         """`asyncio.shield` leaves no other trace, and removes this one when its caller is cancelled."""
-        if introspection.is_of_shield(fn):
+        maker = introspection.maker_of(fn)
+        self.outcome.is_owed |= maker in ("gather", "shield")
+        if maker == "shield":
             self._is_shielded = True
             self.is_cleanup |= introspection.is_made_by_shield(self)
         super().add_done_callback(fn, **options)
+
+    def remove_done_callback(self, fn: Callable[[Any], object], /) -> int:
+        """`asyncio.wait` does this when it returns. A task among its `done` has been received."""
+        self.outcome.is_owed = not self.done()
+        return super().remove_done_callback(fn)
 
     @property
     def is_protected(self) -> bool:
@@ -120,6 +141,7 @@ class Tasks:
         if not self._link.is_gone:
             self.is_concurrent = True
             self._link.hold_effects()
+            self._link.losses = self._link.losses or Losses()
             self.running.add(task)
             task.on_cancel = self._on_task_cancelled
             task.add_done_callback(self._on_task_done)
@@ -132,11 +154,16 @@ class Tasks:
         task.has_effects = True
         return task.is_protected
 
-    def note_result(self, discard: Callable[[], None]) -> None:
+    def note_result(self, key: str, discard: Callable[[], None]) -> None:
         """Notes that the calling method of `ctx` returns a success, which a cancelled `gather` may yet drop."""
         task = asyncio.current_task()
         if self.settles_calls and isinstance(task, RoleTask) and introspection.is_bare_branch(task):
             task.on_discard = discard
+        if self._link.losses is not None:
+            self._link.losses.successes.append((self._link.last_request, key))
+        while isinstance(task, RoleTask):
+            task.outcome.keys.append(key)
+            task = task.creator
 
     def note_cancelled_call(self) -> None:
         """Notes that a task has stopped waiting for an answer."""
@@ -192,9 +219,13 @@ class Tasks:
         task.creator = task.on_cancel = None
         if self._link.is_aborted and not task.cancelled():
             task.exception()
-        if not self._link.is_closed and introspection.has_raised(task):
-            self.is_unordered = True
-            self._link.hold_effects().note_failure()
+        if not self._link.is_closed and (losses := self._link.losses) is not None:
+            if introspection.has_raised(task):
+                self.is_unordered = True
+                self._link.hold_effects().note_failure()
+                losses.note_failure()
+            elif task.outcome.keys and not task.cancelled() and asyncio.Task.result(task) is not None:
+                losses.results.append(task.outcome)
         if not self._link.is_gone:
             self._link.note_activity()
             self.notify()
@@ -232,6 +263,8 @@ def order_as_completed() -> None:
         if run is not None and not asyncio.isfuture(fs) and not asyncio.iscoroutine(fs):
             fs = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(fs)]
             run.tasks.awaits_foreign_futures |= not all(isinstance(future, RoleTask) for future in fs)
+            for task in (it for it in fs if isinstance(it, RoleTask)):
+                task.outcome.is_owed = True
         return original(fs, **options)
 
     vars(asyncio)["as_completed"] = as_completed

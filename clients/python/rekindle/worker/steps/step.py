@@ -118,7 +118,7 @@ class Step:
         self.is_left = False
         """Its role has ended without cancelling it, so a success is listed, and not compensated."""
         self._table = table
-        self._requested_key = call.key
+        self.requested_key = call.key
         self._unreceived: tuple[Any, ...] = ()
         """The result, if no caller has taken it."""
         self._was_rejoined = False
@@ -136,7 +136,7 @@ class Step:
             self._signature += ',"ordered":true'
         self._created = time.monotonic()
         self._state: State = "requested"
-        self._request = 0
+        self._request, self._first_request = 0, call.run.link.last_request + 1
         if not table.has_new_outcome:
             call.follows_crash = "recovery" in call.run.start or call.run.resources.has_injected_crash
         if not (signature and table.forecast is not None and self._follow_forecast(signature)):
@@ -227,7 +227,7 @@ class Step:
         settles = run.rules.settles_calls and not (run.link.is_closed or run.link.is_cancelled)
         if settles or not call.readonly:
             grace_ms = self._table.attempts.grace_ms if settles else None
-            run.link.note_abandoned(self._request, self._requested_key, self._number, grace_ms)
+            run.link.note_abandoned(self._request, self.requested_key, self._number, grace_ms, self._first_request)
         if settles and not self.is_left and not call.readonly:
             self._table.abandoned.add(self)
         if settles and (call.readonly or run.link.is_stopped or self.is_left):
@@ -237,7 +237,7 @@ class Step:
         """Gives an abandoned step a new caller. Unless it has succeeded, it continues with its attempts."""
         call = self.call
         call.answer, call.is_abandoned, call.grace = Answer(loop=call.run.loop), False, None
-        call.run.link.write(f'{REJOIN},"key":{quote(self._requested_key)},"attempt":{self._number}}}')
+        call.run.link.write(f'{REJOIN},"key":{quote(self.requested_key)},"attempt":{self._number}}}')
         self._was_rejoined = not self.has_ended
         if self._unreceived:
             call.answer.set_result(self._unreceived[0])

@@ -113,9 +113,9 @@ def is_suspended(task: Any) -> bool:
     return task._fut_waiter is not None and not task._fut_waiter.done()
 
 
-def is_of_shield(callback: object) -> bool:
-    """Whether `asyncio.shield` has made this callback."""
-    return getattr(callback, "__module__", "") == "asyncio.tasks" and getattr(callback, "__qualname__", "").startswith("shield.")
+def maker_of(callback: object) -> str:
+    """The name of the function of `asyncio.tasks` that has made this callback, if any."""
+    return getattr(callback, "__qualname__", "").partition(".")[0] if getattr(callback, "__module__", "") == "asyncio.tasks" else ""
 
 
 def is_made_by_shield(task: Any) -> bool:
@@ -136,7 +136,7 @@ def is_bare_branch(task: Any) -> bool:
 def _shielded_by(future: Any) -> object:
     """The task behind a future that `asyncio.shield` has returned."""
     for callback, _ in getattr(future, "_callbacks", None) or ():
-        if is_of_shield(callback) and "inner" in (names := callback.__code__.co_freevars):
+        if maker_of(callback) == "shield" and "inner" in (names := callback.__code__.co_freevars):
             return callback.__closure__[names.index("inner")].cell_contents
     return None
 

@@ -17,6 +17,7 @@ from . import Header
 from .grant import Send
 from .holdback import Holdback
 from .introspection import Answer
+from .losses import Losses
 
 Write = Callable[[int, str, Sequence[Part]], None]
 
@@ -44,6 +45,8 @@ class Link:
         self.is_gone = False
         self.holdback: Holdback | None = None
         """Exists once the role has created a task."""
+        self.losses: Losses | None = None
+        """Likewise, until a checkpoint."""
         self.on_divergence: Callable[[str], None] | None = None
         """Is set while the instance runs."""
         self.on_crash: Callable[[BaseException], None] | None = None
@@ -87,7 +90,7 @@ class Link:
         elif not (self.is_aborted or self.is_gone):
             self.holdback.add(0, header, ())
 
-    def note_abandoned(self, request: int, key: str, attempt: int, grace_ms: int | None) -> None:
+    def note_abandoned(self, request: int, key: str, attempt: int, grace_ms: int | None, first_request: int) -> None:
         """Reports that the caller of a step or child has stopped waiting, unless a restart is about to take that back."""
         if not self.has_stops or self.is_closed or self.is_cancelled:
             return
@@ -98,6 +101,18 @@ class Link:
             self.write(header)
         else:
             self.holdback.add_abandonment(request, header)
+        if self.losses is not None:
+            self._list(self.losses.take_overlapping(first_request))
+
+    def report_losses(self) -> None:
+        """Has the agent list the results that no code has taken. No task may be running."""
+        if self.losses is not None and not (self.is_closed or self.is_cancelled):
+            self._list(self.losses.untaken())
+        self.losses = None
+
+    def _list(self, keys: list[str]) -> None:
+        for key in keys if "unreceived" in self._start.get("ledger", ()) else ():
+            self.write(f'{{"type":"unreceived","key":{quote(key)}}}')
 
     def hold_effects(self) -> Holdback:
         """Passes all further requests for effects through the holdback."""

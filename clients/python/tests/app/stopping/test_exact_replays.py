@@ -324,6 +324,76 @@ def test_a_finished_branch_of_a_cancelled_block_is_listed_and_not_compensated(ma
     assert sorted(listed) == [("charge", "unreceived"), ("do", "unreceived")]
 
 
+async def give_up(kind, task, rival):
+    with contextlib.suppress(asyncio.TimeoutError, ValueError):
+        if kind == "shield":
+            await asyncio.wait_for(asyncio.shield(task), 0.01)
+        elif kind == "wait":
+            await asyncio.wait([task], timeout=0.01)
+        elif kind == "as_completed":
+            await next(iter(asyncio.as_completed([task, rival()])))
+        else:
+            await asyncio.gather(task, rival())
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+@pytest.mark.parametrize("kind", ["shield", "wait", "as_completed", "gather"])
+def test_a_loser_that_runs_to_its_end_is_listed_unless_its_result_is_taken(make_provider, edition, kind):
+    provider = make_provider(edition=edition, evict_after=0.01)
+
+    async def refuse():
+        raise ValueError
+
+    async def trip(use):
+        return await asyncio.gather(provider.charge(use))
+
+    async def without_result(use):
+        await trip(use)
+
+    @provider.app.workflow
+    async def flow(ctx, use):
+        task, ended = asyncio.ensure_future(without_result(use) if use == "none" else trip(use)), asyncio.Event()
+        task.add_done_callback(lambda _: ended.set())
+        await give_up(kind, task, refuse)
+        provider.release(use)
+        await ended.wait()
+        if use == "awaited":
+            await task
+        elif use == "read":
+            task.result()
+        elif use == "waited for":
+            await asyncio.wait([task])
+        await ctx.signal("end")
+
+    uses = ("ignored", "awaited", "read", "waited for", "none")
+    provider.hold(*uses)
+    with provider.serve() as client:
+        handles = {use: client.start(flow, use) for use in uses}
+        ends = {use: replay(provider, handle) for use, handle in handles.items()}
+    assert ends == {use: ("completed", [("charge", "unreceived")] * (use == "ignored")) for use in uses}
+
+
+def test_a_success_is_listed_if_its_block_raises_long_before_a_call_beside_it_is_abandoned(provider):
+    provider.hold("slow")
+
+    async def book_and_refuse():
+        await provider.charge("flight")
+        raise ValueError
+
+    @provider.app.workflow
+    async def flow(ctx):
+        slow = asyncio.ensure_future(provider.do("slow"))
+        with contextlib.suppress(ValueError):
+            await asyncio.gather(slow, book_and_refuse())
+        await provider.book("fallback")
+        slow.cancel()
+        provider.release("slow")
+
+    with provider.serve() as client:
+        status, listed = provider.end(client.start(flow))
+    assert (status, sorted(listed)) == ("completed", [("charge", "unreceived"), ("do", "unreceived")])
+
+
 def test_the_winner_of_a_race_is_not_listed(provider):
     provider.hold("loser")
 
