@@ -289,6 +289,13 @@ impl Track {
         self.base.position + self.events.iter().rposition(is_progress).map_or(0, |at| at as u64 + 1)
     }
 
+    /// The position of the last answer, or else of the checkpoint from which the next instance starts.
+    pub(crate) fn last_answer_position(&self) -> u64 {
+        let start = self.resume_point().position;
+        let is_action = |event: &Event| matches!(event, Event::Sent { .. } | Event::Output | Event::Shown);
+        self.numbered_from(start).filter(|(_, event)| !is_action(event)).last().map_or(start, |(at, _)| at)
+    }
+
     /// The event that the instance has to repeat next; `None` if it is live.
     pub(crate) fn recorded(&self) -> Option<&Event> {
         let position = self.progress.position;

@@ -2,7 +2,7 @@
 //!
 //! The agent alone decides between a trigger and the role's own choice, and records the decision, so replay takes the same branch.
 //! If the branch ends the role, its instance stays for its compensations but can do nothing else. If it continues a loop, the role
-//! restarts, and replay hides that round from it.
+//! restarts, and replay hides that round from it. Replay also hides the answer on which an ended role has killed its process.
 //!
 //! No replay registers the compensations of a hidden round, or of a role that stays down. The outcomes of such a role's steps therefore
 //! describe their compensations, and its later instances adopt them.
@@ -12,10 +12,11 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rekindle_protocol::image::Direction;
-use rekindle_protocol::network::{Fallback, Trigger};
+use rekindle_protocol::network::{Fallback, Participant, Trigger};
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, StepOutcome, Taken, Verdict};
 use rekindle_statemachine::apps::payload::{JSON, Payload};
+use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::{Role, Slot, Stores, checkpoints};
@@ -67,7 +68,7 @@ pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
     }
     let trigger = stores.inbox.signals.iter().find(|it| Some(it.number) == signal);
     let payload = trigger.map(|it| it.payload.clone()).unwrap_or_default();
-    if take(slot, env, stores, (branch, signal, time), payload) {
+    if take(slot, env, stores, (branch, signal, time), payload, None) {
         stores.inbox.signals.retain(|it| Some(it.number) != signal && !(it.role == role && it.question.is_some()));
         if let Some((ms, _)) = after.filter(|_| signal.is_none()) {
             let deadline = Duration::from_millis(ms);
@@ -75,6 +76,13 @@ pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
             stores.reporter.log(role, "info", text, env);
         }
     }
+}
+
+/// Whether a new instance would see nothing before the branch that has ended the role, so that it need not run the role's code.
+pub(crate) fn ends_at_once(track: &Track, machine: &Participant) -> bool {
+    let Some(Event::Taken(taken)) = track.recorded() else { return false };
+    let branch = taken.progress.cursor.fallbacks(machine).get(usize::from(taken.branch));
+    taken.hides_from.is_some() && branch.is_some_and(|it| machine.node(it.to).is_final())
 }
 
 /// Whether a timer or a signal can make the runtime choose for the role.
@@ -103,7 +111,7 @@ pub(super) fn give_up(
     env: &Env,
     stores: &mut Stores,
     branch: u16,
-    (error, failures): (&str, u32),
+    (error, failures, has_crashed): (&str, u32, bool),
 ) -> bool {
     let text = |text: &str| serde_json::Value::from(text).to_string();
     let message = stores.channels.last_message(&slot.track).map_or("null".to_owned(), |(from, number, message)| {
@@ -113,7 +121,12 @@ pub(super) fn give_up(
     let (role, error) = (text(env.network.role_name(slot.track.role)), text(error));
     let payload =
         Payload::json(format!(r#"{{"role":{role},"error":{error},"attempts":{failures},"message":{message}}}"#));
-    take(slot, env, stores, (branch, None, EntryTime::default()), payload)
+    // A replay runs no step after the branch, so one that has killed the process needs no hiding.
+    let is_in_step = slot.role.as_ref().is_none_or(|it| it.instance.runs_a_step() || it.steps.has_open_attempts());
+    let is_fatal = has_crashed && env.rules.shared_recoveries && !is_in_step && !slot.track.is_nondeterministic();
+    let fatal = Some(slot.track.last_answer_position())
+        .filter(|from| is_fatal && lost_compensations(&slot.track, *from, &stores.calls).next().is_none());
+    take(slot, env, stores, (branch, None, EntryTime::default()), payload, fatal)
 }
 
 /// The keys that describe the payload of a failed message.
@@ -132,22 +145,25 @@ fn payload_keys(Payload { content_type, data }: &Payload) -> String {
 }
 
 /// Takes a branch for the role. Returns false if the role could not continue afterwards, because it has a checkpoint inside the round that
-/// would be hidden.
+/// would be hidden. A branch that ends the role hides the events from `fatal` on.
 fn take(
     slot: &mut Slot,
     env: &Env,
     stores: &mut Stores,
     (branch, signal, time): (u16, Option<u64>, EntryTime),
     payload: Payload,
+    fatal: Option<u64>,
 ) -> bool {
     let Slot { track, candidate, role, .. } = slot;
     let machine = track.machine(&env.network);
     let fallback = &track.progress.cursor.fallbacks(machine)[usize::from(branch)];
     let (to, trigger) = (fallback.to, fallback.trigger.clone());
-    let mut hides_from = None;
-    if let Some(role) = role.as_mut().filter(|_| !machine.node(to).is_final()) {
-        let Some(from) = track.round_start(to) else { return false };
-        hides_from = Some(from);
+    let continues = role.is_some() && !machine.node(to).is_final();
+    let hides_from = if continues { track.round_start(to) } else { fatal };
+    if continues && hides_from.is_none() {
+        return false;
+    }
+    if let Some((role, from)) = role.as_mut().zip(hides_from) {
         *candidate = None;
         // No replay sends the messages of a hidden round again.
         if track.has_sent_since(from) {
@@ -184,17 +200,19 @@ fn count_lost_rounds(role: &mut Role, track: &Track, env: &Env, stores: &mut Sto
     }
 }
 
-/// Logs an error for each step since position `from` whose compensation is lost: only a replay could register it, and replay will no longer
-/// reach the step.
-fn report_lost_compensations(track: &Track, from: u64, env: &Env, reporter: &mut Reporter, calls: &CallLog) {
-    let Some(effects) = calls.state.effects_of(track.role) else { return };
-    let is_lost = |outcome: &&StepOutcome| {
-        let has_compensation = effects.calls.get(outcome.attempt.step()).is_some_and(|call| call.has_compensation());
+/// The names of the steps since position `from` whose compensations only a replay could register.
+fn lost_compensations<'a>(track: &'a Track, from: u64, calls: &'a CallLog) -> impl Iterator<Item = &'a String> {
+    let is_lost = move |outcome: &&StepOutcome| {
+        let has_compensation = calls.call(track.role, outcome.attempt.step()).is_some_and(Call::has_compensation);
         has_compensation && outcome.verdict == Verdict::Ok && !outcome.value.describes_undo()
     };
-    let events = (track.base().position..).zip(track.events()).filter(|(at, _)| *at >= from);
-    let lost = events.filter_map(|(_, event)| event.outcome()).filter(is_lost);
-    for name in lost.map(|outcome| &outcome.attempt.name) {
+    let events = (track.base().position..).zip(track.events()).filter(move |(at, _)| *at >= from);
+    events.filter_map(|(_, event)| event.outcome()).filter(is_lost).map(|outcome| &outcome.attempt.name)
+}
+
+/// Logs an error for each of those, because replay will no longer reach the step.
+fn report_lost_compensations(track: &Track, from: u64, env: &Env, reporter: &mut Reporter, calls: &CallLog) {
+    for name in lost_compensations(track, from, calls) {
         let text = format!(
             "the compensation of step `{name}` is lost: the role does not return to the step, and the compensation \
              could not be saved\nhint: if the session fails or is cancelled, undo the step yourself"

@@ -130,7 +130,7 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
         }
         note_branch(&mut cause, &mut death, "it stays down, and its peers take their `crash` branches");
     } else if let Some((branch, _)) = on_failure.filter(|(_, count)| failures >= *count)
-        && branches::give_up(slot, env, stores, branch, (&truncated(error), failures))
+        && branches::give_up(slot, env, stores, branch, (&truncated(error), failures, kind == RestartKind::Crash))
     {
         if let Some(role) = slot.role.as_mut().filter(|_| slot.track.was_ended()) {
             role.restart_at(NEVER);

@@ -11,7 +11,7 @@ use super::{Output, lineage};
 use crate::interactions::firings;
 use crate::interactions::matching::{Matcher, memos};
 use crate::journal::{Env, Marks, Track};
-use crate::recovery::{Compensation, Duty, Gate, Lifecycle, Role, Slot, Stores, compensation};
+use crate::recovery::{Compensation, Duty, Gate, Lifecycle, Role, Slot, Stores, branches, compensation};
 
 /// The session's parameters that every `start` frame carries.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ pub(super) fn launch(
             *incarnation += 1;
             track.rewind();
         }
-        let only_compensates = compensation.is_some() || track.progress.down;
+        let only_compensates = compensation.is_some() || track.progress.down || branches::ends_at_once(track, machine);
         let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
         let joined = track.base().joined;
         let effects = stores.calls.state.effects_of(track.role);
