@@ -9,7 +9,6 @@
 //! | `starting` | the user that checks for a server and starts one |
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -17,7 +16,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rekindle_files::Links;
+use rekindle_files::{Links, ignore_missing};
 use rekindle_net::encryption;
 use rekindle_os::extensions::executable;
 use serde::{Deserialize, Serialize};
@@ -99,10 +98,7 @@ impl SharedDirectory {
 
     /// Removes the address of a server that is stopping or was killed.
     pub fn retract(&self) -> Result<()> {
-        match fs::remove_file(self.data().join(ADDRESS)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error).context("cannot remove the old address"),
-            _ => Ok(()),
-        }
+        ignore_missing(fs::remove_file(self.data().join(ADDRESS))).context("cannot remove the old address")
     }
 
     fn address(&self) -> Option<Address> {

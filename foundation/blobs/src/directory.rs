@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use rekindle_files::{Links, blocking};
+use rekindle_files::{Links, blocking, ignore_missing};
 use rekindle_statemachine::ids::StoreId;
 
 use super::Reader;
@@ -71,7 +71,7 @@ impl Directory {
         let (folder, draft) = (whole.parent().map(Path::to_owned).unwrap_or_default(), part.clone());
         let made = blocking(move || {
             create_directories(&root, &folder)?;
-            remove_if_exists(&draft)?;
+            ignore_missing(fs::remove_file(&draft))?;
             rekindle_files::create_new(&draft)
         });
         let mut file = tokio::fs::File::from_std(made.await.map_err(CopyError::To)?);
@@ -80,7 +80,7 @@ impl Directory {
         let is_complete = copied.is_ok();
         let finish = blocking(move || {
             if !is_complete {
-                return remove_if_exists(&part);
+                return ignore_missing(fs::remove_file(&part));
             }
             file.sync_all()?;
             fs::rename(&part, &whole)?;
@@ -99,14 +99,14 @@ impl Directory {
             store.id()?;
             let (part, folder) = (whole.with_added_extension("part"), whole.parent().unwrap_or(&store.root));
             create_directories(&store.root, folder)?;
-            remove_if_exists(&part)?;
+            ignore_missing(fs::remove_file(&part))?;
             let mut file = rekindle_files::create_new(&part)?;
             let written = data.chunks(MAX_UNSYNCED_BYTES).try_for_each(|chunk| {
                 file.write_all(chunk)?;
                 file.sync_data()
             });
             if let Err(error) = written {
-                return remove_if_exists(&part).and(Err(error));
+                return ignore_missing(fs::remove_file(&part)).and(Err(error));
             }
             fs::rename(&part, &whole)?;
             sync_directory(folder)?;
@@ -147,7 +147,7 @@ impl Directory {
 
     pub(super) async fn remove(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
-        blocking(move || remove_if_exists(&path)).await
+        blocking(move || ignore_missing(fs::remove_file(&path))).await
     }
 
     /// Removes a blob's parent directory if it is empty. A write that races with this fails, and is retried.
@@ -158,13 +158,11 @@ impl Directory {
 
     pub(super) async fn clear(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
-        blocking(move || match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => {
-                // Also remove the session's directory, if this was its only generation here.
-                drop(path.parent().map(fs::remove_dir));
-                Ok(())
-            }
+        blocking(move || {
+            ignore_missing(fs::remove_dir_all(&path))?;
+            // Also remove the session's directory, if this was its only generation here.
+            drop(path.parent().map(fs::remove_dir));
+            Ok(())
         })
         .await
     }
@@ -183,11 +181,4 @@ fn create_directories(root: &Path, folder: &Path) -> io::Result<()> {
 
 fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
-}
-
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
 }

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rekindle_files::{Links, blocking};
+use rekindle_files::{Links, blocking, ignore_missing};
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{SessionKey, StoreId};
@@ -119,10 +119,8 @@ impl Blobs {
     }
 
     fn at(backend: Backend, url: &str, fetched: PathBuf) -> Result<Self, String> {
-        let emptied = match std::fs::remove_dir_all(&fetched) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => rekindle_files::ensure_private_dir(&fetched, &[], Links::Refused),
-        };
+        let removed = ignore_missing(std::fs::remove_dir_all(&fetched));
+        let emptied = removed.and_then(|()| rekindle_files::ensure_private_dir(&fetched, &[], Links::Refused));
         emptied.map_err(|error| format!("{}: {error}", fetched.display()))?;
         Ok(Self::new(backend, url, fetched))
     }

@@ -71,6 +71,11 @@ pub fn create_new(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
+/// Counts the removal of a file or directory that did not exist as a success.
+pub fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
+    removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
 /// Atomically creates or replaces a file with these bytes. The file is durable when this returns.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut draft = AtomicFile::begin(path)?;
@@ -93,10 +98,7 @@ impl AtomicFile {
         let mut path = target.as_os_str().to_owned();
         path.push(".new");
         let path = PathBuf::from(path);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        ignore_missing(fs::remove_file(&path))?;
         Ok(AtomicFile { file: create_new(&path)?, path, target: target.to_owned() })
     }
 

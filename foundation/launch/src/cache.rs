@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rekindle_files::Links;
+use rekindle_files::{Links, ignore_missing};
 use tempfile::TempDir;
 
 /// The number of unused entries that a group keeps, so that rolling back to an earlier revision finds it still cached.
@@ -86,8 +86,8 @@ impl Cache {
         let building = open_lock(&directory.join("building"))?;
         building.lock()?;
         if !(ready.exists() && (is_shared || is_intact(&entry.content))) {
-            absent(fs::remove_file(&ready))?;
-            absent(fs::remove_dir_all(&entry.content))?;
+            ignore_missing(fs::remove_file(&ready))?;
+            ignore_missing(fs::remove_dir_all(&entry.content))?;
             fs::create_dir(&entry.content)?;
             if let Err(error) = build(&entry.content, &building) {
                 drop(fs::remove_dir_all(&entry.content));
@@ -147,10 +147,6 @@ fn hold(directory: &Path) -> io::Result<(File, bool)> {
 
 fn open_lock(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).create(true).truncate(false).open(path)
-}
-
-fn absent(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 fn children(directory: &Path) -> Vec<PathBuf> {

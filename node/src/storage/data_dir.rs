@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rekindle_files::Links;
+use rekindle_files::{Links, ignore_missing};
 use rekindle_net::encryption::{self, DataKey, KeyError};
 use rekindle_statemachine::ids::NodeId;
 
@@ -134,13 +134,8 @@ fn with_key(disk: RocksDisk, key: Option<&DataKey>) -> Arc<dyn Disk> {
 /// Removes a database and its sync mark, if they exist.
 fn remove_database(folder: &Path, name: &str) -> io::Result<()> {
     let path = folder.join(name);
-    for removed in [std::fs::remove_file(path.with_extension("synced")), std::fs::remove_dir_all(&path)] {
-        match removed {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-    }
-    Ok(())
+    let mark = ignore_missing(std::fs::remove_file(path.with_extension("synced")));
+    mark.and(ignore_missing(std::fs::remove_dir_all(&path)))
 }
 
 /// Creates a node's data directory. `write` may write to the disk directly; the operations that it returns are then

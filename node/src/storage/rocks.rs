@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rekindle_files::open_despite_torn_log;
+use rekindle_files::{ignore_missing, open_despite_torn_log};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
     CompactOptions, DB, DBCompressionType, DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode,
@@ -126,10 +126,7 @@ impl RocksDisk {
         let open = || DB::open_cf_descriptors(&options, folder, families());
         let db = open_despite_torn_log(folder, open, |error| error.kind() == ErrorKind::Corruption)
             .map_err(|error| open_error(&error))?;
-        match fs::remove_file(unfinished(&db)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(OpenError::Io(error.to_string())),
-            _ => {}
-        }
+        ignore_missing(fs::remove_file(unfinished(&db))).map_err(|error| OpenError::Io(error.to_string()))?;
         let marked = Mark::open(&folder.with_extension("synced"));
         let (mark, synced) = marked.map_err(|error| OpenError::Io(format!("the mark of the last sync: {error}")))?;
         let found = db.latest_sequence_number();

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use rand::RngCore;
-use rekindle_files::Links;
+use rekindle_files::{Links, ignore_missing};
 use rekindle_keeper::lineage;
 use rekindle_keeper::process_tree::Process;
 use rekindle_statemachine::ids::{Generation, SessionKey};
@@ -162,10 +162,7 @@ impl WorkerRecords {
         let file = self.folder.join(pid.to_string());
         let bytes = serde_json::to_vec(&entry).ok()?;
         // The record need not survive a reboot, so it is not synced.
-        let removed = match fs::remove_file(&file) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(()),
-        };
+        let removed = ignore_missing(fs::remove_file(&file));
         match removed.and_then(|()| rekindle_files::create_new(&file)?.write_all(&bytes)) {
             Ok(()) => Some(Record { file }),
             Err(error) => {

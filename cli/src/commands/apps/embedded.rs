@@ -1,6 +1,5 @@
 //! The embedded cluster of `run` and `dev`.
 
-use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 
@@ -26,8 +25,7 @@ pub(super) async fn start(config: SiteConfig) -> Result<LocalSite> {
     // Revisions refer to these symlinks instead of our pid, because a revision in a data directory outlives this process.
     for (_, name, descriptor) in DEBUG_STREAMS {
         let link = directory.join(name);
-        let removed =
-            std::fs::remove_file(&link).or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) });
+        let removed = rekindle_files::ignore_missing(std::fs::remove_file(&link));
         let target = format!("/proc/{}/fd/{descriptor}", std::process::id());
         if let Err(error) = removed.and_then(|()| std::os::unix::fs::symlink(target, &link)) {
             tracing::warn!(%error, "breakpoint() will not work: cannot create {}", link.display());

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
-use rekindle_files::{Links, volume};
+use rekindle_files::{Links, ignore_missing, volume};
 use rekindle_net::encryption::{Cipher, FRAME_BYTES, Frames};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId, SessionKey};
@@ -123,10 +123,7 @@ impl Medium {
             Medium::Memory(segments) => drop(segments.remove(segment)),
             Medium::Directory(root, _) => {
                 let folder = root.join(&segment.folder);
-                match fs::remove_file(folder.join(&segment.file)) {
-                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                    Ok(()) | Err(_) => {}
-                }
+                ignore_missing(fs::remove_file(folder.join(&segment.file)))?;
                 // Fails while the directory has other segments.
                 let _ = fs::remove_dir(folder);
             }

@@ -23,10 +23,7 @@ pub(super) fn separate(data: &Path) -> io::Result<()> {
     let original = home.and_then(|path| fs::canonicalize(path).ok());
     if original.is_some_and(|path| path != here) || is_address_unusable(data) {
         for name in INHERITED {
-            match fs::remove_file(data.join(name)) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            rekindle_files::ignore_missing(fs::remove_file(data.join(name)))?;
         }
     }
     rekindle_files::replace(&data.join(HOME), here.as_os_str().as_bytes())
