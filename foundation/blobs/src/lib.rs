@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rekindle_files::{Links, blocking, ignore_missing};
+use rekindle_files::{Links, blocking, hex, ignore_missing};
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{SessionKey, StoreId};
@@ -337,8 +337,4 @@ impl Backend {
 async fn open(path: &Path) -> io::Result<tokio::fs::File> {
     let path = path.to_owned();
     blocking(move || rekindle_files::open(&path, Links::Refused)).await.map(tokio::fs::File::from_std)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -117,6 +117,11 @@ fn nanoseconds(mut text: &str) -> Option<u128> {
     total
 }
 
+/// Two lowercase hex digits for each byte.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use rekindle_files::Links;
+use rekindle_files::{Links, hex};
 
 use super::Cipher;
 use crate::secret::{SecretError, read_private, variables};
@@ -170,10 +170,6 @@ impl DataKey {
         let wrapped = format!("{}{}", root.id(), hex(&root.encrypt(WRAPPED_PLACE, &[&cipher.0[..]])));
         DataKey { cipher, wrapped }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub(crate) fn status(service: &ClusterService, access: Access, digest: bool) -> 
     let (applied_index, state) = replica.with_state(|state, applied| (applied, state.view()));
     let now = Instant::now();
     let agents = state.agents().map(|agent| known(service, &state, agent, now)).collect();
-    let digest = if digest { hex(&state.digest()) } else { String::new() };
+    let digest = if digest { rekindle_files::hex(&state.digest()) } else { String::new() };
     v1::Status {
         node_id: own.0,
         leader_id: leader.map_or(0, |leader| leader.0),
@@ -115,8 +115,4 @@ fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) ->
     let live = !service.leases.is_over(&holder, now);
     let roles = state.load(&agent.id) + app_roles(service, state, agent).count() as u64;
     v1::Agent { blobs: service.leases.blobs(&holder), ..view::agent(agent, roles, live, state.duty(&agent.id)) }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
