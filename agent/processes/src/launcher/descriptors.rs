@@ -4,10 +4,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::sync::OnceLock;
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-
-/// The target limit, higher than any agent needs.
-const MAX_OPEN_FILES: u64 = 1 << 16;
+use nix::sys::resource::{Resource, getrlimit};
 
 /// Reserved for the disk store and for connections, but at most a quarter of the limit.
 const RESERVED_DESCRIPTORS: u64 = 256;
@@ -16,16 +13,7 @@ static ORIGINAL_LIMIT: OnceLock<Option<u64>> = OnceLock::new();
 
 /// Raises this process's soft limit as far as allowed. Returns the original one, which workers get.
 pub fn raise() -> Option<u64> {
-    *ORIGINAL_LIMIT.get_or_init(|| {
-        let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
-        let wanted = MAX_OPEN_FILES.min(hard);
-        if soft < wanted
-            && let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, wanted, hard)
-        {
-            tracing::warn!(%error, "cannot raise the open file limit");
-        }
-        Some(soft)
-    })
+    *ORIGINAL_LIMIT.get_or_init(rekindle_net::server::descriptors::raise)
 }
 
 /// Rejects a worker's descriptor if it is one of the reserved last ones: a store that cannot open a file ends the

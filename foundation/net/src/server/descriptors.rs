@@ -4,18 +4,20 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::incoming::ConnectionLimits;
 
-/// The target limit, higher than any node needs.
+/// The target limit, higher than any node or agent needs.
 const MAX_OPEN_FILES: u64 = 1 << 16;
 
-/// Raises the soft limit as far as the hard limit allows. A process that starts workers must not call this: they would inherit it.
-pub fn raise() {
-    let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| {
-        let wanted = MAX_OPEN_FILES.min(hard);
-        if soft < wanted { setrlimit(Resource::RLIMIT_NOFILE, wanted, hard) } else { Ok(()) }
-    });
-    if let Err(error) = raised {
+/// Raises the soft limit as far as the hard limit allows, and returns the previous one. A process that starts workers must give
+/// them that one, or they would inherit the raised limit.
+pub fn raise() -> Option<u64> {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
+    let wanted = MAX_OPEN_FILES.min(hard);
+    if soft < wanted
+        && let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, wanted, hard)
+    {
         tracing::warn!(%error, "cannot raise the open file limit");
     }
+    Some(soft)
 }
 
 /// Limits that leave half of the descriptors to the database, to workers and to outgoing calls.
