@@ -262,24 +262,11 @@ impl<'a> System<'a> {
                 self.channel(peer, member).and_then(|channel| self.slot(config, channel)) == Some(step.act.message)
             }
             ActKind::Disconnect => self.connected(config, member, peer),
-            ActKind::Request => !self.connected(config, member, peer) && self.meets(config, member, step).is_some(),
-            ActKind::WrapClient => self.connected(config, member, peer) && self.meets(config, member, step).is_some(),
+            ActKind::Request => !self.connected(config, member, peer) && self.answered(config, member, step),
+            ActKind::WrapClient => self.connected(config, member, peer) && self.answered(config, member, step),
             // Taken together with the peer's request or wrap.
             ActKind::Accept | ActKind::WrapServer => false,
         }
-    }
-
-    /// The first move of the peer that answers a request or wrap.
-    fn meets(&self, config: &[u32], member: usize, step: &Move) -> Option<Move> {
-        let peer = self.place(step.act.peer);
-        let answer = match step.act.kind {
-            ActKind::Request => ActKind::Accept,
-            _ => ActKind::WrapServer,
-        };
-        let wanted = |other: &&Move| {
-            other.act.kind == answer && other.act.message == step.act.message && self.place(other.act.peer) == member
-        };
-        self.state(config, peer).moves.iter().find(wanted).copied()
     }
 
     /// Whether the peer offers the counterpart of a request, accept or wrap by `member`, regardless of the connection's status.
