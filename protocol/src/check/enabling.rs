@@ -97,17 +97,13 @@ impl Summaries<'_> {
 
     /// The roles enabled in all branches.
     fn branches(&mut self, at: Role, blocks: &[Vec<NodeId>]) -> Roles {
-        let mut all: Option<Roles> = None;
-        for block in blocks {
+        let given = blocks.iter().map(|block| {
             let gives = self.dead.iter().copied().chain([at]).collect();
             let mut branch = Summary { gives, ..Summary::default() };
             self.sequence(block, &mut branch);
-            all = Some(match all {
-                None => branch.gives,
-                Some(all) => all.intersection(&branch.gives).copied().collect(),
-            });
-        }
-        all.unwrap_or_default()
+            branch.gives
+        });
+        given.reduce(|all, branch| &all & &branch).unwrap_or_default()
     }
 
     /// An inner loop that continues an outer one inherits the outer loop's needs.
@@ -210,16 +206,12 @@ impl Checker<'_> {
     }
 
     fn choice(&mut self, at: Role, blocks: &[Vec<NodeId>], enabled: &mut Roles) {
-        let mut all: Option<Roles> = None;
-        for block in blocks {
+        let given = blocks.iter().map(|block| {
             let mut inside: Roles = self.dead.iter().copied().chain([at]).collect();
             self.sequence(block, &mut inside);
-            all = Some(match all {
-                None => inside,
-                Some(all) => all.intersection(&inside).copied().collect(),
-            });
-        }
-        enabled.extend(all.unwrap_or_default());
+            inside
+        });
+        enabled.extend(given.reduce(|all, branch| &all & &branch).unwrap_or_default());
     }
 
     fn acts(&mut self, role: Role, node: NodeId, enabled: &mut Roles, verb: &str) {
