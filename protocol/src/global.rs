@@ -32,7 +32,7 @@ pub(crate) type NodeId = u32;
 pub(crate) type Role = u16;
 
 /// An inlined global protocol.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Global {
     pub(crate) name: Name,
     /// Where the protocol is named.

@@ -6,11 +6,11 @@
 mod families;
 mod patches;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use super::messages::{MessageId, PayloadType, TypeKey};
 use super::sizes::{Members, Roster, Sizing};
-use super::{Feature, Global, Messages, Node, NodeId, NodeKind, crashes};
+use super::{Feature, Global, Node, NodeId, NodeKind, crashes};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Severity, Span};
 use crate::network::Trigger;
@@ -64,19 +64,10 @@ pub(crate) fn expand(
         span: protocol.name.span,
         explicit: protocol.explicit,
         roles,
-        nodes: Vec::new(),
-        root: Vec::new(),
-        messages: Messages::default(),
         reliable,
-        features: Vec::new(),
-        warnings: Vec::new(),
-        interactions: Vec::new(),
         families,
-        groups: BTreeMap::new(),
-        triggers: BTreeMap::new(),
-        loops: BTreeMap::new(),
-        patches: BTreeMap::new(),
         symmetric: true,
+        ..Global::default()
     };
     let (calls, continued, capped) = (HashMap::new(), HashSet::new(), sizing.cap.is_some());
     let mut inliner =

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 /// A spelling, as an index into [`Names`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Name(u32);
 
 /// All spellings of one program.

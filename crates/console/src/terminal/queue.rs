@@ -34,6 +34,7 @@ pub struct Queue {
     shared: Arc<Shared>,
 }
 
+#[derive(Default)]
 struct Shared {
     state: Mutex<State>,
     /// Signalled when text is queued.
@@ -71,12 +72,7 @@ impl State {
 impl Queue {
     /// Starts the thread that writes to `target`.
     pub fn start(name: &str, target: impl Write + Send + 'static, dropped: DropNotice) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
-            state: Mutex::default(),
-            more: Condvar::new(),
-            moved: Condvar::new(),
-            told: Notify::new(),
-        });
+        let shared = Arc::new(Shared::default());
         let queue = Queue { shared: Arc::clone(&shared) };
         thread::Builder::new().name(name.to_owned()).spawn(move || shared.write_all(target, dropped))?;
         Ok(queue)

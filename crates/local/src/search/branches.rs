@@ -13,6 +13,7 @@ use rekindle_statemachine::apps::rollback::Change;
 type Labels = BTreeMap<(RoleId, u64), String>;
 
 /// The ways of a session's roles in one run.
+#[derive(Default)]
 pub(super) struct Trails(Vec<Trail>);
 
 struct Trail {

@@ -126,13 +126,14 @@ pub(super) struct Terms {
 }
 
 /// What an instance does once it has handled all its frames.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum State {
     /// Only a frame can make it do anything.
     Blocked,
     /// It waits for something outside the session, which the SDK may be able to name.
     Busy(Option<String>),
+    #[default]
     Gone,
 }
 

@@ -16,6 +16,7 @@ use super::plan::Plan;
 use super::replays::Replays;
 
 /// One role of one session.
+#[derive(Default)]
 pub(super) struct Player {
     /// See [`Plan::name_of`].
     pub(super) name: String,
@@ -247,24 +248,7 @@ impl Players {
         let declared = declared_name(role);
         let family = if name == role { declared.to_owned() } else { format!("{}/{declared}", spec.name()) };
         self.by_name.insert(name.clone(), self.all.len());
-        self.all.push(Player {
-            name,
-            family,
-            spec: Arc::clone(spec),
-            instance: InstanceId(0),
-            state: State::Gone,
-            inbox: VecDeque::new(),
-            outbox: VecDeque::new(),
-            events: History::default(),
-            requests: History::default(),
-            replays: Replays::default(),
-            waits: BTreeMap::new(),
-            seen: 0,
-            has_started: false,
-            has_reported_idle: false,
-            rules: EditionRules::default(),
-            is_stopped: false,
-        });
+        self.all.push(Player { name, family, spec: Arc::clone(spec), ..Player::default() });
         self.all.len() - 1
     }
 }

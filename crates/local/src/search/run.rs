@@ -32,6 +32,7 @@ const STEP_POLL_INTERVAL_MS: u64 = 20;
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What has happened in a run.
+#[derive(Default)]
 pub(super) struct Outcome {
     pub(super) players: Players,
     pub(super) attempts: Attempts,
@@ -78,17 +79,8 @@ impl<'a> Run<'a> {
         crash: Option<Crash>,
         baseline: Option<&'a Outcome>,
     ) -> Result<Self, Fault> {
-        let outcome = Outcome {
-            players: Players::default(),
-            attempts: Attempts::default(),
-            transcript: Transcript::default(),
-            trails: Trails::new(&plan.target),
-            restless: baseline.map(|baseline| baseline.restless.clone()).unwrap_or_default(),
-            elapsed_ms: 0,
-            has_crashed: false,
-            is_inconclusive: false,
-            cancelled_while: None,
-        };
+        let restless = baseline.map(|baseline| baseline.restless.clone()).unwrap_or_default();
+        let outcome = Outcome { trails: Trails::new(&plan.target), restless, ..Outcome::default() };
         // A test with crashes has chosen its replays itself.
         let has_crashes = crash.is_some() || plan.options.crash.is_some();
         Ok(Run {

@@ -37,6 +37,7 @@ pub(super) struct Arrival {
 }
 
 /// All reachable configurations of a group of roles. Roles are numbered within the group.
+#[derive(Default)]
 pub(super) struct Space {
     /// The group's roles, as indices into the image.
     pub(super) roles: Vec<usize>,
@@ -81,18 +82,7 @@ impl Space {
     }
 
     fn empty(image: &Image, policy: &Policy, group: &[usize]) -> Option<Self> {
-        let mut space = Space {
-            roles: group.to_vec(),
-            channels: Vec::new(),
-            steps: Vec::new(),
-            leaving: Vec::new(),
-            sends_into: Vec::new(),
-            arrivals: Vec::new(),
-            tracked: Vec::new(),
-            initial: Vec::new(),
-            configurations: Vec::new(),
-            filled: Vec::new(),
-        };
+        let mut space = Space { roles: group.to_vec(), ..Space::default() };
         let mut labels = HashMap::new();
         for (me, &role) in group.iter().enumerate() {
             let machine = image.machines.get(role)?;
