@@ -11,7 +11,6 @@
 //! * a node that crashes during bootstrap is queried again and gives the same response; an assigned identity is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,35 +51,22 @@ enum BootstrapDecision {
 }
 
 /// Why a new cluster cannot be bootstrapped yet.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 enum Obstacle {
+    #[error("node {node} at {endpoint} does not answer")]
     Silent { node: NodeId, endpoint: String },
+    #[error("node {answers_as} of cluster `{cluster}` answers at {endpoint}, where node {node} should be")]
     WrongNode { node: NodeId, endpoint: String, cluster: String, answers_as: NodeId },
+    #[error("node {node} was started with other --peers: {peers}")]
     OtherPeers { node: NodeId, peers: String },
+    #[error(
+        "the nodes belong to different clusters that never finished bootstrapping ({identities}): empty their directories"
+    )]
     Identities { identities: String },
+    #[error("waiting for node {node} to bootstrap the cluster")]
     Founder { node: NodeId },
+    #[error("node {node} does not join: {reason}")]
     JoinFailed { node: NodeId, reason: String },
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Obstacle::Silent { node, endpoint } => write!(f, "node {node} at {endpoint} does not answer"),
-            Obstacle::WrongNode { node, endpoint, cluster, answers_as } => {
-                write!(f, "node {answers_as} of cluster `{cluster}` answers at {endpoint}, where node {node} should be")
-            }
-            Obstacle::OtherPeers { node, peers } => write!(f, "node {node} was started with other --peers: {peers}"),
-            Obstacle::Identities { identities } => {
-                write!(
-                    f,
-                    "the nodes belong to different clusters that never finished bootstrapping ({identities}): empty \
-                     their directories"
-                )
-            }
-            Obstacle::Founder { node } => write!(f, "waiting for node {node} to bootstrap the cluster"),
-            Obstacle::JoinFailed { node, reason } => write!(f, "node {node} does not join: {reason}"),
-        }
-    }
 }
 
 /// Formats peers in the syntax of `--peers`.
