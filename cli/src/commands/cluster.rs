@@ -30,21 +30,22 @@ use crate::args::{Cluster, Global};
 
 pub(crate) fn run(cluster: &Cluster, global: &Global, output: &Output) -> Result<ExitCode> {
     match cluster {
-        Cluster::Status { stale } => status(*stale, global, output),
-        Cluster::Members { stale } => members::list(*stale, global, output),
-        Cluster::Add { endpoint, newcomer } => members::add(endpoint, newcomer, global, output),
-        Cluster::Promote { node } => members::promote(*node, global, output),
-        Cluster::Remove { node } => members::remove(*node, global, output),
-        Cluster::Replace { node, at, newcomer } => members::replace(*node, at.as_deref(), newcomer, global, output),
-        Cluster::TransferLeader { to } => members::transfer(*to, global, output),
-        Cluster::Level { raise } => level::run(*raise, global, output),
-        Cluster::Snapshot(command) => snapshots::run(command, global, output),
-        Cluster::Secret { file } => secret(file, output),
-        Cluster::RotateSecret(step) => rotation::run(step, global, output),
-        Cluster::Rebuild(args) => rebuild::run(args, global, output),
-        Cluster::Key(command) => keys::run(command, output),
-        Cluster::Token(command) => tokens::run(command, global, output),
+        Cluster::Status { stale } => status(*stale, global, output)?,
+        Cluster::Members { stale } => members::list(*stale, global, output)?,
+        Cluster::Add { endpoint, newcomer } => members::add(endpoint, newcomer, global, output)?,
+        Cluster::Promote { node } => members::promote(*node, global, output)?,
+        Cluster::Remove { node } => members::remove(*node, global, output)?,
+        Cluster::Replace { node, at, newcomer } => members::replace(*node, at.as_deref(), newcomer, global, output)?,
+        Cluster::TransferLeader { to } => members::transfer(*to, global, output)?,
+        Cluster::Level { raise } => level::run(*raise, global, output)?,
+        Cluster::Snapshot(command) => snapshots::run(command, global, output)?,
+        Cluster::Secret { file } => secret(file, output)?,
+        Cluster::RotateSecret(step) => rotation::run(step, global, output)?,
+        Cluster::Rebuild(args) => rebuild::run(args, global, output)?,
+        Cluster::Key(command) => keys::run(command, output)?,
+        Cluster::Token(command) => tokens::run(command, global, output)?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 #[derive(Serialize)]
@@ -52,18 +53,17 @@ struct Created<'a> {
     secret_file: &'a Path,
 }
 
-fn secret(file: &Path, output: &Output) -> Result<ExitCode> {
+fn secret(file: &Path, output: &Output) -> Result<()> {
     ClusterSecret::generate().write(file)?;
     output.value(&Created { secret_file: file }, |made| {
         let file = made.secret_file.display();
         format!(
             "{file} holds the secret of a new cluster: give it to each of its nodes and agents, with --secret-file\n"
         )
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
-fn status(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+fn status(stale: bool, global: &Global, output: &Output) -> Result<()> {
     let status = block_on(async {
         let client = client(global)?;
         let fetched = Status::fetch(&client, stale).await;
@@ -76,8 +76,7 @@ fn status(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
         }
         fetched
     })?;
-    output.value(&status, text)?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&status, text)
 }
 
 fn text(status: &Status) -> String {

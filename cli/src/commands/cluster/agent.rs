@@ -29,18 +29,19 @@ use crate::commands::{Interrupts, block_on, block_on_agent, client};
 
 pub(crate) fn run(agent: Agent, settings: &[Setting], global: &Global, output: &Output) -> Result<ExitCode> {
     match agent {
-        Agent::Start(start) => run_agent(start, global),
-        Agent::Config(_) => config::show(settings, output),
-        Agent::List { stale } => list(stale, global, output),
-        Agent::Show { name, stale } => show(&name, stale, global, output),
-        Agent::Cordon { name } => assign(&name, Duty::Cordoned, false, global, output),
-        Agent::Uncordon { name } => assign(&name, Duty::Open, false, global, output),
-        Agent::Drain { name, wait } => assign(&name, Duty::Draining, wait, global, output),
-        Agent::Lost { name, force } => mark_lost(&name, force, global, output),
+        Agent::Start(start) => return run_agent(start, global),
+        Agent::Config(_) => config::show(settings, output)?,
+        Agent::List { stale } => list(stale, global, output)?,
+        Agent::Show { name, stale } => show(&name, stale, global, output)?,
+        Agent::Cordon { name } => assign(&name, Duty::Cordoned, false, global, output)?,
+        Agent::Uncordon { name } => assign(&name, Duty::Open, false, global, output)?,
+        Agent::Drain { name, wait } => assign(&name, Duty::Draining, wait, global, output)?,
+        Agent::Lost { name, force } => mark_lost(&name, force, global, output)?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
-fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+fn list(stale: bool, global: &Global, output: &Output) -> Result<()> {
     #[derive(Serialize)]
     struct List {
         agents: Vec<Row>,
@@ -48,11 +49,10 @@ fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     let request = v1::GetStatusRequest { stale, ..Default::default() };
     let status = block_on(async { Ok(client(global)?.get_status(request).await?) })?;
     let list = List { agents: status.agents.into_iter().map(Row::try_from).collect::<Result<_, _>>()? };
-    output.value(&list, |list| if list.agents.is_empty() { "no agents".to_owned() } else { table(&list.agents) })?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&list, |list| if list.agents.is_empty() { "no agents".to_owned() } else { table(&list.agents) })
 }
 
-fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<()> {
     #[derive(Serialize)]
     struct AgentView {
         #[serde(flatten)]
@@ -87,8 +87,7 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<Ex
         });
         let runs = tabulate(&["SESSION", "ROLE", "INCARNATION", "WAITS FOR"], rows);
         format!("{}\n\n{runs}", table(std::slice::from_ref(agent)))
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 pub(crate) fn table(agents: &[Row]) -> String {
@@ -101,7 +100,7 @@ pub(crate) fn table(agents: &[Row]) -> String {
     tabulate(&["AGENT", "ADDRESS", "LIVE", "ROLES", "DUTY", "LABELS"], rows)
 }
 
-fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output) -> Result<()> {
     block_on(async {
         let client = client(global)?;
         let there = agents(&client).await?;
@@ -121,8 +120,7 @@ fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output
             Duty::Cordoned => format!("agent {agent} accepts no new roles"),
             Duty::Draining if waits => format!("agent {agent} is drained"),
             Duty::Draining => format!("agent {agent} is draining; `agent list` shows how many roles are left"),
-        })?;
-        Ok(ExitCode::SUCCESS)
+        })
     })
 }
 
@@ -165,12 +163,7 @@ fn hint(agents: &[v1::Agent]) -> String {
     if names.is_empty() { String::new() } else { format!("\nhint: there are {}", names.join(", ")) }
 }
 
-fn mark_lost(agent: &str, force: bool, global: &Global, output: &Output) -> Result<ExitCode> {
-    #[derive(Serialize)]
-    struct Lost<'a> {
-        agent: &'a str,
-        lost: bool,
-    }
+fn mark_lost(agent: &str, force: bool, global: &Global, output: &Output) -> Result<()> {
     block_on(async {
         let client = client(global)?;
         if !force && agents(&client).await?.iter().any(|known| known.id == agent && known.live) {
@@ -182,8 +175,7 @@ fn mark_lost(agent: &str, force: bool, global: &Global, output: &Output) -> Resu
         }
         let request = v1::LoseAgentRequest { agent: agent.to_owned(), ..Default::default() };
         client.lose_agent(request).await?;
-        output.value(&Lost { agent, lost: true }, |_| format!("agent {agent} is declared lost"))?;
-        Ok(ExitCode::SUCCESS)
+        output.value(&json!({"agent": agent, "lost": true}), |_| format!("agent {agent} is declared lost"))
     })
 }
 

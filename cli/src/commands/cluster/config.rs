@@ -1,14 +1,12 @@
 //! `rekindle node config` and `rekindle agent config`: what a process would run with.
 
-use std::process::ExitCode;
-
 use anyhow::Result;
 use rekindle_console::terminal::output::{Output, tabulate};
 use serde::Serialize;
 
 use crate::args::settings::Setting;
 
-pub(crate) fn show(settings: &[Setting], output: &Output) -> Result<ExitCode> {
+pub(crate) fn show(settings: &[Setting], output: &Output) -> Result<()> {
     #[derive(Serialize)]
     struct Config<'a> {
         settings: &'a [Setting],
@@ -17,6 +15,5 @@ pub(crate) fn show(settings: &[Setting], output: &Output) -> Result<ExitCode> {
         let row =
             |setting: &Setting| vec![setting.key.clone(), setting.values.join(","), setting.from.word().to_owned()];
         tabulate(&["KEY", "VALUE", "FROM"], config.settings.iter().map(row))
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }

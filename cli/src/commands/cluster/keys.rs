@@ -1,7 +1,5 @@
 //! `rekindle cluster key …`
 
-use std::process::ExitCode;
-
 use anyhow::{Context, Result};
 use rekindle_console::terminal::output::Output;
 use rekindle_net::encryption;
@@ -9,7 +7,7 @@ use serde_json::json;
 
 use crate::args::KeyCommand;
 
-pub(super) fn run(command: &KeyCommand, output: &Output) -> Result<ExitCode> {
+pub(super) fn run(command: &KeyCommand, output: &Output) -> Result<()> {
     let (file, id, advice) = match command {
         KeyCommand::Create { file } => (
             file,
@@ -23,6 +21,5 @@ pub(super) fn run(command: &KeyCommand, output: &Output) -> Result<ExitCode> {
         ),
     };
     let (name, id) = (file.display().to_string(), id.with_context(|| format!("cannot write {}", file.display()))?);
-    output.value(&json!({"key_file": name, "key": id}), |_| format!("{name} holds the new key {id}: {advice}"))?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&json!({"key_file": name, "key": id}), |_| format!("{name} holds the new key {id}: {advice}"))
 }

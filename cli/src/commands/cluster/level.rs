@@ -1,7 +1,5 @@
 //! `rekindle cluster level`
 
-use std::process::ExitCode;
-
 use anyhow::Result;
 use rekindle_console::terminal::output::Output;
 use rekindle_console::views::cluster::known_level;
@@ -19,7 +17,7 @@ struct Level {
     waits_for: Vec<String>,
 }
 
-pub(super) fn run(raise: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn run(raise: bool, global: &Global, output: &Output) -> Result<()> {
     let level = block_on(async {
         let client = client(global)?;
         if raise {
@@ -31,6 +29,5 @@ pub(super) fn run(raise: bool, global: &Global, output: &Output) -> Result<ExitC
     output.value(&level, |Level { level, waits_for }| {
         let reasons: String = waits_for.iter().map(|reason| format!("  {reason}\n")).collect();
         format!("the cluster is at feature level {level}\n{reasons}")
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }

@@ -1,6 +1,5 @@
 //! `rekindle cluster members`, and the commands that change the membership.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -47,7 +46,7 @@ impl TryFrom<v1::Node> for Member {
     }
 }
 
-pub(super) fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn list(stale: bool, global: &Global, output: &Output) -> Result<()> {
     let request = v1::GetStatusRequest { stale, ..Default::default() };
     let status = block_on(async { Ok(client(global)?.get_status(request).await?) })?;
     let members = Members {
@@ -63,8 +62,7 @@ pub(super) fn list(stale: bool, global: &Global, output: &Output) -> Result<Exit
             vec![member.id.to_string(), member.endpoint.clone(), member.role.to_owned(), votes.to_owned(), matched]
         }));
         columns(&rows)
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// The result of a membership change.
@@ -74,7 +72,7 @@ struct Changed {
     votes: bool,
 }
 
-pub(super) fn add(endpoint: &str, newcomer: &JoinFlags, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn add(endpoint: &str, newcomer: &JoinFlags, global: &Global, output: &Output) -> Result<()> {
     block_on(async {
         let client = client(global)?;
         let node = client.add_node(endpoint).await?;
@@ -88,7 +86,7 @@ pub(super) fn replace(
     newcomer: &JoinFlags,
     global: &Global,
     output: &Output,
-) -> Result<ExitCode> {
+) -> Result<()> {
     block_on(async {
         let client = client(global)?;
         let endpoint = if let Some(at) = at {
@@ -117,7 +115,7 @@ async fn await_new_node(
     newcomer: &JoinFlags,
     global: &Global,
     output: &Output,
-) -> Result<ExitCode> {
+) -> Result<()> {
     let endpoint = &normalise(endpoint)?;
     // This client's endpoints may be dead, replaced, or reachable only from here.
     let members = client.get_status(v1::GetStatusRequest::default()).await?.nodes;
@@ -130,8 +128,7 @@ async fn await_new_node(
     }
     output.value(&Changed { node, votes }, |changed| {
         if changed.votes { format!("node {node} is a voter") } else { format!("node {node} can be started") }
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// Reports a new node's progress until it is a voter. Returns whether anything was reported.
@@ -182,22 +179,19 @@ fn progress(status: &v1::Status, node: Option<u64>, endpoint: &str) -> Result<Pr
     }))
 }
 
-pub(super) fn promote(node: u64, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn promote(node: u64, global: &Global, output: &Output) -> Result<()> {
     block_on(async { Ok(client(global)?.promote_node(node).await?) })?;
-    output.value(&Changed { node, votes: true }, |_| format!("node {node} is a voter"))?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&Changed { node, votes: true }, |_| format!("node {node} is a voter"))
 }
 
-pub(super) fn remove(node: u64, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn remove(node: u64, global: &Global, output: &Output) -> Result<()> {
     block_on(async { Ok(client(global)?.remove_node(node).await?) })?;
     output.value(&Changed { node, votes: false }, |_| {
         format!("node {node} is no longer a member; if it is running, it exits by itself")
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
-pub(super) fn transfer(to: Option<u64>, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn transfer(to: Option<u64>, global: &Global, output: &Output) -> Result<()> {
     let leader_id = block_on(async { Ok(client(global)?.transfer_leader(to).await?) })?;
-    output.value(&json!({"leader_id": leader_id}), |_| format!("node {leader_id} leads"))?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&json!({"leader_id": leader_id}), |_| format!("node {leader_id} leads"))
 }

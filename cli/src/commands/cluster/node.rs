@@ -36,7 +36,7 @@ pub(crate) fn run(node: Node, settings: &[Setting], global: &Global, output: &Ou
         Node::Join(join) => join_by_token(join, global.clone()),
         Node::Config(start) => {
             check(&start)?;
-            config::show(settings, output)
+            config::show(settings, output).and(Ok(ExitCode::SUCCESS))
         }
     }
 }

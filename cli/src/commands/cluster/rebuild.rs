@@ -1,7 +1,6 @@
 //! `rekindle cluster rebuild`
 
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -21,7 +20,7 @@ use crate::commands::block_on;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<()> {
     let endpoint = normalise(&args.at)?;
     let mut survivor = Survivor::open(&args.from, &args.data_dir)?;
     if args.paused {
@@ -38,8 +37,7 @@ pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<Ex
     let (stores, missing) = block_on(copy_checkpoints(&survivor, args))?;
     let restored = survivor.rebuild(&endpoint)?;
     let notes = about_checkpoints(&restored, &stores, missing);
-    output.value(&restored, |restored| start_hint(restored, &args.data_dir, &endpoint, global) + &notes)?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&restored, |restored| start_hint(restored, &args.data_dir, &endpoint, global) + &notes)
 }
 
 /// Rejects a rebuild if a quorum of voters is still available, or if another survivor has applied entries that this node lacks.

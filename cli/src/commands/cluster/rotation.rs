@@ -1,7 +1,6 @@
 //! `rekindle cluster rotate-secret …`
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
 use futures::future::join_all;
@@ -21,7 +20,7 @@ struct Rotated<'a> {
     secrets: usize,
 }
 
-pub(super) fn run(step: &RotateSecret, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn run(step: &RotateSecret, global: &Global, output: &Output) -> Result<()> {
     let Some(secret_file) = global.secret_file.as_deref() else {
         return Err(exit::usage(
             "there is no secret to rotate\nhint: name the cluster's secret file with --secret-file",
@@ -54,8 +53,7 @@ pub(super) fn run(step: &RotateSecret, global: &Global, output: &Output) -> Resu
         }
     };
     replace_all(secret_file, &secrets)?;
-    output.value(&Rotated { secret_file, secrets: secrets.len() }, |_| next.clone())?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&Rotated { secret_file, secrets: secrets.len() }, |_| next.clone())
 }
 
 /// Fails unless every node and every live agent accepts a call that carries only the new secret.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -36,16 +35,16 @@ pub(super) const LOSSES: &str = "Whatever the cluster committed later is lost:\n
     * tokens that were revoked later are valid again: check `rekindle cluster token list`\n  \
     * sessions that were erased later are readable again: run `rekindle session erase --from RECEIPT`";
 
-pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -> Result<()> {
     match command {
         SnapshotCommand::Save { file, blobs, allow_incomplete } => {
             let (contents, missing) = block_on(save(file, blobs, *allow_incomplete, global))?;
-            report(file, &contents, missing, output)?;
+            report(file, &contents, missing, output)
         }
         SnapshotCommand::Verify { file } => {
             let contents = backup::verify(file)?;
             let missing = contents.blobs.len() - checkpoints::verify(file, &contents)?.len();
-            report(file, &contents, missing, output)?;
+            report(file, &contents, missing, output)
         }
         SnapshotCommand::Restore { file, data_dir, at, blobs, cluster, paused } => {
             let endpoint = normalise(at)?;
@@ -58,10 +57,9 @@ pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -
             let restored = restoration.write(&endpoint)?;
             stderr_log::say(&format!("warning: the backup is from {}. {LOSSES}", restored.from.saved_at()));
             let notes = about_checkpoints(&restored, &stores, missing);
-            output.value(&restored, |restored| start_hint(restored, data_dir, &endpoint, global) + &notes)?;
+            output.value(&restored, |restored| start_hint(restored, data_dir, &endpoint, global) + &notes)
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 #[derive(Serialize)]

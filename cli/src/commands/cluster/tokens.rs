@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
@@ -19,7 +18,7 @@ use serde::Serialize;
 use crate::args::{Global, Permission, TokenCommand};
 use crate::commands::{block_on, client};
 
-pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<()> {
     match command {
         TokenCommand::Create { name, file, right, sessions, apps, serve, worker, roles, no_values, expires_in } => {
             let expiry = expires_in.map(|after| UNIX_EPOCH.elapsed().unwrap_or_default().saturating_add(after));
@@ -60,7 +59,7 @@ struct Created<'a> {
     only_serves: bool,
 }
 
-fn create(name: &str, file: &Path, access: &access::Access, global: &Global, output: &Output) -> Result<ExitCode> {
+fn create(name: &str, file: &Path, access: &access::Access, global: &Global, output: &Output) -> Result<()> {
     let (right, sessions, apps) = (access.permission, access.sessions.as_str(), access.apps.as_str());
     let worker = worker_scope(access);
     let (hides_values, expires_at_ms) = (access.hides_values, access.expires_at_ms.unwrap_or(0));
@@ -108,8 +107,7 @@ fn create(name: &str, file: &Path, access: &access::Access, global: &Global, out
         Created { token: name, token_file: file, right: right.word(), sessions, apps, only_serves: access.only_serves };
     output.value(&made, |made| {
         format!("{} holds token `{}`: pass it with --token-file", made.token_file.display(), made.token)
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 #[derive(Serialize)]
@@ -155,7 +153,7 @@ struct Tokens {
     tokens: Vec<Row>,
 }
 
-fn list(global: &Global, output: &Output) -> Result<ExitCode> {
+fn list(global: &Global, output: &Output) -> Result<()> {
     let tokens = block_on(async { Ok(client(global)?.list_tokens().await?) })?;
     let tokens = Tokens { tokens: tokens.into_iter().map(Row::try_from).collect::<Result<_, _>>()? };
     output.value(&tokens, |tokens| {
@@ -172,8 +170,7 @@ fn list(global: &Global, output: &Output) -> Result<ExitCode> {
             vec![token.token.clone(), right, scope(&token.sessions), apps, age]
         });
         tabulate(&["TOKEN", "RIGHT", "SESSIONS", "APPS", "AGE"], rows)
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 fn age(created_at_ms: u64) -> String {
@@ -199,9 +196,8 @@ struct Revoked<'a> {
     revoked: bool,
 }
 
-fn revoke(name: &str, global: &Global, output: &Output) -> Result<ExitCode> {
+fn revoke(name: &str, global: &Global, output: &Output) -> Result<()> {
     let request = v1::RevokeTokenRequest { name: name.to_owned(), ..Default::default() };
     block_on(async { Ok(client(global)?.revoke_token(request).await?) })?;
-    output.value(&Revoked { token: name, revoked: true }, |_| format!("token `{name}` is revoked"))?;
-    Ok(ExitCode::SUCCESS)
+    output.value(&Revoked { token: name, revoked: true }, |_| format!("token `{name}` is revoked"))
 }
