@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_console::views::cluster::{Node, Status};
 use rekindle_net::secret::ClusterSecret;
 use serde::Serialize;
@@ -99,10 +99,9 @@ fn text(status: &Status) -> String {
         "VERSION",
         "MAX LEVEL",
     ];
-    let mut nodes = vec![heads.map(str::to_owned).to_vec()];
-    nodes.extend(status.nodes.iter().map(row));
+    let nodes = tabulate(&heads, status.nodes.iter().map(row));
     let verdict = status.verdict.as_ref().map(|verdict| verdict.text() + "\n\n").unwrap_or_default();
-    format!("{head}{verdict}{}\n{}", columns(&nodes), agent::table(&status.agents))
+    format!("{head}{verdict}{nodes}\n{}", agent::table(&status.agents))
 }
 
 /// A table row: the cluster's view of a node, then the node's own report.

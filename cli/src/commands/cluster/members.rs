@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::convert::closed::{EnumError, NodeRole, WireEnum};
 use rekindle_proto::v1;
@@ -55,13 +55,12 @@ pub(super) fn list(stale: bool, global: &Global, output: &Output) -> Result<()> 
         members: status.nodes.into_iter().map(Member::try_from).collect::<Result<_, _>>()?,
     };
     output.value(&members, |members| {
-        let mut rows = vec![["NODE", "ENDPOINT", "ROLE", "VOTES", "LAST LOG INDEX"].map(str::to_owned).to_vec()];
-        rows.extend(members.members.iter().map(|member| {
+        let rows = members.members.iter().map(|member| {
             let votes = if member.votes { "yes" } else { "not yet" };
             let matched = member.matched_index.map_or_else(|| "?".to_owned(), |index| index.to_string());
             vec![member.id.to_string(), member.endpoint.clone(), member.role.to_owned(), votes.to_owned(), matched]
-        }));
-        columns(&rows)
+        });
+        tabulate(&["NODE", "ENDPOINT", "ROLE", "VOTES", "LAST LOG INDEX"], rows)
     })
 }
 

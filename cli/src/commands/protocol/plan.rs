@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use rekindle_console::protocols;
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_files::{json_error, parse_path};
 use rekindle_protocol::recovery::plan::{Plan, PlanInput, plan};
 
@@ -28,12 +28,11 @@ pub(super) fn run(file: &Path, sizes: &Sizes, output: &Output) -> Result<()> {
 }
 
 fn text_of(plan: &Plan) -> String {
-    let mut rows = vec![["ROLE", "POSITION", "", "BECAUSE"].map(str::to_owned).to_vec()];
-    rows.extend(plan.reasons.iter().map(|reason| {
+    let rows = plan.reasons.iter().map(|reason| {
         let action = if plan.restarted.contains(&reason.role) { "restarted" } else { "untouched" };
         vec![reason.role.clone(), reason.to.to_string(), action.to_owned(), reason.because.clone()]
-    }));
-    let mut text = columns(&rows);
+    });
+    let mut text = tabulate(&["ROLE", "POSITION", "", "BECAUSE"], rows);
     for message in &plan.in_transit {
         text.push_str(&format!(
             "in transit: message {} from {} to {}, `{}`\n",

@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 use rekindle_console::apps::views::status_name;
 use rekindle_console::exit;
 use rekindle_console::runtime::signalled;
-use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_console::terminal::progress_bar::ProgressBar;
 use rekindle_proto::v1::{self, AppAction, AppStatus};
 use rekindle_rpc::{Client, ClientError};
@@ -323,11 +323,10 @@ impl<'a> Report<'a> {
             return format!("no matching session can be {done}");
         }
         if self.dry_run {
-            let mut rows = vec![["SESSION", "APP", "STATUS"].map(str::to_owned).to_vec()];
             let row =
                 |it: &&Selected| vec![it.session.clone(), it.app.clone().unwrap_or_default(), it.status.to_owned()];
-            rows.extend(self.sessions.iter().map(row));
-            return format!("{}\n{changed} would be {done}", columns(&rows).trim_end());
+            let table = tabulate(&["SESSION", "APP", "STATUS"], self.sessions.iter().map(row));
+            return format!("{}\n{changed} would be {done}", table.trim_end());
         }
         let (mut lines, mut hints) = (Vec::new(), Vec::new());
         for Failed { session, error, .. } in &self.failed {

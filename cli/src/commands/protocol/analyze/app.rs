@@ -1,7 +1,7 @@
 //! The analysis of a protocol that runs only as an app: the worst case of each crash.
 
 use anyhow::Result;
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, Trigger, folded};
 use rekindle_statemachine::apps::revision::RevisionSpec;
@@ -66,11 +66,7 @@ pub(super) fn print(spec: &RevisionSpec, output: &Output) -> Result<()> {
         let rows = roles
             .chunk_by(|one, next| one.effect() == next.effect())
             .map(|alike| vec![folded(&alike.iter().map(|role| role.role).collect::<Vec<_>>()), alike[0].effect()]);
-        let table: Vec<_> = std::iter::once(vec!["CRASH OF".to_owned(), "EFFECT".to_owned()]).chain(rows).collect();
-        format!(
-            "{protocol} runs as an app: a crash restarts at most {most} of {} roles\n\n{}",
-            roles.len(),
-            columns(&table)
-        )
+        let table = tabulate(&["CRASH OF", "EFFECT"], rows);
+        format!("{protocol} runs as an app: a crash restarts at most {most} of {} roles\n\n{table}", roles.len())
     })
 }
