@@ -22,8 +22,8 @@ use rekindle_rpc::{Client, ClientError};
 use rekindle_web::{Access, Site};
 
 use self::answers::Answers;
-use super::session::conclude;
 use super::session::start::{Launch, with_workflow};
+use super::session::{conclude, control_request};
 use super::watch::{self, Event};
 use super::{embedded, refuse_flags};
 use crate::args::{Global, Run};
@@ -135,8 +135,7 @@ fn shorten_repeated_traceback(line: &mut v1::AppLogLine, last: &mut BTreeMap<Str
 
 /// Resumes a session of an earlier run if it is paused, with the current settings if its protocol is the same.
 async fn resume(client: &Client, id: &str) -> Result<()> {
-    let request =
-        |action: AppAction| v1::AppControlRequest { id: id.to_owned(), action: action.into(), ..Default::default() };
+    let request = |action| control_request(id, action, None);
     if client.get_app_session(id).await?.status() == v1::AppStatus::Paused {
         if let Err(error) = client.control_app_session(request(AppAction::Upgrade)).await {
             say(&format!("it stays on its revision: {}", shown(&error.to_string())));

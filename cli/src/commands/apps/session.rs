@@ -110,44 +110,24 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
                     .await?;
             }
             AppSession::Pause(Stop { session, reason, .. }) => {
-                control(&client, session.as_deref().unwrap_or_default(), AppAction::Pause, reason.as_deref(), output)
-                    .await?;
+                let id = session.as_deref().unwrap_or_default();
+                control(&client, control_request(id, AppAction::Pause, reason.as_deref()), output).await?;
             }
             AppSession::Terminate(Stop { session, reason, .. }) => {
-                control(
-                    &client,
-                    session.as_deref().unwrap_or_default(),
-                    AppAction::Terminate,
-                    reason.as_deref(),
-                    output,
-                )
-                .await?;
+                let id = session.as_deref().unwrap_or_default();
+                control(&client, control_request(id, AppAction::Terminate, reason.as_deref()), output).await?;
             }
             AppSession::Resize { session, sizes, why } => {
-                let (id, action, sizes) = (session.clone(), AppAction::Resize.into(), sizes.iter().cloned().collect());
-                client
-                    .control_app_session(v1::AppControlRequest {
-                        id,
-                        action,
-                        sizes,
-                        reason: why.text(),
-                        ..Default::default()
-                    })
-                    .await?;
-                confirm(session, AppAction::Resize, output)?;
+                let request = control_request(session, AppAction::Resize, why.reason.as_deref());
+                let sizes = sizes.iter().cloned().collect();
+                control(&client, v1::AppControlRequest { sizes, ..request }, output).await?;
             }
             AppSession::Upgrade { session, force, why, .. } => {
-                let (id, action) = (session.clone().unwrap_or_default(), AppAction::Upgrade.into());
-                let request = v1::AppControlRequest {
-                    id: id.clone(),
-                    action,
-                    force: *force,
-                    reason: why.text(),
-                    ..Default::default()
-                };
-                let reply = client.control_app_session(request).await?;
-                rewind::warn_of_trial(&id, &reply.unchecked, &reply.warning);
-                confirm_upgrade(&id, &reply, output)?;
+                let id = session.as_deref().unwrap_or_default();
+                let request = control_request(id, AppAction::Upgrade, why.reason.as_deref());
+                let reply = client.control_app_session(v1::AppControlRequest { force: *force, ..request }).await?;
+                rewind::warn_of_trial(id, &reply.unchecked, &reply.warning);
+                confirm_upgrade(id, &reply, output)?;
             }
             AppSession::Export { session, to, .. } => {
                 let id = session.as_deref().unwrap_or_default();
@@ -219,23 +199,17 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
         Session::Resume { from, role, generation, rollback, accept_changes, undone, why, .. } => {
             let from_stable = *from == ResumeFrom::Stable;
             refuse(&[("--from", from_stable), ("--role", role.is_some()), ("--generation", generation.is_some())])?;
-            let (action, rollback) = (AppAction::Resume.into(), *rollback);
-            client
-                .control_app_session(v1::AppControlRequest {
-                    id: id.to_owned(),
-                    action,
-                    rollback,
-                    accept_changes: *accept_changes,
-                    undone: undone.clone(),
-                    reason: why.text(),
-                    ..Default::default()
-                })
-                .await?;
-            confirm(id, AppAction::Resume, output)?;
+            let request = v1::AppControlRequest {
+                rollback: *rollback,
+                accept_changes: *accept_changes,
+                undone: undone.clone(),
+                ..control_request(id, AppAction::Resume, why.reason.as_deref())
+            };
+            control(client, request, output).await?;
         }
         Session::Cancel { generation, why, .. } => {
             refuse(&[("--generation", generation.is_some())])?;
-            control(client, id, AppAction::Cancel, why.reason.as_deref(), output).await?;
+            control(client, control_request(id, AppAction::Cancel, why.reason.as_deref()), output).await?;
         }
         Session::Delete { generation, why, descendants, .. } => {
             refuse(&[("--generation", generation.is_some())])?;
@@ -253,11 +227,9 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
     Ok(ExitCode::SUCCESS)
 }
 
-async fn control(client: &Client, id: &str, action: AppAction, reason: Option<&str>, output: &Output) -> Result<()> {
+pub(super) fn control_request(id: &str, action: AppAction, reason: Option<&str>) -> v1::AppControlRequest {
     let reason = reason.unwrap_or_default().to_owned();
-    let request = v1::AppControlRequest { id: id.to_owned(), action: action.into(), reason, ..Default::default() };
-    client.control_app_session(request).await?;
-    confirm(id, action, output)
+    v1::AppControlRequest { id: id.to_owned(), action: action.into(), reason, ..Default::default() }
 }
 
 fn confirm_upgrade(id: &str, reply: &v1::AppControlReply, output: &Output) -> Result<()> {
@@ -269,7 +241,9 @@ fn confirm_upgrade(id: &str, reply: &v1::AppControlReply, output: &Output) -> Re
     output.value(&value, |_| format!("session {} is upgraded to the latest revision{when}{without}", shown(id)))
 }
 
-fn confirm(id: &str, action: AppAction, output: &Output) -> Result<()> {
+async fn control(client: &Client, request: v1::AppControlRequest, output: &Output) -> Result<()> {
+    let (id, action) = (request.id.clone(), request.action());
+    client.control_app_session(request).await?;
     let (done, remark) = match action {
         AppAction::Cancel => ("cancelled", "; it ends after its cleanup and compensations"),
         AppAction::Terminate => ("terminated", ""),
@@ -281,5 +255,5 @@ fn confirm(id: &str, action: AppAction, output: &Output) -> Result<()> {
         AppAction::Unspecified => ("unchanged", ""),
     };
     let value = json!({"session": id, "outcome": done, done: true});
-    output.value(&value, |_| format!("session {} is {done}{remark}", shown(id)))
+    output.value(&value, |_| format!("session {} is {done}{remark}", shown(&id)))
 }

@@ -10,7 +10,7 @@ use rekindle_rpc::Client;
 use serde::Serialize;
 use serde_json::json;
 
-use super::list;
+use super::{control_request, list};
 use crate::args::apps::SessionFilter;
 use crate::commands::apps::text;
 
@@ -121,8 +121,7 @@ pub(super) async fn delete_one(
     warn_of_orphans(descendants.iter().chain([session]));
     // An unfinished session is refused, and must keep its descendants. Otherwise they go first, so that the command can be repeated.
     for target in descendants.iter().rev().filter(|_| session.finished_ms > 0).chain([session]) {
-        let (id, action, reason) = (target.id.clone(), AppAction::Delete.into(), reason.to_owned());
-        client.control_app_session(v1::AppControlRequest { id, action, reason, ..Default::default() }).await?;
+        client.control_app_session(control_request(&target.id, AppAction::Delete, Some(reason))).await?;
     }
     let ids: Vec<_> = descendants.iter().map(|descendant| &descendant.id).collect();
     let value = json!({"session": session.id, "outcome": "deleted", "deleted": true, "descendants": ids, "left": left});
