@@ -7,10 +7,11 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{Semaphore, watch};
 
+use crate::runtime::lock;
 use crate::runtime::priority::{run_low_priority, spawn_low_priority};
 
 /// Jobs that may run at once. With several cores, one is left free for latency-sensitive work.
@@ -65,7 +66,7 @@ struct PendingJob<'a, T: Clone> {
 impl<T: Clone> Drop for PendingJob<'_, T> {
     fn drop(&mut self) {
         if !self.begun {
-            self.pool.jobs().0.retain(|(key, _)| *key != self.key);
+            lock(&self.pool.jobs).0.retain(|(key, _)| *key != self.key);
         }
     }
 }
@@ -104,7 +105,7 @@ impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
         &self,
         key: Key,
     ) -> Result<watch::Receiver<Option<T>>, (watch::Sender<Option<T>>, watch::Receiver<Option<T>>)> {
-        let mut jobs = self.jobs();
+        let mut jobs = lock(&self.jobs);
         jobs.evict_old();
         if let Some((_, result_rx)) = jobs.0.iter().find(|(of, _)| *of == key) {
             return Ok(result_rx.clone());
@@ -133,12 +134,6 @@ impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
         };
         // Detached: other callers may still wait for the result after the first one has left.
         spawn_low_priority(work).ok()
-    }
-}
-
-impl<T: Clone> BlockingPool<T> {
-    fn jobs(&self) -> MutexGuard<'_, Jobs<T>> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,10 +15,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+
+use crate::runtime::lock;
 
 /// This many bytes weigh as much as one command.
 const BYTES_PER_COMMAND: usize = 512;
@@ -82,7 +84,7 @@ impl FairQueue {
 
     /// Number of queued requests.
     pub(crate) fn waiting(&self) -> usize {
-        self.state().waiting.len()
+        lock(&self.0.state).waiting.len()
     }
 
     fn window(&self) -> u64 {
@@ -93,7 +95,7 @@ impl FairQueue {
     pub(crate) async fn next(&self, caller: &Arc<str>, commands: usize, bytes: usize) -> AdmissionPermit {
         let weight = u64::try_from(commands + bytes / BYTES_PER_COMMAND).unwrap_or(u64::MAX);
         let permit_rx = {
-            let mut state = self.state();
+            let mut state = lock(&self.0.state);
             let place = state.enter(caller, weight);
             if state.has_capacity(self.window()) && state.waiting.is_empty() {
                 state.admit(place, weight);
@@ -117,15 +119,11 @@ impl FairQueue {
     /// Hands permits to waiters while the window has capacity.
     fn admit_waiters(&self) {
         loop {
-            let next = self.state().next(self.window());
+            let next = lock(&self.0.state).next(self.window());
             let Some(Waiter { weight, permit_tx, .. }) = next else { return };
             // If the waiter has just cancelled, dropping the permit releases its capacity.
             drop(permit_tx.send(self.permit(weight)));
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, QueueState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -172,7 +170,7 @@ impl QueueState {
 
 impl Drop for AdmissionPermit {
     fn drop(&mut self) {
-        self.queue.state().in_flight -= self.weight;
+        lock(&self.queue.0.state).in_flight -= self.weight;
         self.queue.admit_waiters();
     }
 }
@@ -261,7 +259,7 @@ mod tests {
         drop(gone);
         drop(held);
         assert!(last.now_or_never().is_some(), "nobody is before it");
-        let state = queue.state();
+        let state = lock(&queue.0.state);
         assert_eq!((state.in_flight, state.waiting.len()), (0, 0));
     }
 
@@ -273,6 +271,6 @@ mod tests {
                 drop(queue.next(&name, 1, 0).now_or_never().expect("a turn"));
             }
         }
-        assert!(queue.state().finish_tags.len() <= PRUNE_THRESHOLD);
+        assert!(lock(&queue.0.state).finish_tags.len() <= PRUNE_THRESHOLD);
     }
 }

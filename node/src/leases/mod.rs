@@ -12,8 +12,8 @@ mod pending_acks;
 mod timer;
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_os::load::Load;
@@ -21,6 +21,7 @@ use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::time::Instant;
 
 use crate::runtime::clock::millis;
+use crate::runtime::lock;
 
 const MAX_URL_BYTES: usize = 4 << 10;
 
@@ -75,13 +76,13 @@ impl Leases {
 
     /// Whether the holder has been silent for longer than its lease.
     pub(crate) fn is_over(&self, holder: &Holder, now: Instant) -> bool {
-        self.leases().get(holder).is_some_and(|lease| lease.end <= now)
+        lock(&self.leases).get(holder).is_some_and(|lease| lease.end <= now)
     }
 
     /// Restarts the lease at `now`. Returns `false` if it is revoked.
     pub(crate) fn renew(&self, holder: Holder, now: Instant) -> bool {
         let end = now + self.ttl();
-        let mut leases = self.leases();
+        let mut leases = lock(&self.leases);
         let lease = leases.entry(holder).or_insert_with(|| Lease::new(end));
         if !lease.revoked {
             lease.end = end;
@@ -91,14 +92,14 @@ impl Leases {
 
     /// Records the load that a holder reports.
     pub(crate) fn note_load(&self, holder: &Holder, load: Load) {
-        if let Some(lease) = self.leases().get_mut(holder) {
+        if let Some(lease) = lock(&self.leases).get_mut(holder) {
             lease.load = load;
         }
     }
 
     /// The load of a holder's host.
     pub(crate) fn load(&self, holder: &Holder) -> Load {
-        self.leases().get(holder).map(|lease| lease.load).unwrap_or_default()
+        lock(&self.leases).get(holder).map(|lease| lease.load).unwrap_or_default()
     }
 
     /// Whether overload of the holder's host, or of the leader's, explains the holder's silence so far.
@@ -106,31 +107,31 @@ impl Leases {
     /// Its workers are frozen by now, so waiting is safe. Expiring the lease would restart them all, which adds load.
     pub(crate) fn is_slow(&self, holder: &Holder, own_load: Load, now: Instant) -> bool {
         let grace = |lease: &Lease| self.ttl() * (lease.load.max(own_load).slowdown() - 1);
-        self.leases().get(holder).is_some_and(|lease| !lease.revoked && now < lease.end + grace(lease))
+        lock(&self.leases).get(holder).is_some_and(|lease| !lease.revoked && now < lease.end + grace(lease))
     }
 
     /// Records the URL of a holder's blob store, unless it is longer than a path can be.
     pub(crate) fn note_blobs(&self, holder: &Holder, url: String) {
-        if let Some(lease) = self.leases().get_mut(holder).filter(|_| url.len() <= MAX_URL_BYTES) {
+        if let Some(lease) = lock(&self.leases).get_mut(holder).filter(|_| url.len() <= MAX_URL_BYTES) {
             lease.blobs = url;
         }
     }
 
     /// The URL of a holder's blob store; empty if none is known.
     pub(crate) fn blobs(&self, holder: &Holder) -> String {
-        self.leases().get(holder).map(|lease| lease.blobs.clone()).unwrap_or_default()
+        lock(&self.leases).get(holder).map(|lease| lease.blobs.clone()).unwrap_or_default()
     }
 
     /// Refuses further renewals. The lease still runs to its end, because the holder may rely on it until then.
     pub(crate) fn revoke(&self, holder: Holder, now: Instant) {
         let end = now + self.ttl();
-        self.leases().entry(holder).or_insert_with(|| Lease::new(end)).revoked = true;
+        lock(&self.leases).entry(holder).or_insert_with(|| Lease::new(end)).revoked = true;
     }
 
     /// Blocks renewals while the entry that expires the lease is being committed. Returns `false` if the holder has
     /// renewed after all.
     pub(crate) fn close(&self, holder: &Holder, now: Instant) -> bool {
-        let mut leases = self.leases();
+        let mut leases = lock(&self.leases);
         let Some(lease) = leases.get_mut(holder).filter(|lease| lease.end <= now) else { return false };
         lease.revoked = true;
         true
@@ -138,25 +139,25 @@ impl Leases {
 
     /// Whether renewals are refused.
     pub(crate) fn is_revoked(&self, holder: &Holder) -> bool {
-        self.leases().get(holder).is_some_and(|lease| lease.revoked)
+        lock(&self.leases).get(holder).is_some_and(|lease| lease.revoked)
     }
 
     /// The time since each holder's last renewal.
     pub(crate) fn ages(&self, now: Instant) -> Vec<(String, Duration)> {
         let ttl = self.ttl();
         let age = |lease: &Lease| (now + ttl).saturating_duration_since(lease.end);
-        self.leases().iter().map(|((agent, _), lease)| (agent.0.clone(), age(lease))).collect()
+        lock(&self.leases).iter().map(|((agent, _), lease)| (agent.0.clone(), age(lease))).collect()
     }
 
     /// Clears the table, when this node gains or loses leadership.
     pub(crate) fn clear(&self) {
-        self.leases().clear();
+        lock(&self.leases).clear();
     }
 
     /// Returns the holders whose leases have run out. Also syncs the table with `holders`: new ones get a full TTL, and
     /// others are removed.
     pub(crate) fn over(&self, holders: &[Holder], now: Instant) -> Vec<Holder> {
-        let mut leases = self.leases();
+        let mut leases = lock(&self.leases);
         let known: HashSet<&Holder> = holders.iter().collect();
         leases.retain(|holder, _| known.contains(holder));
         let ttl = self.ttl();
@@ -170,11 +171,7 @@ impl Leases {
 
     /// The earliest end among the leases that are still running.
     pub(crate) fn next_end(&self, now: Instant) -> Option<Instant> {
-        self.leases().values().map(|lease| lease.end).filter(|end| *end > now).min()
-    }
-
-    fn leases(&self) -> MutexGuard<'_, HashMap<Holder, Lease>> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.leases).values().map(|lease| lease.end).filter(|end| *end > now).min()
     }
 }
 

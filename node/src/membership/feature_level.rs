@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 use crate::config::NodeConfig;
 use crate::membership::peer_info::PeerInfoClient;
 use crate::raft::consensus::{Consensus, Member};
+use crate::runtime::lock;
 use crate::state::replica::Replica;
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -88,20 +89,16 @@ impl Levels {
 
     /// Descriptions of the obstacles to raising the level. Known only to the leader.
     pub(crate) fn waits_for(&self) -> Vec<String> {
-        self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.waits_for).clone()
     }
 
     fn set_waits_for(&self, waits_for: Vec<String>) {
-        *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = waits_for;
-    }
-
-    fn agents(&self) -> MutexGuard<'_, Agents> {
-        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.waits_for) = waits_for;
     }
 
     /// Called when this node becomes leader. Levels that agent instances reported earlier remain valid.
     pub(crate) fn start_over(&self) {
-        self.agents().least = Level::FIRST;
+        lock(&self.agents).least = Level::FIRST;
         self.set_waits_for(Vec::new());
     }
 
@@ -113,7 +110,7 @@ impl Levels {
         highest: Level,
     ) -> Result<(), RequestError> {
         let in_force = self.in_force();
-        let mut agents = self.agents();
+        let mut agents = lock(&self.agents);
         let least = agents.least.max(in_force);
         if highest < least {
             let who = format!("agent `{agent}`");
@@ -177,7 +174,7 @@ impl Levels {
 
     async fn raise(&self, to: Level) -> Result<(), RequestError> {
         {
-            let mut agents = self.agents();
+            let mut agents = lock(&self.agents);
             // Agents may have attached since the last check.
             if self
                 .holders(&mut agents)
@@ -192,7 +189,7 @@ impl Levels {
         let raised = self.consensus.propose(None, Command::RaiseLevel { to }).await;
         // If the outcome is unknown, the raise may still commit, so the minimum stays.
         if raised.as_ref().is_err_and(|error| !matches!(error, RequestError::OutcomeUnknown { .. })) {
-            self.agents().least = Level::FIRST;
+            lock(&self.agents).least = Level::FIRST;
         }
         raised?;
         tracing::info!(level = %to, "the feature level is raised: releases that do not support it can no longer run");
@@ -211,7 +208,7 @@ impl Levels {
             Participant { who: format!("node {}", member.id), highest: said.map(|said| said.highest_level) }
         };
         let mut participants = join_all(members.iter().map(ask)).await;
-        participants.extend(self.holders(&mut self.agents()));
+        participants.extend(self.holders(&mut lock(&self.agents)));
         let low =
             participants.iter().filter(|participant| participant.highest.is_none_or(|highest| highest <= in_force));
         let obstacles: Vec<String> = low.take(MAX_REPORTED_OBSTACLES).map(ToString::to_string).collect();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{ConnectionId, Service};
@@ -22,6 +22,7 @@ use super::app_streams::StreamBuffers;
 use super::app_trials::Trials;
 use super::app_workers::{Connections, Rollouts, Worker};
 use super::history_buffer::HistoryBuffer;
+use crate::runtime::lock;
 
 #[derive(Default)]
 pub(crate) struct AppHub {
@@ -126,10 +127,6 @@ impl Drop for Subscription {
             watchers.remove(&self.topic);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl AppHub {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,8 @@ use rekindle_statemachine::apps::blobs::Name;
 use rekindle_statemachine::apps::payload::Payload;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
+
+use crate::runtime::lock;
 
 /// The most concurrent transfers between this node and the blob store.
 const MAX_CONCURRENT_TRANSFERS: usize = 4;
@@ -88,8 +90,4 @@ impl StoreLink {
     pub(crate) fn close(&self) {
         *lock(&self.unanswered) = None;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

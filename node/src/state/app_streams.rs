@@ -1,10 +1,12 @@
 //! The recent provisional output of application sessions, in the leader's memory.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use rekindle_statemachine::apps::directive::StreamEvent;
 use rekindle_statemachine::ids::{EntryTime, Generation};
+
+use crate::runtime::lock;
 
 /// The buffer size per session. The oldest events of a session are evicted first, then those of the oldest sessions.
 const SESSION_BYTES: usize = 8 << 20;
@@ -47,12 +49,8 @@ impl Buffer {
 }
 
 impl StreamBuffers {
-    fn lock(&self) -> MutexGuard<'_, Buffers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn push(&self, session: Generation, event: StreamEvent, now: EntryTime) {
-        let Buffers { sessions, bytes, cursor } = &mut *self.lock();
+        let Buffers { sessions, bytes, cursor } = &mut *lock(&self.0);
         let buffer = sessions.entry(session).or_default();
         *bytes -= buffer.bytes;
         for event in buffer.reconcile(event) {
@@ -75,7 +73,7 @@ impl StreamBuffers {
     }
 
     pub(crate) fn after(&self, session: Generation, cursor: u64) -> Vec<(u64, StreamEvent)> {
-        let buffers = self.lock();
+        let buffers = lock(&self.0);
         let Some(Buffer { events, .. }) = buffers.sessions.get(&session) else { return Vec::new() };
         events.range(events.partition_point(|(its, _)| *its <= cursor)..).cloned().collect()
     }

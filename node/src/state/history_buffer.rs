@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
 
+use crate::runtime::lock;
 use crate::storage::{Op, Table};
 
 /// The history shares a table with the node's metadata: a release that does not know a table cannot open the database,
@@ -69,13 +70,9 @@ struct Buffered {
 }
 
 impl HistoryBuffer {
-    fn lock(&self) -> MutexGuard<'_, Buffered> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Buffers a write of the entry at `index`, unless the disk already has that entry's effects or later ones.
     pub(crate) fn push(&self, index: u64, write: HistoryWrite) {
-        let mut buffered = self.lock();
+        let mut buffered = lock(&self.0);
         if index <= buffered.imported_through {
             return;
         }
@@ -104,33 +101,33 @@ impl HistoryBuffer {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.lock().bytes
+        lock(&self.0).bytes
     }
 
     /// The index of the last entry that changed the history.
     pub(crate) fn last_written(&self) -> u64 {
-        self.lock().last_written
+        lock(&self.0).last_written
     }
 
     /// The index up to which the leader has sent the history.
     pub(crate) fn imported_through(&self) -> u64 {
-        self.lock().imported_through
+        lock(&self.0).imported_through
     }
 
     /// Records that the disk has the effects of all entries up to `index`. Their writes would now undo later ones, and are dropped.
     pub(crate) fn set_imported_through(&self, index: u64) {
-        self.lock().imported_through = index;
+        lock(&self.0).imported_through = index;
     }
 
     /// A copy of all writes, for a flush. They stay readable here until [`HistoryBuffer::clear_through`].
     pub(crate) fn pending(&self) -> Writes {
-        self.lock().bytes = 0;
+        lock(&self.0).bytes = 0;
         self.range(&[], &[u8::MAX])
     }
 
     /// Drops the writes of the entries up to `index`, which are on disk now.
     pub(crate) fn clear_through(&self, index: u64) {
-        let mut buffered = self.lock();
+        let mut buffered = lock(&self.0);
         buffered.records.retain(|_, (written, _)| *written > index);
         buffered.ranges.retain(|(written, _)| *written > index);
     }
@@ -141,7 +138,7 @@ impl HistoryBuffer {
         key: &[u8],
         read: impl FnOnce() -> Result<Option<Bytes>, E>,
     ) -> Result<Option<Bytes>, E> {
-        let buffered = self.lock();
+        let buffered = lock(&self.0);
         if let Some((_, value)) = buffered.records.get(key) {
             return Ok(value.clone());
         }
@@ -152,7 +149,7 @@ impl HistoryBuffer {
 
     /// The writes that affect the keys in `from..to`.
     pub(crate) fn range(&self, from: &[u8], to: &[u8]) -> Writes {
-        let buffered = self.lock();
+        let buffered = lock(&self.0);
         let records = buffered.records.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
         let records = records.take_while(|(key, _)| key.as_slice() < to);
         let ranges = buffered.ranges.iter().map(|(_, range)| range);

@@ -11,7 +11,7 @@
 mod requests;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, PollNext, select_with_strategy};
@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use self::requests::PendingRequests;
+use crate::runtime::lock;
 
 /// Messages queued for one agent.
 const QUEUE_CAPACITY: usize = 1024;
@@ -92,14 +93,14 @@ pub(crate) struct AgentSender {
 impl Hub {
     /// Makes this the agent's stream.
     pub(crate) fn attach(&self, agent: &AgentId, sender: &AgentSender) {
-        if let Some(older) = self.attached().insert(agent.clone(), sender.clone()) {
+        if let Some(older) = lock(&self.attached).insert(agent.clone(), sender.clone()) {
             older.over.cancel();
         }
     }
 
     /// Removes the agent's stream, unless a newer one has replaced it.
     pub(crate) fn detach(&self, agent: &AgentId, sender: &AgentSender) {
-        let mut attached = self.attached();
+        let mut attached = lock(&self.attached);
         if attached.get(agent).is_some_and(|current| current.queue.same_channel(&sender.queue)) {
             attached.remove(agent);
         }
@@ -110,7 +111,7 @@ impl Hub {
         if effects.is_empty() {
             return;
         }
-        let mut attached = self.attached();
+        let mut attached = lock(&self.attached);
         for effect in effects {
             match effect {
                 Effect::Send { agent, session } => {
@@ -136,7 +137,7 @@ impl Hub {
 
     /// Asks an agent for the status of a session's roles. `None` if it does not respond in time.
     pub(crate) async fn ask(&self, agent: &AgentId, describe: v1::Describe) -> Option<Vec<v1::RoleNow>> {
-        let sender = self.attached().get(agent).cloned()?;
+        let sender = lock(&self.attached).get(agent).cloned()?;
         let ask = |number| sender.send_message(v1::node_message::Kind::Describe(v1::Describe { number, ..describe }));
         self.described.ask(DESCRIBE_TIMEOUT, ask).await
     }
@@ -148,7 +149,7 @@ impl Hub {
 
     /// Reads worker logs from an agent. `None` if it does not respond in time.
     pub(crate) async fn read_logs(&self, agent: &AgentId, asked: v1::AskLogs) -> Option<Vec<v1::ProcessLog>> {
-        let sender = self.attached().get(agent).cloned()?;
+        let sender = lock(&self.attached).get(agent).cloned()?;
         let read = async {
             let _alone = sender.reading.acquire().await.ok()?;
             let ask = |number| sender.send_message(v1::node_message::Kind::AskLogs(v1::AskLogs { number, ..asked }));
@@ -164,18 +165,14 @@ impl Hub {
 
     /// Every agent that is attached here.
     pub(crate) fn agents(&self) -> Vec<AgentId> {
-        self.attached().keys().cloned().collect()
+        lock(&self.attached).keys().cloned().collect()
     }
 
     /// Closes every stream, so that the agents look for another leader.
     pub(crate) fn refuse_all(&self) {
-        for (_, sender) in self.attached().drain() {
+        for (_, sender) in lock(&self.attached).drain() {
             sender.refuse(RequestError::NotLeader { leader: None });
         }
-    }
-
-    fn attached(&self) -> MutexGuard<'_, HashMap<AgentId, AgentSender>> {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -241,10 +238,6 @@ fn in_pieces(order: &Order, most: usize) -> Vec<Message> {
     let begin = begin.map(|order| message(v1::node_message::Kind::Begun(v1::BegunOrder { order })));
     let end = v1::AgentOrder { order: order[last..].to_vec(), ..whole };
     begin.chain([message(v1::node_message::Kind::Order(end))]).map(Ok).collect()
-}
-
-fn lock(changed: &Changed) -> MutexGuard<'_, HashSet<SessionId>> {
-    changed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl AgentSender {

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use rekindle_statemachine::apps::history::{Lookups, Query};
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::HistoryStore;
+use crate::runtime::lock;
 use crate::runtime::threads::run_blocking;
 
 /// The state keeps at most this many changes for a slow entry, which is refused beyond that and must be retried.
@@ -31,7 +32,7 @@ pub(in crate::raft) struct Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        let mut batches = self.in_flight.lock();
+        let mut batches = lock(&self.in_flight.0);
         if let Some(others) = batches.remove(&self.sequence).map(|count| count - 1).filter(|others| *others > 0) {
             batches.insert(self.sequence, others);
         }
@@ -39,13 +40,9 @@ impl Drop for Hold {
 }
 
 impl InFlight {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Registers a batch. Also returns the number of changes that the state may drop.
     fn hold(&self, sequence: u64) -> (Hold, u64) {
-        let mut batches = self.lock();
+        let mut batches = lock(&self.0);
         *batches.entry(sequence).or_default() += 1;
         let oldest = batches.range(sequence.saturating_sub(MAX_RETAINED_CHANGES)..).next();
         (Hold { in_flight: self.clone(), sequence }, oldest.map_or(sequence, |(oldest, _)| *oldest))
@@ -86,6 +83,6 @@ mod tests {
         assert_eq!(in_flight.hold(6 + MAX_RETAINED_CHANGES).1, 6 + MAX_RETAINED_CHANGES);
         drop(second);
         assert_eq!(in_flight.hold(9).1, 9);
-        assert!(in_flight.lock().is_empty());
+        assert!(lock(&in_flight.0).is_empty());
     }
 }

@@ -5,7 +5,7 @@
 //! Invariant: a removed node has no connection and is not called again.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -14,6 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::net::connector::Connector;
 use crate::net::listener::NODE_HEADER_LIST_SIZE;
 use crate::raft::types::Raft;
+use crate::runtime::lock;
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,12 +50,12 @@ impl Directory {
 
     /// Records a node's endpoint as openraft reports it.
     pub(crate) fn enter(&self, id: u64, endpoint: &str) {
-        self.state().endpoints.insert(id, endpoint.to_owned());
+        lock(&self.state).endpoints.insert(id, endpoint.to_owned());
     }
 
     /// The connection for `purpose` to the node's current endpoint.
     pub(crate) fn channel(&self, id: u64, purpose: Purpose) -> Result<Channel, String> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let State { endpoints, channels } = &mut *state;
         let endpoint = endpoints.get(&id).ok_or_else(|| format!("node {id} is no longer a member"))?;
         if let Some((_, channel)) = channels.get(&(id, purpose)).filter(|(to, _)| to == endpoint) {
@@ -83,7 +84,7 @@ impl Directory {
         loop {
             let members = metrics.borrow_watched().membership_config.clone();
             if members.log_id().is_some() {
-                let mut state = self.state();
+                let mut state = lock(&self.state);
                 state.endpoints = members.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
                 let State { endpoints, channels } = &mut *state;
                 channels.retain(|(id, _), _| endpoints.contains_key(id));
@@ -93,9 +94,5 @@ impl Directory {
                 return;
             }
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

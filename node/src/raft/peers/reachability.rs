@@ -10,7 +10,7 @@
 //! * an outage is logged once when it starts and once when it ends.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::async_runtime::AsyncRuntime;
@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::raft::election_timer::LeaderActivity;
 use crate::raft::runtime::NodeRuntime;
+use crate::runtime::lock;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 /// Jitter can halve this, which gives at most two attempts per second.
@@ -62,16 +63,16 @@ enum Outcome {
 
 impl Reachability {
     pub(crate) fn of(&self, id: u64) -> Arc<PeerReachability> {
-        let mut reachability = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reachability = lock(&self.nodes);
         let peer_state = reachability.entry(id).or_insert_with(|| Arc::new(PeerReachability::new(id)));
         Arc::clone(peer_state)
     }
 
     /// Records an incoming call from a node. If it was unreachable, it may be retried at once.
     pub(crate) fn heard_from(&self, id: u64) {
-        let known = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
+        let known = lock(&self.nodes).get(&id).cloned();
         if let Some(peer_state) = known {
-            peer_state.state().heard(Instant::now());
+            lock(&peer_state.state).heard(Instant::now());
             peer_state.back.notify_waiters();
         }
     }
@@ -84,7 +85,7 @@ impl PeerReachability {
 
     /// Permits a call now, or returns `None` during the backoff.
     pub(crate) fn call(&self, silence: Duration) -> Option<Call<'_>> {
-        let admitted = self.state().admit(Instant::now(), silence, draw()).is_ok();
+        let admitted = lock(&self.state).admit(Instant::now(), silence, draw()).is_ok();
         admitted.then_some(Call { peer_state: self, outcome: Outcome::Open })
     }
 
@@ -97,15 +98,11 @@ impl PeerReachability {
     pub(crate) async fn call_after_backoff(&self, silence: Duration) -> Option<Call<'_>> {
         // Subscribe before checking the state, so that no notification is missed.
         let back = self.back.notified();
-        let admitted = self.state().admit(Instant::now(), silence, draw());
+        let admitted = lock(&self.state).admit(Instant::now(), silence, draw());
         let Err(next) = admitted else { return Some(Call { peer_state: self, outcome: Outcome::Open }) };
         // The state is checked again below, however the wait ends.
         let _ = timeout_at(next, back).await;
         self.call(silence)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -113,7 +110,7 @@ impl Call<'_> {
     /// Records that the node responded, even if with an error.
     pub(crate) fn answered(mut self) {
         self.outcome = Outcome::Recorded;
-        let transition = self.peer_state.state().answered(Instant::now());
+        let transition = lock(&self.peer_state.state).answered(Instant::now());
         if let Some(Transition::Back { node, outage }) = transition {
             tracing::warn!(node, away_ms = outage.as_millis(), "a node answers again");
         }
@@ -130,7 +127,7 @@ impl Call<'_> {
 impl Drop for Call<'_> {
     /// During an outage, an abandoned call counts as a failure.
     fn drop(&mut self) {
-        if self.outcome == Outcome::Open && self.peer_state.state().outage.is_some() {
+        if self.outcome == Outcome::Open && lock(&self.peer_state.state).outage.is_some() {
             self.peer_state.failed("it does not answer");
         }
     }
@@ -138,7 +135,7 @@ impl Drop for Call<'_> {
 
 impl PeerReachability {
     fn failed(&self, reason: &str) {
-        let transition = self.state().failed(Instant::now(), draw());
+        let transition = lock(&self.state).failed(Instant::now(), draw());
         if let Some(Transition::Gone { node }) = transition {
             tracing::warn!(node, reason, "a node cannot be reached; retrying about once a second");
         }

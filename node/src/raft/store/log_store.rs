@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use crate::raft::TERM_LIMIT;
 use crate::raft::encoding::{Encoded, decode, encode};
 use crate::raft::types::{LogEntry, LogId, TypeConfig, Vote};
+use crate::runtime::lock;
 use crate::runtime::mutants::Mutant;
 use crate::runtime::threads::run_blocking;
 use crate::storage::free_space::Space;
@@ -128,7 +129,7 @@ impl LogStore {
 
     /// The log's metadata, from memory.
     pub(crate) fn log_status(&self) -> LogStatus {
-        let tail = self.tail();
+        let tail = lock(&self.tail);
         LogStatus { vote: tail.vote, purged: tail.purged, committed: tail.committed.max(tail.purged) }
     }
 
@@ -140,20 +141,20 @@ impl LogStore {
 
     /// Entries that are appended and not on disk yet.
     pub(crate) fn unwritten(&self) -> u64 {
-        let tail = self.tail();
+        let tail = lock(&self.tail);
         tail.last.map_or(0, |last| last.index).saturating_sub(tail.written.unwrap_or(0))
     }
 
     /// Whether nothing was ever stored.
     pub(crate) fn is_pristine(&self) -> bool {
-        let tail = self.tail();
+        let tail = lock(&self.tail);
         tail.vote.is_none() && tail.last.is_none() && tail.purged.is_none()
     }
 
     async fn write_commit_mark(self) {
         tokio::time::sleep(COMMIT_MARK_INTERVAL).await;
         let committed = {
-            let mut tail = self.tail();
+            let mut tail = lock(&self.tail);
             tail.mark_is_due = false;
             tail.committed
         };
@@ -162,15 +163,11 @@ impl LogStore {
         drop(self.writer.submit(ops, Durability::Buffered, || ()).await);
     }
 
-    fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reads the available entries of `from..to`, from the cache or else the disk. Stops after `bytes`, but never
     /// before the first entry.
     pub(crate) fn read(&self, from: u64, to: u64, bytes: usize) -> io::Result<Vec<LogEntry>> {
         loop {
-            let view = self.tail().view(from, to, bytes);
+            let view = lock(&self.tail).view(from, to, bytes);
             match self.read_disk(view.from, view.disk_to, bytes) {
                 Ok(DiskRead { mut entries, cut }) => {
                     if !cut {
@@ -179,7 +176,7 @@ impl LogStore {
                     return Ok(entries);
                 }
                 // The log was truncated or purged between reading the cache and reading the disk: retry.
-                Err(_) if self.tail().removals != view.removals => {}
+                Err(_) if lock(&self.tail).removals != view.removals => {}
                 Err(error) => return self.writer.damage.note(Err(error)),
             }
         }
@@ -308,7 +305,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.tail().vote)
+        Ok(lock(&self.tail).vote)
     }
 }
 
@@ -316,7 +313,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let tail = self.tail();
+        let tail = lock(&self.tail);
         Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last })
     }
 
@@ -328,12 +325,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if !Mutant::VoteForgotten.is_injected() {
             self.writer.commit(vec![put_mark(VOTE_KEY, vote)]).await?;
         }
-        self.tail().vote = Some(*vote);
+        lock(&self.tail).vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let mut tail = self.tail();
+        let mut tail = lock(&self.tail);
         tail.committed = committed;
         if !std::mem::replace(&mut tail.mark_is_due, true) {
             tokio::spawn(self.clone().write_commit_mark());
@@ -342,7 +339,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.tail().committed)
+        Ok(lock(&self.tail).committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -352,7 +349,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let mut ops = Vec::new();
         let last = {
-            let mut tail = self.tail();
+            let mut tail = lock(&self.tail);
             for entry in entries {
                 let value = Bytes::from(encode(ENTRY, &entry));
                 let bytes = value.len();
@@ -364,7 +361,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let tail = Arc::clone(&self.tail);
         let done = move || {
             {
-                let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut tail = lock(&tail);
                 tail.written = tail.written.max(last);
                 tail.evict_written();
             }
@@ -376,7 +373,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let from = last_log_id.map_or(0, |last| last.index + 1);
         {
-            let mut tail = self.tail();
+            let mut tail = lock(&self.tail);
             tail.removals += 1;
             while tail.cache.back().is_some_and(|cached| cached.entry.log_id.index >= from) {
                 tail.pop_back();
@@ -386,14 +383,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.writer.commit(vec![delete(from, u64::MAX)]).await?;
         // The callbacks of earlier appends, whose indexes are now truncated, have all run by now.
-        let mut tail = self.tail();
+        let mut tail = lock(&self.tail);
         tail.written = tail.written.min(tail.last.map(|last| last.index));
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         {
-            let mut tail = self.tail();
+            let mut tail = lock(&self.tail);
             if tail.purged >= Some(log_id) {
                 return Ok(());
             }

@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use tonic::{Status, Streaming};
 use super::level_check::SupportedLevel;
 use crate::raft::types::{LogId, SnapshotMeta, Vote};
 use crate::raft::{SNAPSHOT_HEADER, encoding};
+use crate::runtime::lock;
 use crate::runtime::threads::{free_in_background, offload};
 
 /// Size limit of a snapshot; more than the state machine's limits allow.
@@ -64,12 +65,12 @@ pub(crate) struct Received(Arc<Mutex<Option<(LogId, StateMachine)>>>);
 
 impl Received {
     fn put(&self, received: Option<(LogId, StateMachine)>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = received;
+        *lock(&self.0) = received;
     }
 
     /// Takes the held state, if it ends at this entry.
     pub(crate) fn take(&self, last: Option<&LogId>) -> Option<StateMachine> {
-        let received = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let received = lock(&self.0).take();
         received.filter(|(of, _)| Some(of) == last).map(|(_, state)| state)
     }
 }
@@ -123,7 +124,7 @@ impl Spool {
         match self {
             Spool::File(file) => file.write_all_at(data, at),
             Spool::Memory(held) => {
-                let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut held = lock(held);
                 held.truncate(usize::try_from(at).unwrap_or(usize::MAX));
                 held.extend_from_slice(data);
                 Ok(())
@@ -138,7 +139,7 @@ impl Spool {
                 file.read_to_end(&mut data)?;
                 Ok(data)
             }
-            Spool::Memory(held) => Ok(std::mem::take(&mut *held.lock().unwrap_or_else(PoisonError::into_inner))),
+            Spool::Memory(held) => Ok(std::mem::take(&mut *lock(held))),
         }
     }
 }
@@ -194,16 +195,15 @@ impl SnapshotReceiver {
 
     /// The number of bytes of this snapshot that have already been received.
     pub(crate) fn found(&self, header: &Header) -> u64 {
-        self.partial().as_ref().filter(|partial| partial.checksum == header.checksum).map_or(0, |partial| partial.bytes)
+        lock(&self.partial)
+            .as_ref()
+            .filter(|partial| partial.checksum == header.checksum)
+            .map_or(0, |partial| partial.bytes)
     }
 
     /// Discards a partially received snapshot.
     pub(crate) fn discard_partial(&self) {
-        *self.partial() = None;
-    }
-
-    fn partial(&self) -> MutexGuard<'_, Option<Partial>> {
-        self.partial.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.partial) = None;
     }
 
     /// Receives the remaining chunks and verifies the snapshot.
@@ -246,20 +246,20 @@ impl SnapshotReceiver {
                 written.map_err(|error| storage_error(&error))
             };
             // Discard the partial file if the chunk was rejected or could not be written.
-            *self.partial() = written.is_ok().then(|| partial.clone());
+            *lock(&self.partial) = written.is_ok().then(|| partial.clone());
             written?;
             chunk = next(&mut chunks).await?.map(|chunk| chunk.data);
         }
         if partial.bytes < header.bytes {
             return Err(header_mismatch());
         }
-        *self.partial() = None;
+        *lock(&self.partial) = None;
         Ok(partial.file)
     }
 
     /// Opens the file for a transfer that starts at `offset`: a new one, or the partial one to resume.
     async fn begin(&self, header: &Header, offset: u64) -> Result<Partial, Status> {
-        let before = self.partial().take();
+        let before = lock(&self.partial).take();
         if offset > 0 {
             let before = before.filter(|before| before.checksum == header.checksum && offset <= before.bytes);
             let before = before.ok_or_else(|| Status::aborted("the earlier chunks of the snapshot were discarded"))?;
@@ -283,7 +283,7 @@ async fn expire(partial: Weak<Mutex<Option<Partial>>>, file: Weak<Spool>) {
         let is_abandoned = |partial: &mut Partial| {
             Arc::ptr_eq(&partial.file, &file) && std::mem::replace(&mut seen, partial.bytes) == partial.bytes
         };
-        partial.lock().unwrap_or_else(PoisonError::into_inner).take_if(is_abandoned);
+        lock(&partial).take_if(is_abandoned);
     }
 }
 

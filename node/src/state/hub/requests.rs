@@ -1,11 +1,13 @@
 //! Requests to agents that await a response.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+
+use crate::runtime::lock;
 
 /// Requests of one kind, each with a number that its response repeats.
 pub(super) struct PendingRequests<A>(Mutex<RequestTable<A>>);
@@ -27,7 +29,7 @@ impl<A> PendingRequests<A> {
     pub(super) async fn ask(&self, time_limit: Duration, ask: impl FnOnce(u64)) -> Option<A> {
         let (answer, answered) = oneshot::channel();
         let number = {
-            let mut asked = self.asked();
+            let mut asked = lock(&self.0);
             asked.count += 1;
             let number = asked.count;
             asked.by_number.insert(number, answer);
@@ -40,13 +42,9 @@ impl<A> PendingRequests<A> {
 
     /// Delivers the response to a request.
     pub(super) fn answered(&self, number: u64, answer: A) {
-        let asked = self.asked().by_number.remove(&number);
+        let asked = lock(&self.0).by_number.remove(&number);
         // The requester may have timed out.
         drop(asked.map(|asked| asked.send(answer)));
-    }
-
-    fn asked(&self) -> MutexGuard<'_, RequestTable<A>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -58,6 +56,6 @@ struct RemoveOnDrop<'a, A> {
 
 impl<A> Drop for RemoveOnDrop<'_, A> {
     fn drop(&mut self) {
-        self.requests.asked().by_number.remove(&self.number);
+        lock(&self.requests.0).by_number.remove(&self.number);
     }
 }

@@ -1,7 +1,7 @@
 //! Compares a session's protocol with that of a revision. Sessions share few protocols and positions, so each result is cached.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use rekindle_proto::status::RequestError;
 use rekindle_protocol::fit::{Misfit, Past, fit};
@@ -12,6 +12,7 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::shared::Shared;
 
 use super::sizes;
+use crate::runtime::lock;
 use crate::runtime::threads::run_blocking;
 
 const CACHED_CHANGES: usize = 32;
@@ -39,10 +40,6 @@ pub(super) struct Variant {
     /// With the session's role ids.
     pub(super) renumbered: Shared<Network>,
     positions: Mutex<HashMap<Past, Result<Vec<Places>, Misfit>>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Changes {
