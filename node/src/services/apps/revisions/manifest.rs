@@ -211,10 +211,10 @@ async fn with_sources(
     let mut protocols = Vec::new();
     for manifest in parts.manifests() {
         protocols.push(match manifest.source(&request.include, files.clone()) {
-            Some(source) => Some((
-                source.clone(),
-                sizes::compile_in_pool(cluster, source, manifest.sizes(), manifest.external()).await?,
-            )),
+            Some(source) => {
+                let roles = (manifest.sizes(), manifest.external());
+                Some((source.clone(), sizes::compile_variant(cluster, source, roles, BTreeSet::new()).await?))
+            }
             None => None,
         });
     }

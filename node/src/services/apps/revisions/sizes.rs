@@ -45,15 +45,6 @@ pub(crate) fn compile(program: &Program, name: Option<&str>, sizes: &Sizes) -> R
     Ok(CompiledNetwork { network, roles, defaulted })
 }
 
-pub(crate) async fn compile_in_pool(
-    cluster: &ClusterService,
-    source: ProtocolSource,
-    sizes: Sizes,
-    external: Vec<String>,
-) -> Result<CompiledNetwork, RequestError> {
-    compile_variant(cluster, source, (sizes, external), BTreeSet::new()).await
-}
-
 pub(super) async fn compile_variant(
     cluster: &ClusterService,
     source: ProtocolSource,
