@@ -38,7 +38,8 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
         CodeLanguage::Typescript => return crate::commands::apps::typescript::codegen(args, output),
     };
     let name = args.role.as_deref().unwrap_or_default();
-    let Source { image, types, modes } = if is_deployment(args) { from_deployment(args)? } else { from_module(args)? };
+    let is_deployment = rekindle_files::has_extension(&args.file, "toml");
+    let Source { image, types, modes } = if is_deployment { from_deployment(args)? } else { from_module(args)? };
     let Some(role) = image.role(name) else {
         let roles = folded(&image.roles);
         bail!("--role: protocol `{}` has no role `{name}`\nhint: its roles are {roles}", image.name);
@@ -57,10 +58,6 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
 /// Writes the file only if it changed, so that tools that compare modification times do not rebuild.
 fn write(file: &Path, code: &str) -> std::io::Result<()> {
     if fs::read(file).is_ok_and(|before| before == code.as_bytes()) { Ok(()) } else { fs::write(file, code) }
-}
-
-fn is_deployment(args: &ProtocolCodegen) -> bool {
-    rekindle_files::has_extension(&args.file, "toml")
 }
 
 fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {
