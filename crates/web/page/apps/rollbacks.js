@@ -137,11 +137,9 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     if ("dry_run" in keys && location.hash !== page) throw new Problem(409, "the page was left before the plan arrived");
     return reply.json();
   };
-  /** @type {(question: string, plan: Rollback, fates: string[], act: string) => Promise<boolean>} */
-  const confirm = (question, plan, fates, act) => sure(describePlan(question, plan, fates), act);
   const rewind = async () => {
     const { plan } = await post("rewind", { dry_run: true });
-    if (!(await confirm(`Rewind ${id} to before step ${name}?`, plan, rewindPlan(plan), "Rewind the session"))) return "";
+    if (!(await sure(describePlan(`Rewind ${id} to before step ${name}?`, plan, rewindPlan(plan)), "Rewind the session"))) return "";
     await post("rewind", {});
     return "Rewind requested.";
   };
@@ -165,7 +163,7 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   const runAgain = () => repair(`Run step ${name} of session ${id} again?`, "Run it again");
   const fork = async () => {
     const { id: target, plan } = await post("fork", { dry_run: true });
-    if (!(await confirm(`Fork ${id} as ${target}, from before step ${name}?`, plan, stepFates(plan), "Fork the session"))) return "";
+    if (!(await sure(describePlan(`Fork ${id} as ${target}, from before step ${name}?`, plan, stepFates(plan)), "Fork the session"))) return "";
     await post("fork", { id: target });
     location.hash = appSessionUrl(target);
     return "Fork requested.";
