@@ -15,6 +15,11 @@ T = TypeVar("T", covariant=True)
 _UNDECODED = object()
 
 
+def family_of(role: str) -> str:
+    """The family of a member such as `trainer[3]`, or the role itself."""
+    return role.partition("[")[0]
+
+
 def member_index(role: str) -> int | None:
     """The 3 of `trainer[3]`."""
     return int(role[role.index("[") + 1 : -1]) if role.endswith("]") else None

@@ -7,7 +7,7 @@ from typing import Any, TypeVar, overload
 
 from .. import pools
 from ..errors import UsageError
-from ..message import Message, member_index, names_several
+from ..message import Message, family_of, member_index, names_several
 from .checkpoints import Checkpoints
 from .messages import Messages, to_message
 
@@ -39,7 +39,7 @@ class Families(Messages, Checkpoints):
     def size(self, family: str | None = None) -> int:
         """The number of members of a family, by default of the role's own. After a resize the roles restart with it."""
         families = self._run.start.get("families", {})
-        name = (self.role if family is None else family).partition("[")[0]
+        name = family_of(self.role if family is None else family)
         if name not in families:
             known = ", ".join(f"`{name}`" for name in families) or "none"
             raise UsageError(f"`{name}` is not a family of the protocol; its families are: {known}")
@@ -57,7 +57,7 @@ class Families(Messages, Checkpoints):
         """
         run = self._enter("gather", while_cancelled=False)
         self.size(family)
-        messages = [to_message(it, type) for it in await run.receive_batch(family.partition("[")[0], "each")]
+        messages = [to_message(it, type) for it in await run.receive_batch(family_of(family), "each")]
         return sorted(messages, key=lambda message: message.index or 0)
 
     async def ask(self, to: str, label: str, payload: Any = None, type: Any = None) -> Any:
@@ -103,12 +103,12 @@ class Families(Messages, Checkpoints):
             UsageError: The items differ from those before a restart, or every member has ended and items remain.
         """
         run = self._enter("dispatch", while_cancelled=False)
-        return await pools.dispatch(self, run, family.partition("[")[0], items, type=type, state=state, label=label)
+        return await pools.dispatch(self, run, family_of(family), items, type=type, state=state, label=label)
 
     async def collect(self, family: str, type: Any = None) -> AsyncIterator[Message[Any]]:
         """Yields the messages of a family's members as they arrive, up to and including the last one of each lane."""
         self.size(family)
-        name, mailbox = family.partition("[")[0], self._run.mailbox
+        name, mailbox = family_of(family), self._run.mailbox
         while True:
             run = self._enter("collect", while_cancelled=False)
             # Waiting messages are kept where they prevent a checkpoint, because the agent counts them as received.

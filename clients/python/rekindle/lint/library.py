@@ -12,11 +12,10 @@ import typing
 from types import FunctionType
 
 from .. import steps
-from ..message import names_several
+from ..message import family_of, names_several
 from . import functions, operators, tasks
 from .findings import Place
 from .frames import Frame, Outcomes
-from .machine import family_of
 from .messages import Exchange
 from .paths import Path
 from .values import (

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from ..app import App
 from ..errors import AppError
 from ..machines import find_binary
+from ..message import family_of as family_of
 
 CRASH = "crash"
 _PROMPT = "(waiting)"
@@ -36,11 +37,6 @@ def compile_networks(app: App, timeout_s: float | None = None) -> dict[str, Netw
         raise AppError(process.stderr.decode(errors="replace").strip())
     networks: dict[str, Network] = json.loads(process.stdout)
     return networks
-
-
-def family_of(role: str) -> str:
-    """The family of a member, or the name itself."""
-    return role.partition("[")[0]
 
 
 def listed(names: Iterable[str]) -> str:

@@ -20,11 +20,6 @@ step_loop: ContextVar[AbstractEventLoop | None] = ContextVar("rekindle_step_loop
 """The loop of an async test."""
 
 
-def family_of(role: str) -> str:
-    """The family of a member such as `trainer[3]`, or the role itself."""
-    return role.partition("[")[0]
-
-
 class Signal(NamedTuple):
     """A message of an external role.
 

@@ -18,11 +18,12 @@ from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
 from ..errors import UsageError
+from ..message import family_of
 from ..signatures import Input, MapFunction, Result, WithInput, WithoutInput
 from ..workflows import Workflow
 from .mocks import Mocks
 from .outcomes import Check, Outcome
-from .plan import Crash, Plan, ScriptedSignal, Send, Signal, family_of
+from .plan import Crash, Plan, ScriptedSignal, Send, Signal
 from .search import Findings, Progress, search
 
 if TYPE_CHECKING:

@@ -13,12 +13,13 @@ from .. import protocol_sources
 from ..app import App
 from ..errors import AppError, RekindleError
 from ..machines import project
+from ..message import family_of
 from ..worker.transport import Header
 from ..worker.transport.selector import SelectorLoop
 from . import errors, outcomes
 from .cluster import Cluster
 from .outcomes import Outcome
-from .plan import Crash, Payload, Plan, family_of
+from .plan import Crash, Payload, Plan
 from .session import Session, background_polls
 
 Progress = Callable[[int, int], None] | None
