@@ -137,23 +137,18 @@ class App:
         self.step_hooks: list[Around] = []
         self.role_hooks: list[Around] = []
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
-        durations["stall_timeout"] = stall_timeout
-        durations["claim_timeout"] = claim_timeout
-        durations["takeover"] = takeover
+        durations |= {"stall_timeout": stall_timeout, "claim_timeout": claim_timeout, "takeover": takeover}
         edition = None if edition is _UNNAMED_EDITION else edition
         editions.check(edition)
         self.edition: int | None = edition
         """None if the app names none. A workflow then has its app's."""
-        for option, value in (("on_orphan", on_orphan), ("on_change", on_change)):
-            if value not in (None, "pause", "report"):
-                raise AppError(f'`{option}` must be "pause" or "report", but is {value!r}')
-        if compensate_with not in (None, "live", "recorded"):
-            raise AppError(f'`compensate_with` must be "live" or "recorded", but is {compensate_with!r}')
+        _check_choice("on_orphan", on_orphan, "pause", "report")
+        _check_choice("on_change", on_change, "pause", "report")
+        _check_choice("compensate_with", compensate_with, "live", "recorded")
+        _check_choice("commit", commit, "sync", "pipelined")
         defaults = editions.defaults(edition)
         self.compensate_with: Reading | None = compensate_with or defaults.compensate_with
         self.on_change: str | None = on_change or defaults.on_change
-        if commit not in (None, "sync", "pipelined"):
-            raise AppError(f'`commit` must be "sync" or "pipelined", but is {commit!r}')
         self.settings: dict[str, Any] = _present(
             commit=commit or defaults.commit,
             global_protocol=global_protocol,
@@ -533,6 +528,11 @@ def _count(name: str, value: int | None, least: int = 1, of: str | None = None) 
     return value
 
 
+def _check_choice(name: str, value: object, first: str, second: str) -> None:
+    if value not in (None, first, second):
+        raise AppError(f'`{name}` must be "{first}" or "{second}", but is {value!r}')
+
+
 def _spread(spread: object) -> str | None:
     if isinstance(spread, bool):
         return "host" if spread else None
@@ -579,8 +579,7 @@ def _resources(resources: Mapping[str, int] | None) -> dict[str, Any]:
 
 
 def _role_settings(hosting: str | None, processes: int | None, max_concurrent: int | None) -> dict[str, Any]:
-    if hosting not in (None, "shared", "process"):
-        raise AppError(f'`hosting` must be "shared" or "process", but is {hosting!r}')
+    _check_choice("hosting", hosting, "shared", "process")
     return _present(
         hosting=hosting,
         processes=_count("processes", processes),
