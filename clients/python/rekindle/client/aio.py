@@ -266,10 +266,8 @@ class AsyncHandle(Generic[Result]):
 
     async def resume(self, *, rollback: bool = False, accept_changes: bool = False, undone: str | Iterable[str] = ()) -> None:
         """Continues a paused session. See `Handle.resume`."""
-        request = messages.control(self.id, "RESUME")
-        request.rollback = rollback
-        request.accept_changes = accept_changes
-        request.undone.extend([undone] if isinstance(undone, str) else undone)
+        calls = [undone] if isinstance(undone, str) else list(undone)
+        request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
         await _call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     async def repair(
@@ -333,8 +331,7 @@ class AsyncHandle(Generic[Result]):
 
     async def upgrade(self, *, force: bool = False) -> None:
         """Moves the session to the latest revision. A running one moves at the head of its next loop. See `Handle.upgrade`."""
-        request = messages.control(self.id, "UPGRADE")
-        request.force = force
+        request = messages.control(self.id, "UPGRADE", force=force)
         reply = await _call(Attempts(self._router, waits=True), "Control", request)
         rollbacks.warn_of_trial(self.id, reply)
 

@@ -208,16 +208,15 @@ def keyed_request_id(request: pb.AppSignalRequest, session: pb.AppSession, key: 
     return hashlib.blake2b(json.dumps(identity).encode(), digest_size=16).digest()
 
 
-def control(id: str, action: str, reason: str = "") -> pb.AppControlRequest:
+def control(id: str, action: str, reason: str = "", **fields: Any) -> pb.AppControlRequest:
     """Builds the request of `cancel`, `pause` and the like."""
     reason = _text(reason or "", "the reason")
-    return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=f"APP_ACTION_{action}", reason=reason)
+    return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=f"APP_ACTION_{action}", reason=reason, **fields)
 
 
 def resize(id: str, sizes: Mapping[str, int] | None, more: Mapping[str, int]) -> pb.AppControlRequest:
     """Builds the request of `resize`."""
-    sizes = _sizes(sizes) | _sizes(more)
-    return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=pb.APP_ACTION_RESIZE, sizes=sizes)
+    return control(id, "RESIZE", sizes=_sizes(sizes) | _sizes(more))
 
 
 def _sizes(sizes: Mapping[str, int] | None) -> dict[str, int]:

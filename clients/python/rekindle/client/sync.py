@@ -332,10 +332,8 @@ class Handle(Generic[Result]):
         latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
         an equal call then runs again.
         """
-        request = messages.control(self.id, "RESUME")
-        request.rollback = rollback
-        request.accept_changes = accept_changes
-        request.undone.extend([undone] if isinstance(undone, str) else undone)
+        calls = [undone] if isinstance(undone, str) else list(undone)
+        request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
         _call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     def repair(
@@ -436,8 +434,7 @@ class Handle(Generic[Result]):
         Raises:
             ClientError: With the code `INCOMPATIBLE` if that replay differs.
         """
-        request = messages.control(self.id, "UPGRADE")
-        request.force = force
+        request = messages.control(self.id, "UPGRADE", force=force)
         reply = _call(Attempts(self._router, waits=True), "Control", request)
         rollbacks.warn_of_trial(self.id, reply)
 
