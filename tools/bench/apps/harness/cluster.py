@@ -34,11 +34,17 @@ class _AccountedServers(cluster.Cluster):
 
 
 class Cluster:
-    def __init__(self, options: argparse.Namespace, blobs: bool = False) -> None:
+    def __init__(
+        self, options: argparse.Namespace, blobs: bool = False, directory: str = ".", port_offset: int = 0
+    ) -> None:
+        """A cluster that runs beside another one needs its own `directory` and `port_offset`."""
         self.options = options
+        self._port_offset = port_offset
+        root = Path.cwd() / directory
+        root.mkdir(exist_ok=True)
         self.servers = _AccountedServers(
-            Path.cwd(),
-            blobs=Path.cwd() / "blobs" if blobs else None,
+            root,
+            blobs=root / "blobs" if blobs else None,
             node_flags=options.node_options,
             timing=(),
             program=Path(options.rekindle),
@@ -46,7 +52,7 @@ class Cluster:
         # Some commands write millions of sessions. The sandbox limits the whole run.
         self.servers.command_timeout = None
         self.servers.environment = dict(os.environ)
-        self.servers.endpoints = [endpoint(node) for node in NODES]
+        self.servers.endpoints = [self._endpoint(node) for node in NODES]
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         self.agents: dict[int, subprocess.Popen[bytes]] = {}
 
@@ -102,7 +108,7 @@ class Cluster:
     async def endpoints(self) -> list[str]:
         """Returns the leader first, which saves clients the relay."""
         leader = await self.leader()
-        return [endpoint(node) for node in sorted(NODES, key=lambda node: node != leader)]
+        return [self._endpoint(node) for node in sorted(NODES, key=lambda node: node != leader)]
 
     def resident_mib(self) -> dict[int, float]:
         return {node: psutil.Process(child.pid).memory_info().rss / 2**20 for node, child in sorted(self.nodes.items())}
@@ -134,11 +140,14 @@ class Cluster:
         revisions = sorted((it.number, it.sessions) for each in apps if each.name == app for it in each.revisions)
         return sum(sessions for _, sessions in (revisions[:-1] if only_earlier else revisions))
 
+    def _endpoint(self, node: int) -> str:
+        return endpoint(node + self._port_offset)
+
     async def _call(self, method: str, request: bytes) -> bytes:
         deadline = time.monotonic() + 60
         while True:
             try:
-                async with grpc.aio.insecure_channel(endpoint(await self.leader())) as channel:
+                async with grpc.aio.insecure_channel(self._endpoint(await self.leader())) as channel:
                     call: Any = channel.unary_unary(f"/rekindle.v1.Applications/{method}")
                     return bytes(await call(request, timeout=20))
             except grpc.aio.AioRpcError as error:
