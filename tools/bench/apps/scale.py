@@ -43,6 +43,14 @@ def main() -> int:
     archive = add_check("archive", "finished sessions move to the blob store while the leader is killed")
     archive.add_argument("--sessions", type=size, default=100_000, help="finished sessions")
 
+    erasure = add_check("erasure", "one customer is erased among many finished sessions, while orders run")
+    erasure.add_argument("--sessions", type=size, default=100_000, help="finished sessions")
+    erasure.add_argument("--seconds", type=float, default=8, help="of orders before the erasure")
+
+    encryption = add_check("encryption", "the nodes' CPU time per order, with and without a key")
+    encryption.add_argument("--slices", type=size, default=50, help="on each cluster, in turns")
+    encryption.add_argument("--orders", type=size, default=200, help="in one slice")
+
     migration = add_check("migration", "the history of an earlier release is migrated while nodes are killed")
     previous = "that release and its `clients/python`"
     migration.add_argument(
