@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_protocol::network::{CRASH, Cursor, Network, Participant, Transition};
+use rekindle_protocol::network::{CRASH, Cursor, Participant, Transition};
 
 use crate::apps::model::{AppSession, Event, Progress};
+use crate::apps::revision::RevisionSpec;
 
 /// The labels of the messages in transit, by sender, receiver and index. A journal does not name what its role received.
 type InTransit<'a> = BTreeMap<(RoleId, RoleId, u64), &'a str>;
@@ -13,6 +14,7 @@ type InTransit<'a> = BTreeMap<(RoleId, RoleId, u64), &'a str>;
 struct Follower<'a> {
     role: RoleId,
     machine: &'a Participant,
+    is_external: bool,
     progress: Progress,
     events: &'a [Event],
 }
@@ -35,7 +37,7 @@ impl<'a> Follower<'a> {
                     self.progress.received.add(peer);
                 }
             }
-            Event::Signal(signal) => {
+            Event::Signal(signal) if self.is_external => {
                 for transition in self.progress.cursor.answers_with(machine, &signal.label) {
                     self.send(transition, in_transit);
                 }
@@ -61,14 +63,21 @@ impl<'a> Follower<'a> {
 }
 
 /// Each role's location in the protocol after its durable events. The cost grows with the length of the journals.
-pub fn cursors(session: &AppSession, network: &Network) -> Vec<Cursor> {
+pub fn cursors(session: &AppSession, spec: &RevisionSpec) -> Vec<Cursor> {
+    let network = session.network(spec);
     let (mut in_transit, mut followers) = (InTransit::new(), Vec::new());
     for ((role, machine), state) in network.role_ids().zip(&network.roles).zip(&session.roles) {
         let journal = &state.journal;
         in_transit.extend(journal.stored.iter().map(|it| ((it.from, role, it.index), it.message.label.as_str())));
         let start = || Progress::start(Cursor::at(machine.initial), session.lifecycle.started);
         let progress = journal.checkpoint.as_ref().map_or_else(start, |checkpoint| checkpoint.progress.clone());
-        followers.push(Follower { role, machine, progress, events: &journal.events });
+        followers.push(Follower {
+            role,
+            machine,
+            is_external: spec.is_external(&machine.name),
+            progress,
+            events: &journal.events,
+        });
     }
     let down: Vec<bool> = followers.iter().map(|follower| follower.progress.down).collect();
     let mut has_moved = true;

@@ -17,6 +17,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 
+import rekindle
 from tools.cluster import ROOT, TIMEOUT, Cluster, Dev, until
 
 pytestmark = pytest.mark.slow
@@ -131,6 +132,28 @@ def test_the_graph_shows_where_each_role_is(waiting):
     }
     here = graphs["shop"]["places"][0]["state"]
     assert [edge["text"] for edge in graphs["shop"]["edges"] if edge["to"] == here] == ["send review to manager"]
+
+
+def test_a_signal_to_a_role_with_code_is_not_shown_as_its_message(cluster):
+    text = "global protocol Relay(role desk, role bank) { approve() from desk to bank; }"
+    app, signals = rekindle.App("relay", edition=3, protocol=rekindle.Protocol(text)), []
+
+    @app.role()
+    async def desk(ctx):
+        signals.append(await ctx.signal("approve"))
+        await ctx.signal("confirm")
+        await ctx.send("bank", "approve")
+
+    @app.role()
+    async def bank(ctx):
+        await ctx.receive("desk")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start("relay")
+        handle.send("approve", role="desk")
+        until(lambda: signals and any(it["kind"] == "signal" for it in timeline(cluster, handle.id)["entries"]))
+        [graph] = [it for it in timeline(cluster, handle.id)["graphs"] if it["role"] == "desk"]
+    assert [place["next"] for place in graph["places"]] == [["send approve to bank"]]
 
 
 def test_an_edge_lists_the_actions_of_parallel_branches(cluster):

@@ -47,7 +47,7 @@ pub(crate) fn allowed(cluster: &ClusterService, found: &Found) -> v1::AppAllowed
 fn messages(session: &AppSession, revision: &Revision, roles: &[v1::AppRole]) -> Vec<v1::AppAllowedMessage> {
     let network = session.network(&revision.spec);
     let mut messages = Vec::new();
-    for ((id, role), cursor) in network.role_ids().zip(roles).zip(cursors(session, network)) {
+    for ((id, role), cursor) in network.role_ids().zip(roles).zip(cursors(session, &revision.spec)) {
         let actions = || cursor.answers(&network.roles[id.index()]).map(|it| &it.edge.action);
         // If a buffered signal already matches, the role is about to send it and leave this state.
         if !role.external || actions().any(|action| session.signals.has_buffered(id, &action.label)) {

@@ -212,7 +212,7 @@ impl Found {
                 let ledger = session.peek_rollbacks();
                 let unresolved = ledger.iter().flat_map(|it| it.unresolved());
                 standing.extend(unresolved.map(|it| rekindle_proto::convert::rollbacks::step(&it, &roles)));
-                let graphs = graph::graphs(network, &cursors(session, network));
+                let graphs = graph::graphs(network, &cursors(session, &revision.spec));
                 let steps = borrowed::of_session(session);
                 let recorded = timeline::timeline(&session.activity.timeline, steps, &shown);
                 (v1::AppTimeline { graphs, ..recorded }, Reach::of_session(session, &revision.spec))
