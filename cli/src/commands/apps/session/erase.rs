@@ -101,8 +101,9 @@ async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Resul
     let is_root = |it: &v1::AppSession| ids.contains(&it.id) || restored.lists(it) || continued.lists(it);
     let family = Family::of(client, is_root, &ids, &args.label).await?;
     for id in &args.sessions {
-        let is_its =
-            |it: &v1::AppSession| it.id.starts_with(id) || family::source(it).is_some_and(|it| it.starts_with(id));
+        let is_named =
+            |its: &str| its.strip_prefix(id.as_str()).is_some_and(|it| it.is_empty() || it.starts_with([':', '@']));
+        let is_its = |it: &v1::AppSession| is_named(&it.id) || family::source(it).is_some_and(is_named);
         if !family.levels.values().flatten().any(is_its) {
             bail!(
                 "nothing was erased, because no app has a session `{}` or a relative of it\n\

@@ -50,6 +50,7 @@ def test_descendants_are_found_behind_deleted_sessions(cluster, client):
     erased, _ = erase(cluster, root)
     assert erased >= {root, last, "copy"} and not erased & set(others)
     assert not found(cluster, "ada")
+    assert "no app has a session `order:`" in cluster.cli("session", "erase", "order:", "order:3", status=1).stderr
     assert erase(cluster, "order:3")[0] == {others[4]}
     assert "no app has a session `ordre`" in cluster.cli("session", "erase", "ordre", status=1).stderr
 
