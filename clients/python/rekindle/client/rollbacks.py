@@ -120,9 +120,10 @@ def _check_texts(**texts: str | None) -> None:
 
 
 def _names(option: str, names: Sequence[str]) -> Sequence[str]:
-    if isinstance(names, str) or not all(isinstance(name, str) for name in names):
+    listed = list(names)
+    if isinstance(names, str) or not all(isinstance(name, str) for name in listed):
         raise InvalidRequest(f"`{option}` must be a list of names, but is {names!r}")
-    return names
+    return listed
 
 
 def warn_of_orphans(session: pb.AppSession) -> None:

@@ -283,7 +283,7 @@ def test_an_answer_and_an_output_need_decisions(cluster, admin, decision, expect
 def test_a_confirmed_effect_causes_no_pause_and_is_not_listed(admin):
     handle = admin.start(invoice)
     asks(handle, "end", 90)
-    handle.repair("rate", result=9, confirm=["mail"])
+    handle.repair("rate", result=9, confirm=iter(["mail"]))
     finish(handle, 9)
     assert (CALLS[handle.id], handle.status().orphaned_steps) == (["rate", "mail 90", "mail 9"], [])
     assert len(KEYS[handle.id]) == 2
