@@ -69,7 +69,7 @@ export function roleNames(text: string): string[] {
 }
 
 function withoutComments(text: string): string {
-  return text.replace(/"[^"\n]*"|\/\/.*|\/\*[^]*?\*\//g, " ");
+  return text.replace(/"[^"\n]*"|\/\/.*|\(\*\).*|\/\*[^]*?\*\/|\(\*[^]*?\*\)/g, " ");
 }
 
 function decodeText(bytes: Buffer): string {

@@ -6,6 +6,7 @@ import http2, { type IncomingHttpHeaders, type ServerHttp2Stream, type Settings,
 import net, { type AddressInfo } from "node:net";
 
 import { type Fields, Reply, encodeMessage } from "../src/client/protobuf.js";
+import { resolveSettings } from "../src/client/settings.js";
 import { Client, Forbidden, InvalidRequest, QueueFull, Timeout, Unavailable, UsageError } from "../src/index.js";
 import { test } from "./limit.js";
 
@@ -71,6 +72,13 @@ test("outputs continue after the last one that a failed node sent", async () => 
   const values = [];
   for await (const value of new Client({ endpoints }).session("s").outputs()) values.push(value);
   assert.deepEqual(values, [1, 2, 3, 4]);
+});
+
+test("each scheme of TLS turns it on", () => {
+  for (const scheme of ["https", "grpcs", "grpc+tls"]) {
+    const { endpoints, tls } = resolveSettings({ endpoints: `${scheme}://node:7101` });
+    assert.deepEqual([endpoints, tls !== undefined], [["node:7101"], true]);
+  }
 });
 
 test("errors are typed", async () => {

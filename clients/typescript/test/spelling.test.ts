@@ -7,6 +7,7 @@ import { join } from "node:path";
 
 import { decode } from "../src/codecs/plain.js";
 import type { App } from "../src/index.js";
+import { roleNames } from "../src/manifest.js";
 import { Agent, type Frame, memosOf, only, resultOf, types } from "./agent.js";
 import { test } from "./limit.js";
 
@@ -123,4 +124,8 @@ test("a recorded error has the right class in another build, or stops the replay
   }
   assert.equal(await replay("{ ONE }", ["Declined", "b"], ["Refused", "b"]), "Declined");
   assert.deepEqual(await replay("{ ONE, Declined: ONE }", ["Declined", "b"], ["Refused", "b"]), [false, true]);
+});
+
+test("a role in any comment of a protocol does not count", () => {
+  assert.deepEqual(roleNames("(* role a *) (*) role b\n/* role c */ global protocol P(role d) {} // role e"), ["d"]);
 });

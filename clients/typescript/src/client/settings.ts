@@ -10,7 +10,7 @@ import type { ClientOptions } from "./client.js";
 
 const DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
 /** One such endpoint decides for all, because nodes name the leader and the agents without a scheme. */
-const TLS_SCHEME = /(^|,)\s*(https|grpcs|tls|ssl):\/\//i;
+const TLS_SCHEME = /(^|,)\s*(https|grpcs|grpc\+tls|tls|ssl):\/\//i;
 /** Where Debian, Red Hat, SUSE, and Alpine or macOS keep their CA certificates. */
 const SYSTEM_BUNDLES = [
   "/etc/ssl/certs/ca-certificates.crt",
@@ -31,7 +31,7 @@ export function resolveSettings(options: ClientOptions): Settings {
   const listed = String(options.endpoints ?? variable("ENDPOINTS") ?? DEFAULT_ENDPOINTS);
   const [first, ...others] = listed
     .split(",")
-    .map((it) => it.trim().replace(/^\w+:\/\//, ""))
+    .map((it) => it.trim().replace(/^[\w+]+:\/\//, ""))
     .filter(Boolean);
   if (first === undefined || ![first, ...others].every(isEndpoint)) {
     throw new InvalidRequest(`"${listed}" are not endpoints: use host:port, separated by commas`);
