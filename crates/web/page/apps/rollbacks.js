@@ -21,6 +21,8 @@ const STEP_FATES = {
   supplied: "gets the supplied result, and does not run",
   undone: "is declared undone",
   emitted: "stays with the clients that have read it",
+  answered: "counts again",
+  undecided: "is either kept or asked for again",
   unchanged: "keeps its outcome, and does not run again",
   reversible: "is kept for the same call, and otherwise compensated",
   irreversible: "is kept for the same call; otherwise the session pauses",
@@ -36,7 +38,7 @@ const LASTING = ["uncompensated", "retried", "kept", "emitted"];
  */
 function stepFates({ steps, origin }) {
   const texts = origin === "repair" ? REPAIR_FATES : STEP_FATES;
-  const lines = steps.map(({ role, name, fate }) => `${fate === "emitted" ? "An" : "Step"} ${name} of ${role} ${texts[fate]}`);
+  const lines = steps.map(({ role, name, fate }) => `${fate === "emitted" ? "An" : "Step"} ${name} of ${role} ${texts[fate] ?? `is ${fate}`}`);
   return [...new Set(lines)].map((line) => {
     const times = lines.filter((other) => other === line).length;
     return times > 1 ? `${line} (×${times}).` : `${line}.`;
