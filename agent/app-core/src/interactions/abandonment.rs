@@ -21,7 +21,8 @@ const REQUEST_MEMO: &str = "overlap/";
 /// Handles `abandon`. `attempt` is 0 for a child.
 pub(crate) fn abandon(
     (track, instance): (&Track, &mut Instance),
-    (key, attempt, grace_ms, interrupted): (&str, u32, Option<u64>, bool),
+    (key, attempt, grace_ms): (&str, u32, Option<u64>),
+    (interrupted, repeated): (bool, bool),
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
@@ -48,14 +49,15 @@ pub(crate) fn abandon(
         list((track, instance), &key, env, reporter, calls);
     }
     if env.rules.exact_replay {
-        list_overlapping((track, instance), (&key, attempt, interrupted), env, reporter, calls);
+        list_overlapping((track, instance), (&key, attempt), (interrupted, repeated), env, reporter, calls);
     }
 }
 
 /// Lists the successes that were lost with the abandoned call. They are not compensated, because the role may have used them.
 fn list_overlapping(
     (track, instance): (&Track, &mut Instance),
-    (key, attempt, interrupted): (&str, u32, bool),
+    (key, attempt): (&str, u32),
+    (interrupted, repeated): (bool, bool),
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
@@ -75,7 +77,7 @@ fn list_overlapping(
     let since = earlier.map_or(requested, |since| since.min(requested));
     *searched = Some(Box::new((track.progress.position, since)));
     let listed = overlaps::listed_successes(track, calls, since);
-    let is_live = track.recorded().is_none();
+    let is_live = track.recorded().is_none() && !repeated;
     let lost = if is_live { overlaps::lost_successes(track, calls, keys, (since, interrupted)) } else { Vec::new() };
     keys.extend(listed);
     if !lost.is_empty() && stored.is_none() && admitted.is_none_or(|at| since < at) {

@@ -125,10 +125,11 @@ fn accept_stop(
         return Err(Violation::Frame("it uses the frames of edition 3, which need feature level 9".to_owned()));
     }
     match header {
-        FromWorker::Abandon { key, attempt, grace_ms, interrupted } if key.len() <= limits::KEY_BYTES => {
+        FromWorker::Abandon { key, attempt, grace_ms, interrupted, repeated } if key.len() <= limits::KEY_BYTES => {
             abandonment::abandon(
                 (track, &mut role.instance),
-                (&key, attempt, grace_ms, interrupted),
+                (&key, attempt, grace_ms),
+                (interrupted, repeated),
                 env,
                 reporter,
                 calls,

@@ -183,6 +183,9 @@ pub enum FromWorker {
         /// No answer has led to it, but a task's exception or something unrecorded, such as a timer of Tokio.
         #[serde(default, skip_serializing_if = "is_default")]
         interrupted: bool,
+        /// It precedes a recorded firing, which the agent sends without waiting. So the recorded run has sent it too.
+        #[serde(default, skip_serializing_if = "is_default")]
+        repeated: bool,
     },
     /// A task has got the success of a step or child, but its own result has reached nobody.
     Unreceived {

@@ -142,7 +142,7 @@ class Instance:
         if kind != "elapsed":
             self._deliver(kind, header, body)
         elif run.records_timers:
-            run.unseen_firings -= header["firing"] == "replayed" and run.unseen_firings > 0
+            self.link.unseen_firings -= header["firing"] == "replayed" and self.link.unseen_firings > 0
             run.firings.deliver(header)
         return bool(self._answers) or (has_timers and run.firings.has_due)
 

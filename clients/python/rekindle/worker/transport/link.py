@@ -43,10 +43,12 @@ class Link:
         """The role's code may no longer call the agent, because the instance has failed or ended."""
         self.is_aborted = False
         self.is_gone = False
+        self.unseen_firings: int = start.get("ledger", {}).get("firings", 0)
+        """The recorded firings of timers that the role has yet to get."""
         self.holdback: Holdback | None = None
         """Exists once the role has created a task."""
         self.losses: Losses | None = None
-        """Likewise, until a checkpoint."""
+        """Likewise."""
         self.on_divergence: Callable[[str], None] | None = None
         """Is set while the instance runs."""
         self.on_crash: Callable[[BaseException], None] | None = None
@@ -96,6 +98,7 @@ class Link:
             return
         grace = "" if grace_ms is None else f',"grace_ms":{grace_ms}'
         cause = ',"interrupted":true' if self.holdback is not None and self.holdback.follows_failure else ""
+        cause += ',"repeated":true' if self.unseen_firings else ""
         header = f'{{"type":"abandon","key":{quote(key)},"attempt":{attempt}{grace}{cause}}}'
         if self.holdback is None:
             self.write(header)

@@ -38,7 +38,13 @@ impl Instance {
                 outside.beside_abandoned.extend(effects.filter(|effect| !request.after.contains(effect)));
                 let attempt = if request.action.kind == Kind::Child { 0 } else { *attempt };
                 self.emit(
-                    FromWorker::Abandon { key: key.clone(), attempt, grace_ms: Some(GRACE_MS), interrupted: false },
+                    FromWorker::Abandon {
+                        key: key.clone(),
+                        attempt,
+                        grace_ms: Some(GRACE_MS),
+                        interrupted: false,
+                        repeated: false,
+                    },
                     "",
                 );
             }
