@@ -206,10 +206,10 @@ class Instance:
 
         async def work() -> str:
             await self._run_all(op["blocks"][0])
+            ended.set()
             return "result"
 
         task, ended = asyncio.create_task(work()), asyncio.Event()
-        task.add_done_callback(lambda _: ended.set())
         try:
             if op["variant"]:
                 await asyncio.wait_for(asyncio.shield(task), seconds)

@@ -75,7 +75,7 @@ class Checkpoints(Base):
         run = self._enter("checkpoint")
         if run.inbox.listens:
             await run.inbox.settle()
-        if run.link.losses is not None and not run.tasks.running:
+        if run.link.losses is not None and run.can_checkpoint():
             run.link.report_losses()
         if self._steps.abandoned.steps:
             await self._steps.compensate_unreceived(run)

@@ -38,6 +38,7 @@ class RoleTask(asyncio.Task[Any]):
     on_discard: Callable[[], None] | None = None
     """Is called if it is cancelled after its end, which `gather` does when it drops the results of its branches."""
     _is_shielded = False
+    _callbacks_left = 0
 
     def __init__(self, coroutine: Any, hash: int, **options: Any) -> None:
         self._hash = hash
@@ -83,6 +84,7 @@ class RoleTask(asyncio.Task[Any]):
     def add_done_callback(self, fn: Callable[[Any], object], /, **options: Any) -> None:
         """`asyncio.shield` leaves no other trace, and removes this one when its caller is cancelled."""
         maker = introspection.maker_of(fn)
+        self._callbacks_left += 1
         self.outcome.is_owed |= maker in ("gather", "shield")
         if maker == "shield":
             self._is_shielded = True
@@ -90,9 +92,10 @@ class RoleTask(asyncio.Task[Any]):
         super().add_done_callback(fn, **options)
 
     def remove_done_callback(self, fn: Callable[[Any], object], /) -> int:
-        """`asyncio.wait` does this when it returns. A task among its `done` has been received."""
-        self.outcome.is_owed = not self.done()
-        return super().remove_done_callback(fn)
+        """`asyncio.wait` does this when it returns. It leaves a task only if no group or callback of the app still follows that."""
+        self._callbacks_left -= (removed := super().remove_done_callback(fn))
+        self.outcome.is_owed = not self.done() and (self.outcome.is_owed or self._callbacks_left == 1)
+        return removed
 
     @property
     def is_protected(self) -> bool:

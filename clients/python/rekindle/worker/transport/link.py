@@ -108,10 +108,10 @@ class Link:
             self._list(self.losses.take_overlapping(first_request))
 
     def report_losses(self) -> None:
-        """Has the agent list the results that no code has taken. No task may be running."""
+        """Has the agent list the results that no code has taken."""
         if self.losses is not None and not (self.is_closed or self.is_cancelled):
             self._list(self.losses.untaken())
-        self.losses = None
+            self.losses = Losses()
 
     def _list(self, keys: list[str]) -> None:
         for key in keys if "unreceived" in self._start.get("ledger", ()) else ():

@@ -352,11 +352,11 @@ def test_a_loser_that_runs_to_its_end_is_listed_unless_its_result_is_taken(make_
 
     @provider.app.workflow
     async def flow(ctx, use):
-        task, ended = asyncio.ensure_future(without_result(use) if use == "none" else trip(use)), asyncio.Event()
-        task.add_done_callback(lambda _: ended.set())
+        task = asyncio.ensure_future(without_result(use) if use == "none" else trip(use))
         await give_up(kind, task, refuse)
         provider.release(use)
-        await ended.wait()
+        while not task.done():
+            await ctx.sleep(0.01)
         if use == "awaited":
             await task
         elif use == "read":
@@ -392,6 +392,62 @@ def test_a_success_is_listed_if_its_block_raises_long_before_a_call_beside_it_is
     with provider.serve() as client:
         status, listed = provider.end(client.start(flow))
     assert (status, sorted(listed)) == ("completed", [("charge", "unreceived"), ("do", "unreceived")])
+
+
+def test_a_loser_is_listed_before_a_checkpoint_beside_an_idle_task(make_provider):
+    provider = make_provider(evict_after=0.01)
+    provider.hold("loser")
+
+    @provider.app.workflow(checkpoint_every=1)
+    async def flow(ctx):
+        idle = asyncio.ensure_future(asyncio.Event().wait())
+        if ctx.restored is None:
+            loser = asyncio.ensure_future(provider.charge("loser"))
+            await asyncio.wait([loser], timeout=0.01)
+            provider.release("loser")
+            while not loser.done():
+                await ctx.sleep(0.01)
+        await ctx.checkpoint(1)
+        idle.cancel()
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [("charge", "unreceived")])
+
+
+def test_a_task_that_its_group_follows_is_no_loser_of_a_wait(provider):
+    provider.hold("slow")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        async with asyncio.TaskGroup() as group:
+            await asyncio.wait([group.create_task(provider.charge(it)) for it in ("slow", "fast")], return_when="FIRST_COMPLETED")
+            provider.release("slow")
+
+    with provider.serve() as client:
+        assert provider.end(client.start(flow)) == ("completed", [])
+
+
+@pytest.mark.parametrize("sleeps", [False, True])
+def test_a_replay_lists_no_more_than_the_first_run(make_provider, sleeps):
+    provider = make_provider(evict_after=0.01)
+
+    @rekindle.step(readonly=True)
+    async def watch():
+        await asyncio.sleep(NEVER)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        background = asyncio.ensure_future(watch())
+        await provider.charge("first")
+        await provider.charge("second")
+        background.cancel()
+        if sleeps:
+            await asyncio.sleep(0.05)
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
 
 
 def test_the_winner_of_a_race_is_not_listed(provider):
