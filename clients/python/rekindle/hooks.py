@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, contextmanager
@@ -10,7 +9,6 @@ from typing import Any, NamedTuple
 
 from .errors import AppError
 from .interactive import allows_redefinition
-from .worker.transport import loops
 
 Hook = Callable[..., Any]
 
@@ -126,10 +124,3 @@ async def call(hook: Hook, *arguments: Any) -> Any:
     """Calls a function that may be sync or async."""
     outcome = hook(*arguments)
     return await outcome if inspect.isawaitable(outcome) else outcome
-
-
-async def load(step_loop: asyncio.AbstractEventLoop | None, hook: Hook) -> Any:
-    """Calls an `on_load` function. A pool that it opens must belong to the loop of the steps."""
-    if step_loop is not None and inspect.iscoroutinefunction(hook):
-        return await loops.run_on(step_loop, lambda: call(hook))
-    return await call(hook)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import inspect
 import logging
 import socket
 import sys
@@ -49,7 +50,7 @@ class RoleThread:
         self._context = contextvars.copy_context()
         self._selector = WatchedSelector()
         self._loop = mistakes.WorkerLoop(self._selector)
-        self._loader = Loader(app.load_hooks, self._loop, self._context, state, partial(hooks.load, step_loop))
+        self._loader = Loader(app.load_hooks, self._loop, self._context, state, self._call_load_hook)
         self.places = Places(max_steps, self._loop) if max_steps else None
         self._threads = DaemonThreads(max(MAX_THREADS, max_steps or 0))
         self._progress = (-1, 0.0)
@@ -122,6 +123,12 @@ class RoleThread:
         connection.closed.add_done_callback(lambda _: host.abandon())
         host.resources.grants = claims = Claims(self.attempts, host, connection.lease)
         connection.listen(claims.receive)
+
+    async def _call_load_hook(self, function: hooks.Hook) -> Any:
+        """A pool that it opens must belong to the loop of the steps."""
+        if self.step_loop is not None and inspect.iscoroutinefunction(function):
+            return await loops.run_on(self.step_loop, partial(hooks.call, function))
+        return await hooks.call(function)
 
 
 def _log_exception(instance: Instance, error: BaseException) -> None:

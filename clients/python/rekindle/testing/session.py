@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import logging
 from collections.abc import Sequence
 from functools import partial
+from typing import Any
 
 from .. import hooks
 from ..app import App
@@ -17,7 +19,7 @@ from ..worker.loading import Loader
 from ..worker.replay.observation import FAILURE_LOGGER
 from ..worker.replay.scope import current_run
 from ..worker.stopping import stragglers
-from ..worker.transport import Header, introspection
+from ..worker.transport import Header, introspection, loops
 from ..worker.transport.lease import Lease
 from .cluster import Cluster, Frame
 from .plan import Plan, step_loop
@@ -106,10 +108,15 @@ class Session:
         host = Host(app, self._loop, self._on_write)
         host.on_exception = self._on_exception
         host.resources.mocks = self._plan.mocks
-        host.loader = Loader(app.load_hooks, self._loop, host.context, self._plan.state, partial(hooks.load, step_loop.get()))
+        host.loader = Loader(app.load_hooks, self._loop, host.context, self._plan.state, self._load)
         if (loop := step_loop.get()) is not None:
             host.resources.lease = Lease(0, 0, loop)
         return host
+
+    async def _load(self, function: hooks.Hook) -> Any:
+        if (loop := step_loop.get()) is not None and inspect.iscoroutinefunction(function):
+            return await loops.run_on(loop, partial(hooks.call, function))
+        return await hooks.call(function)
 
     def _on_write(self, id: int, header: str, parts: Sequence[Part]) -> None:
         frame = Frame(id, json.loads(header), b"".join(parts))
