@@ -75,10 +75,10 @@ class Checkpoints(Base):
         run = self._enter("checkpoint")
         if run.inbox.listens:
             await run.inbox.settle()
-        if run.link.losses is not None and run.can_checkpoint():
-            run.link.report_losses()
         if self._steps.abandoned.steps:
             await self._steps.compensate_unreceived(run)
+        if run.link.losses is not None and run.can_checkpoint():
+            run.link.report_losses()
         progress = run.progress
         if load is None and type(state) in (tuple, list) and len(state) == 2 and all(map(callable, state)):
             state, load = state
