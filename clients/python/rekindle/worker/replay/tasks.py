@@ -70,6 +70,8 @@ class RoleTask(asyncio.Task[Any]):
             discard, self.on_discard = self.on_discard, None
             self.outcome.keys.clear()
             discard()
+        elif self.done() and self.outcome.is_owed and (run := current_run.get()) is not None and run.link.losses is not None:
+            run.link.losses.note_ended_block(self.outcome.keys)
         return super().cancel(msg)
 
     # Libraries look for this method to tell whether asyncio has it.
@@ -163,7 +165,7 @@ class Tasks:
         if self.settles_calls and isinstance(task, RoleTask) and introspection.is_bare_branch(task):
             task.on_discard = discard
         if self._link.losses is not None:
-            self._link.losses.successes.append((self._link.last_request, key))
+            self._link.losses.successes[key] = self._link.last_request
         while isinstance(task, RoleTask):
             task.outcome.keys.append(key)
             task = task.creator
@@ -226,7 +228,7 @@ class Tasks:
             if introspection.has_raised(task):
                 self.is_unordered = True
                 self._link.hold_effects().note_failure()
-                losses.note_failure()
+                losses.note_ended_block(losses.successes)
             elif task.outcome.keys and not task.cancelled() and asyncio.Task.result(task) is not None:
                 losses.results.append(task.outcome)
         if not self._link.is_gone:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import heapq
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 
@@ -20,20 +22,22 @@ class Losses:
 
     def __init__(self) -> None:
         self.results: list[Result] = []
-        self.successes: list[tuple[int, str]] = []
-        """The key of each, with the last request before it."""
-        self._before_failure: list[tuple[int, str]] = []
+        self.successes: dict[str, int] = {}
+        """The last request before each, by its key."""
+        self._of_ended_blocks: list[tuple[int, str]] = []
+        """A heap, with the latest first."""
 
-    def note_failure(self) -> None:
-        """Notes that a task has raised, which no event of the journal shows."""
-        self._before_failure += self.successes
-        self.successes = []
+    def note_ended_block(self, keys: Iterable[str]) -> None:
+        """Notes that the block of these successes may have failed or was cancelled, which no event of the journal shows."""
+        for key in list(keys):
+            if (request := self.successes.pop(key, None)) is not None:
+                heapq.heappush(self._of_ended_blocks, (-request, key))
 
     def take_overlapping(self, request: int) -> list[str]:
-        """The successes beside an abandoned call that precede a failure. The call may have outlived the block that held them."""
+        """Those of them that arrived while a call was open, which is now abandoned."""
         keys = []
-        while self._before_failure and request <= self._before_failure[-1][0]:
-            keys.append(self._before_failure.pop()[1])
+        while self._of_ended_blocks and request <= -self._of_ended_blocks[0][0]:
+            keys.append(heapq.heappop(self._of_ended_blocks)[1])
         return keys
 
     def untaken(self) -> list[str]:

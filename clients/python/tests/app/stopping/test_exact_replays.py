@@ -450,6 +450,29 @@ def test_a_replay_lists_no_more_than_the_first_run(make_provider, sleeps):
         assert replay(provider, client.start(flow)) == ("completed", [])
 
 
+def test_a_finished_branch_of_a_gather_that_loses_a_race_is_listed(provider):
+    provider.hold("hotel")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        has_flight = asyncio.Event()
+
+        async def book_flight():
+            await provider.charge("flight")
+            has_flight.set()
+
+        trip = asyncio.gather(provider.do("hotel"), book_flight())
+        await has_flight.wait()
+        await provider.book("winner")
+        trip.cancel()
+        provider.release("hotel")
+        await asyncio.wait([trip])
+
+    with provider.serve() as client:
+        status, listed = provider.end(client.start(flow))
+    assert (status, sorted(listed)) == ("completed", [("charge", "unreceived"), ("do", "unreceived")])
+
+
 def test_the_winner_of_a_race_is_not_listed(provider):
     provider.hold("loser")
 
