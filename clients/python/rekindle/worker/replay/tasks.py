@@ -70,7 +70,7 @@ class RoleTask(asyncio.Task[Any]):
             discard, self.on_discard = self.on_discard, None
             self.outcome.keys.clear()
             discard()
-        elif self.done() and self.outcome.is_owed and (run := current_run.get()) is not None and run.link.losses is not None:
+        elif (self.outcome.is_owed or not self.done()) and (run := current_run.get()) and run.link.losses is not None:
             run.link.losses.note_ended_block(self.outcome.keys)
         return super().cancel(msg)
 

@@ -450,7 +450,8 @@ def test_a_replay_lists_no_more_than_the_first_run(make_provider, sleeps):
         assert replay(provider, client.start(flow)) == ("completed", [])
 
 
-def test_a_finished_branch_of_a_gather_that_loses_a_race_is_listed(provider):
+@pytest.mark.parametrize("kind", ["gather", "group"])
+def test_a_finished_branch_of_a_block_that_loses_a_race_is_listed(provider, kind):
     provider.hold("hotel")
 
     @provider.app.workflow
@@ -461,7 +462,12 @@ def test_a_finished_branch_of_a_gather_that_loses_a_race_is_listed(provider):
             await provider.charge("flight")
             has_flight.set()
 
-        trip = asyncio.gather(provider.do("hotel"), book_flight())
+        async def in_group():
+            async with asyncio.TaskGroup() as group:
+                group.create_task(provider.do("hotel"))
+                group.create_task(book_flight())
+
+        trip = asyncio.gather(provider.do("hotel"), book_flight()) if kind == "gather" else asyncio.ensure_future(in_group())
         await has_flight.wait()
         await provider.book("winner")
         trip.cancel()
