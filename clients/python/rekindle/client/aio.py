@@ -17,7 +17,7 @@ from ..errors import ClientError, Timeout
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
 from ..workflows import Workflow
 from . import apps_pb2 as pb
-from . import batching, feeds, inputs, messages, rollbacks, settings
+from . import batching, feeds, inputs, messages, repairs, rollbacks, settings
 from .models import LogLine, Question, SessionInfo, Status, StatusName, StreamEvent
 from .routing import Attempts, Router
 from .settings import File
@@ -287,8 +287,8 @@ class AsyncHandle(Generic[Result]):
     ) -> rollbacks.Rollback:
         """Corrects a step, redoes only the calls that change because of it, and returns the plan. See `Handle.repair`."""
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        rollbacks.add_repair(options, force, result, confirm, undone)
-        reply = await _call(Attempts(self._router, waits=True), "Repair", rollbacks.repair(options, reason, keep, ask_again))
+        repairs.add_repair(options, force, result, confirm, undone)
+        reply = await _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
 
@@ -297,7 +297,7 @@ class AsyncHandle(Generic[Result]):
 
         The session may have finished. `reason` says what you have done about them.
         """
-        reply = await _call(Attempts(self._router), "Resolve", rollbacks.resolution(self.id, step, reason))
+        reply = await _call(Attempts(self._router), "Resolve", repairs.resolution(self.id, step, reason))
         return list(map(rollbacks.step, reply.steps))
 
     async def rewind(
@@ -314,7 +314,7 @@ class AsyncHandle(Generic[Result]):
     ) -> rollbacks.Rollback:
         """Takes a role back to before a step, with the roles that depend on it, and returns the plan. See `Handle.rewind`."""
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        rollbacks.add_repair(request, force, result, confirm, undone)
+        repairs.add_repair(request, force, result, confirm, undone)
         reply = await _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)

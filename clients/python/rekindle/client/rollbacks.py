@@ -1,16 +1,13 @@
-"""Rollbacks as the cluster reports them, and the requests for rewinds, repairs, forks and resolutions."""
+"""Rollbacks as the cluster reports them, and the requests for rewinds and forks."""
 
 from __future__ import annotations
 
 import logging
 import os
 import warnings
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, cast
 
-from .. import codecs
-from ..codecs import plain
 from ..errors import InvalidRequest, OrphanedStepsWarning
 from . import apps_pb2 as pb
 
@@ -83,47 +80,12 @@ def request(
     id: str, fork_as: str | None, role: str | None, step: str | None, upgrade: bool, dry_run: bool
 ) -> pb.AppRewindRequest:
     """Builds the request of `rewind` or `fork`."""
-    _check_texts(id=fork_as, role=role, step=step)
+    for name, text in (("id", fork_as), ("role", role), ("step", step)):
+        if text is not None and not (isinstance(text, str) and text):
+            raise InvalidRequest(f"`{name}` must be a string that is not empty, but is {text!r}")
     return pb.AppRewindRequest(
         request_id=os.urandom(16), id=id, fork_as=fork_as, role=role, step=step, upgrade=upgrade, dry_run=dry_run
     )
-
-
-def add_repair(request: pb.AppRewindRequest, force: bool, result: object, confirm: Sequence[str], undone: Sequence[str]) -> None:
-    """Adds the options that `fork` lacks."""
-    request.force = force
-    request.confirm.extend(_names("confirm", confirm))
-    request.undone.extend(_names("undone", undone))
-    if result is not ...:
-        content_type, body = codecs.join(plain.encode(result))
-        if content_type not in ("", codecs.JSON):
-            raise InvalidRequest(f"`result` must be JSON, but is {content_type}")
-        request.result = bytes(body).decode() or "null"
-
-
-def repair(options: pb.AppRewindRequest, reason: str, keep: Sequence[str], ask_again: Sequence[str]) -> pb.AppRepairRequest:
-    """Builds the request of `repair`."""
-    options.reason = reason
-    return pb.AppRepairRequest(options=options, keep=_names("keep", keep), ask_again=_names("ask_again", ask_again))
-
-
-def resolution(id: str, step: str | None, reason: str) -> pb.AppResolveRequest:
-    """Builds the request of `resolve`."""
-    _check_texts(step=step)
-    return pb.AppResolveRequest(request_id=os.urandom(16), id=id, step=step, reason=reason)
-
-
-def _check_texts(**texts: str | None) -> None:
-    for name, text in texts.items():
-        if text is not None and not (isinstance(text, str) and text):
-            raise InvalidRequest(f"`{name}` must be a string that is not empty, but is {text!r}")
-
-
-def _names(option: str, names: Sequence[str]) -> Sequence[str]:
-    listed = list(names)
-    if isinstance(names, str) or not all(isinstance(name, str) for name in listed):
-        raise InvalidRequest(f"`{option}` must be a list of names, but is {names!r}")
-    return listed
 
 
 def warn_of_orphans(session: pb.AppSession) -> None:

@@ -17,7 +17,7 @@ from ..errors import ClientError, Timeout
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
 from ..workflows import Workflow
 from . import apps_pb2 as pb
-from . import feeds, inputs, messages, rollbacks, settings
+from . import feeds, inputs, messages, repairs, rollbacks, settings
 from .models import LogLine, Question, SessionInfo, Status, StatusName, StreamEvent
 from .routing import Attempts, Router
 from .settings import File
@@ -368,8 +368,8 @@ class Handle(Generic[Result]):
             InvalidRequest: The step is out of reach, or an output or an answer needs a decision. Nothing has changed.
         """
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        rollbacks.add_repair(options, force, result, confirm, undone)
-        reply = _call(Attempts(self._router, waits=True), "Repair", rollbacks.repair(options, reason, keep, ask_again))
+        repairs.add_repair(options, force, result, confirm, undone)
+        reply = _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
 
@@ -378,7 +378,7 @@ class Handle(Generic[Result]):
 
         The session may have finished. `reason` says what you have done about them.
         """
-        reply = _call(Attempts(self._router), "Resolve", rollbacks.resolution(self.id, step, reason))
+        reply = _call(Attempts(self._router), "Resolve", repairs.resolution(self.id, step, reason))
         return list(map(rollbacks.step, reply.steps))
 
     def rewind(
@@ -412,7 +412,7 @@ class Handle(Generic[Result]):
             InvalidRequest: The step is unknown or before the kept journal, or `result` is refused. Nothing has changed.
         """
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        rollbacks.add_repair(request, force, result, confirm, undone)
+        repairs.add_repair(request, force, result, confirm, undone)
         reply = _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)

@@ -1,0 +1,43 @@
+"""Encodes repairs, what an operator adds to a rewind, and resolutions."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+
+from .. import codecs
+from ..codecs import plain
+from ..errors import InvalidRequest
+from . import apps_pb2 as pb
+
+
+def _names(option: str, names: Sequence[str]) -> Sequence[str]:
+    listed = list(names)
+    if isinstance(names, str) or not all(isinstance(name, str) for name in listed):
+        raise InvalidRequest(f"`{option}` must be a list of names, but is {names!r}")
+    return listed
+
+
+def repair(options: pb.AppRewindRequest, reason: str, keep: Sequence[str], ask_again: Sequence[str]) -> pb.AppRepairRequest:
+    """Builds the request of `repair`."""
+    options.reason = reason
+    return pb.AppRepairRequest(options=options, keep=_names("keep", keep), ask_again=_names("ask_again", ask_again))
+
+
+def resolution(id: str, step: str | None, reason: str) -> pb.AppResolveRequest:
+    """Builds the request of `resolve`."""
+    if step is not None and not (isinstance(step, str) and step):
+        raise InvalidRequest(f"`step` must be a string that is not empty, but is {step!r}")
+    return pb.AppResolveRequest(request_id=os.urandom(16), id=id, step=step, reason=reason)
+
+
+def add_repair(request: pb.AppRewindRequest, force: bool, result: object, confirm: Sequence[str], undone: Sequence[str]) -> None:
+    """Adds the options that `fork` lacks."""
+    request.force = force
+    request.confirm.extend(_names("confirm", confirm))
+    request.undone.extend(_names("undone", undone))
+    if result is not ...:
+        content_type, body = codecs.join(plain.encode(result))
+        if content_type not in ("", codecs.JSON):
+            raise InvalidRequest(f"`result` must be JSON, but is {content_type}")
+        request.result = bytes(body).decode() or "null"
