@@ -314,8 +314,8 @@ def test_a_cancelled_gather_abandons_the_calls_that_have_finished(provider, retr
     async def flow(ctx):
         booking = ctx.step("flight", provider.effects.append, "flight", compensate=_refund)
         both = asyncio.gather(pay(), booking, ctx.call(child), received(), ctx.signal("never"))
-        while sum(task.done() for task in both._children) < 4:
-            await ctx.sleep(0.01)
+        # After a timer, the agent would also list whichever success came just before it.
+        await asyncio.wait(both._children[:4])
         both.cancel()
         await asyncio.wait([both])
         if retries:
