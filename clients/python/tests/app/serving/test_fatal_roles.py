@@ -31,6 +31,7 @@ def undo(done):
 async def desk(ctx, job):
     await ctx.ask("ocr", "page")
     answer = await ctx.ask("ocr", "scan")
+    ctx.label("answer", answer.label)
     await ctx.signal("end")
     return answer.label
 
@@ -60,6 +61,7 @@ global protocol Scan(role desk, role ocr) {
 @app.role()
 async def desk(ctx):
     answer = await ctx.receive("ocr")
+    ctx.label("answer", answer.label)
     await ctx.signal("end")
     return answer.label
 
@@ -68,6 +70,10 @@ async def desk(ctx):
 async def ocr(ctx):
     os._exit(9)
 """
+
+
+def wait_past_the_branch(handle):
+    until(lambda: (info := handle.status()).status == "waiting" and "answer" in info.labels)
 
 
 @pytest.mark.slow
@@ -79,7 +85,7 @@ def test_the_session_ends_and_keeps_the_compensations(cluster, tmp_path, has_ste
     with Supervisor(cluster, log, tmp_path / "fatal.py"), cluster.client() as client:
         until(lambda: "serving app" in log.read_text())
         handle = client.start("fatal", {"path": str(ledger), "has_step": has_step})
-        until(lambda: handle.status().status == "waiting")
+        wait_past_the_branch(handle)
         before = deaths.read_text()
         if is_cancelled:
             handle.cancel()
@@ -99,7 +105,7 @@ def test_a_role_that_dies_before_any_answer_does_not_run_again(cluster, tmp_path
     with Supervisor(cluster, log, tmp_path / "fatal.py"), cluster.client() as client:
         until(lambda: "serving app" in log.read_text())
         handle = client.start("fatal-start")
-        until(lambda: handle.status().status == "waiting")
+        wait_past_the_branch(handle)
         starts = log.read_text().count("serving app")
         handle.send("end", role="desk")
         assert handle.result(TIMEOUT, or_paused=True) == "failed"
