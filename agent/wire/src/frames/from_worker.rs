@@ -187,7 +187,7 @@ pub enum FromWorker {
         #[serde(default, skip_serializing_if = "is_default")]
         repeated: bool,
     },
-    /// A task has got the success of a step or child, but its own result has reached nobody.
+    /// A step or child has succeeded in a task whose result the role has not used.
     Unreceived {
         key: String,
     },

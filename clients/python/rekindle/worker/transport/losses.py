@@ -1,4 +1,4 @@
-"""Finds the successes of a role's tasks that have reached nobody, although their calls were not abandoned."""
+"""Finds the steps and children whose results a role has lost, although it has not abandoned their calls."""
 
 from __future__ import annotations
 
