@@ -98,7 +98,9 @@ def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailab
 
 @pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
 def test_stopped_workflows_clean_up_as_in_asyncio(language):
-    assert run(language, range(1, 41), "--stops", "--edition", "3") == 0
+    # In Python, seed 74 has a block that raises long before a call beside it is abandoned.
+    seeds = [*range(1, 41), *((74,) if language == "python" else ())]
+    assert run(language, seeds, "--stops", "--edition", "3") == 0
 
 
 @pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
