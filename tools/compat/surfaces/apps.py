@@ -64,9 +64,10 @@ class AppTour(Tour):
         self.start_cluster()
         self.note(f"deploy app/{name}")
 
-    def note_metrics(self, awaited: str) -> None:
-        """Notes the metrics of the node and the agent, once the node's contain this text."""
-        until(lambda: awaited in http(self.metrics["node"], "/metrics")[1], "the metrics")
+    def note_metrics(self, of_node: str, of_agent: str = "") -> None:
+        """Notes the metrics of the node and the agent, once they contain these texts."""
+        until(lambda: of_node in http(self.metrics["node"], "/metrics")[1], "the node's metrics")
+        until(lambda: of_agent in http(self.metrics["agent"], "/metrics")[1], "the agent's metrics")
         for process, address in self.metrics.items():
             self.facts.update(f"metric of {process} {fact}" for fact in metric_facts(http(address, "/metrics")[1]))
 

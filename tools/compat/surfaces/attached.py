@@ -92,7 +92,7 @@ class _AttachedTour(AppTour):
         self.note("session fork first --as second --step charge --dry-run")
         self.note("session fork first --as second --step charge")
         self.wait_until("session show second", r'"questions":\[\{|"status":"completed"')
-        self.note_metrics("rekindle_sessions_finished")
+        self.note_metrics("rekindle_sessions_finished", "rekindle_agent_steps_waiting{")
 
     def grants(self) -> None:
         manifest = {"name": "till", "stall_timeout_ms": 3_600_000, "workflows": {"sale": {"takeover_ms": 3_600_000}}}
