@@ -21,6 +21,7 @@ from tools.generator.releases.recordings import Recording
 PREVIOUS = Path(__file__).parent / "previous"
 
 
+@pytest.mark.slow
 @pytest.mark.independent
 @pytest.mark.timeout(400)
 def test_programs_behave_as_on_the_previous_release(capsys):

@@ -11,6 +11,8 @@ from tools.generator.interpreters import LANGUAGES
 # A UUID of a hidden round, a draw in a task after a restore, and an output before a divergence were repeated.
 REGRESSIONS = (907, 3734, 3279, 101459)
 
+FAST_IN_PYTHON = ["python", *(pytest.param(name, marks=pytest.mark.slow) for name in ("typescript", "rust"))]
+
 # The generator reports a program that hangs after 300 s.
 pytestmark = [pytest.mark.independent, pytest.mark.timeout(400)]
 
@@ -38,7 +40,7 @@ def test_generated_programs_keep_the_guarantees(language):
 
 
 # Deploying the TypeScript interpreter takes several seconds.
-@pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
+@pytest.mark.parametrize("language", FAST_IN_PYTHON)
 def test_rollbacks_rewinds_and_forks_are_transparent(language):
     assert run(language, (7, 13, 18, 23, 24, 38, 40, 315, 460, 5206, 8437), "--oracle", "--basic", "--nodes", "1") == 0
 
@@ -96,14 +98,14 @@ def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailab
     assert all(f"verdicts `{verdict}`" in summary for verdict in ("same", "changed", "differs"))
 
 
-@pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
+@pytest.mark.parametrize("language", FAST_IN_PYTHON)
 def test_stopped_workflows_clean_up_as_in_asyncio(language):
     # In Python, seed 74 has a block that raises long before a call beside it is abandoned.
     seeds = [*range(1, 41), *((74,) if language == "python" else ())]
     assert run(language, seeds, "--stops", "--edition", "3") == 0
 
 
-@pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
+@pytest.mark.parametrize("language", FAST_IN_PYTHON)
 def test_a_repaired_session_ends_like_the_corrected_program(language, capsys):
     assert run(language, range(1, 13), "--repairs") == 0
     summary = capsys.readouterr().out

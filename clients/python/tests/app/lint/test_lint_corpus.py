@@ -4,9 +4,12 @@ import json
 import subprocess
 import sys
 
+import pytest
+
 from tools.cluster import ROOT
 
 
+@pytest.mark.slow
 def test_no_false_alarm_most_roles_followed_and_most_mutants_caught():
     command = [sys.executable, "-m", "tools.lint_corpus", "--every", "17"]
     result = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
