@@ -132,6 +132,8 @@ class Instance:
                     await self._run_all(blocks[0])
                 finally:
                     await self._run_all(blocks[1])
+            case "budget":
+                await self._spend(op, seconds)
             case "group":
                 async with asyncio.TaskGroup() as group:
                     for block in blocks:
@@ -170,6 +172,19 @@ class Instance:
                     while True:
                         await self._ctx.step(f"poll-{op['id']}", int, idempotent=True)
                         await asyncio.sleep(0.02)
+
+    async def _spend(self, op: Op, seconds: float) -> None:
+        """The second block gets the time that the first has left, which may be none."""
+        deadline, (first, second) = time.monotonic() + seconds, op["blocks"]
+        await self._run_all(first)
+        try:
+            if op["variant"]:
+                await asyncio.wait_for(self._spawn(self._run_all(second)), deadline - time.monotonic())
+            else:
+                async with asyncio.timeout(deadline - time.monotonic()):
+                    await self._run_all(second)
+        except TimeoutError:
+            self.note("late", op["id"])
 
     async def _join(self, op: Op, tasks: list[asyncio.Task[None]], seconds: float) -> None:
         is_late = False

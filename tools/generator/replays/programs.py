@@ -11,7 +11,7 @@ _MAX_DEPTH = 3
 _CALLS = {"step": 10, "nap": 3, "sleep": 1, "unanswered": 1}
 _BLOCKS = {
     "gather": 3, "group": 3, "race": 2, "wait_for": 2, "timeout": 2, "nested": 1, "wait": 2, "as_completed": 1, "shielded": 1,
-    "deadline": 1, "poll": 1, "finally": 2,
+    "deadline": 1, "poll": 1, "finally": 2, "budget": 2,
 }
 _DELAYS_MS = (1, 5, 20, 50, 50, 150, 400)
 
@@ -22,7 +22,8 @@ class Op:
 
     Attributes:
         ms: How long a step takes, or the delay of a timer.
-        variant: A step has a compensation, `wait` cancels what is late, `leave` uses `shield`, or the wait of `approval` has a timeout.
+        variant: A step has a compensation, `wait` cancels what is late, `leave` uses `shield`, `budget` uses `wait_for`, or the
+            wait of `approval` has a timeout.
     """
 
     kind: str
@@ -66,6 +67,6 @@ class Writer(Dice):
             op.blocks = [self._block(depth) for _ in range(self._pick(2, 2, 3))]
             if kind in ("gather", "group") and self._chance(0.3):
                 self._pick(*op.blocks).append(Op("fail", self._id()))
-        elif kind in ("race", "wait_for", "timeout", "nested", "deadline", "shielded", "finally"):
+        elif kind in ("race", "wait_for", "timeout", "nested", "deadline", "shielded", "finally", "budget"):
             op.blocks = [self._block(depth), self._block(_MAX_DEPTH)]
         return op

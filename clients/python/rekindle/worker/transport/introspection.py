@@ -172,7 +172,7 @@ def is_woken_by_agent(task: Any, siblings: Collection[Any], is_own_primitive: Ca
     if module == "asyncio.tasks" and frame.f_code.co_name == "_wait":
         return all(future.done() or _is_internal(future, siblings) for future in frame.f_locals["fs"])
     # Up to Python 3.11, it waits for a future of its own.
-    if frame.f_code is asyncio.wait_for.__code__:
+    if module == "asyncio.tasks" and frame.f_code.co_name == "wait_for":
         return _is_internal(frame.f_locals["fut"], siblings)
     return bool(module == "asyncio.taskgroups")
 

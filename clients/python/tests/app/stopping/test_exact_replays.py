@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import threading
 import uuid
+from asyncio import wait_for
 
 import pytest
 
@@ -125,6 +126,76 @@ def test_a_replay_fires_the_recorded_timer_whatever_delays_it_measures(make_prov
     with provider.serve() as client:
         assert replay(provider, client.start(flow)) == ("completed", [])
     assert runs == [0, 0]
+
+
+async def misses(kind, work, seconds):
+    try:
+        if kind == "wait_for":
+            await wait_for(work(), seconds)
+        else:
+            async with asyncio.timeout_at(asyncio.get_running_loop().time() + seconds):
+                await work()
+    except asyncio.TimeoutError:
+        return True
+    return False
+
+
+DEADLINES = ["wait_for", pytest.param("timeout_at", marks=pytest.mark.skipif(not hasattr(asyncio, "timeout"), reason="Python 3.11"))]
+
+
+@pytest.mark.parametrize("has_passed", [True, False])
+@pytest.mark.parametrize("kind", DEADLINES)
+def test_a_deadline_has_passed_in_a_replay_only_if_it_had_in_the_first_run(make_provider, kind, has_passed):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await ctx.checkpoint()
+        seconds = -1 if has_passed != bool(runs) else NEVER
+        runs.append(await misses(kind, lambda: ctx.sleep(NEVER if has_passed else 0.001), seconds))
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert len(runs) > 1 and set(runs) == {has_passed}
+
+
+@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+@pytest.mark.parametrize("kind", DEADLINES)
+def test_a_fork_and_a_rewind_keep_only_the_passed_deadlines_before_their_line(provider, kind):
+    runs = []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        seconds = NEVER if runs else -1
+        before = await misses(kind, lambda: asyncio.sleep(NEVER), seconds)
+        await ctx.step("decide", bool, before, idempotent=True)
+        runs.append([before, await misses(kind, lambda: asyncio.sleep(0), seconds)])
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().questions)
+        fork = handle.fork(step="decide")
+        handle.rewind(step="decide")
+        for session in (handle, fork):
+            session.send("end")
+            session.result(TIMEOUT, or_paused=True)
+    assert runs[0] == [True, True] and len(runs) >= 3 and all(it == [True, False] for it in runs[1:])
+
+
+def test_more_passed_deadlines_than_the_agent_has_memos_for_replay_alike(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        seconds = NEVER if runs else 0
+        runs.append([await misses("wait_for", lambda: asyncio.sleep(NEVER), seconds) for _ in range(510)])
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert runs == [[True] * 510] * 2
 
 
 def test_a_deadline_of_anyio_expires_in_a_replay(make_provider):
