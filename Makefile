@@ -194,9 +194,9 @@ bench-apps: setup
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# `make paper` on the optimised build. Copies its results into docs/reference/benchmarks.md and the README. Run it on an idle machine.
+# `make paper` on the optimised build. Copies its results into docs/reference/benchmarks.md and the README. Needs an idle machine for 15 minutes.
 evaluation: measure
-	$(TARGET)/measure/rekindle $(PAPER) --runs 3
+	$(TARGET)/measure/rekindle $(PAPER) --runs 3 --in-turn
 	python3 tools/bench/evaluation.py $(TARGET)/paper
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.

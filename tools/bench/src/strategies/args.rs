@@ -36,6 +36,9 @@ pub struct BenchStrategies {
     /// Repeat the experiments of "Let It Recover" with apps, as `make paper` does. Only the crawler gets more than the lowest --crashes
     #[arg(long, conflicts_with_all = ["only_rollbacks", "lines"])]
     pub(crate) paper: bool,
+    /// Run one contender at a time also with long units, which takes longer but keeps them from competing for the CPU
+    #[arg(long, requires = "paper")]
+    pub(crate) in_turn: bool,
     /// Directory for the results as CSV (one row per run), text and SVG charts
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,

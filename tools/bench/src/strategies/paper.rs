@@ -107,7 +107,7 @@ impl Experiment<'_> {
 
     fn measure(&self, unit_ms: u64) -> Result<Vec<Run>> {
         let (cases, directory) = (self.cases(unit_ms), self.directory()?);
-        let is_concurrent = unit_ms >= CONCURRENT_UNIT_MS;
+        let is_concurrent = unit_ms >= CONCURRENT_UNIT_MS && !self.args.in_turn;
         let has_python = Command::new("python3").arg("--version").output().is_ok_and(|it| it.status.success());
         let apps = Contender::APPS.into_iter().filter(|it| has_python || *it != Contender::PythonSteps);
         let mut lanes: Vec<Lane> = apps.map(Lane::App).chain([Lane::RestartAll]).collect();
