@@ -153,7 +153,8 @@ def test_a_worker_shares_the_cluster_and_continues_the_session_of_an_interrupted
 
 @pytest.mark.slow
 def test_a_killed_cluster_is_started_again(project):
-    project.write(RUN)
+    # An idempotent step starts before its grant is durable, so it may run again.
+    project.write(f"act = rekindle.step(act.__wrapped__)\n{RUN}")
     script = project.held_at("b")
     [server] = [id for id, command in project.processes().items() if "--server" in command]
     os.kill(server, signal.SIGKILL)
