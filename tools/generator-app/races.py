@@ -174,11 +174,17 @@ class Instance:
                         await asyncio.sleep(0.02)
 
     async def _spend(self, op: Op, seconds: float) -> None:
-        """The second block gets the time that the first has left, which may be none."""
+        """The second block gets the time that the first has left, which may be none. A third of them race against a sleep."""
         deadline, (first, second) = time.monotonic() + seconds, op["blocks"]
         await self._run_all(first)
         try:
-            if op["variant"]:
+            if op["id"] % 3 == 0:
+                task, timer = self._spawn(self._run_all(second)), self._spawn(asyncio.sleep(deadline - time.monotonic()))
+                if task not in (await asyncio.wait([task, timer], return_when=asyncio.FIRST_COMPLETED))[0]:
+                    self.note("late", op["id"])
+                timer.cancel()
+                await task
+            elif op["variant"]:
                 await asyncio.wait_for(self._spawn(self._run_all(second)), deadline - time.monotonic())
             else:
                 async with asyncio.timeout(deadline - time.monotonic()):

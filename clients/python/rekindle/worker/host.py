@@ -14,7 +14,7 @@ from .idle import IdleSweeper
 from .instance import Instance
 from .loading import Loader
 from .released import timer_markers
-from .replay import deadlines, primitives, tasks
+from .replay import primitives, shortcuts, tasks
 from .replay.resources import Resources
 from .replay.run import RoleRun
 from .replay.scope import current_run
@@ -47,7 +47,7 @@ class Host:
         loop.set_task_factory(tasks.create)
         tasks.order_as_completed()
         primitives.track()
-        deadlines.track()
+        shortcuts.track()
         _track_timers(loop)
         logs.observe()
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import subprocess
+import sys
 import threading
 import uuid
 from asyncio import wait_for
@@ -10,6 +12,7 @@ import pytest
 
 import rekindle
 from rekindle import testing
+from rekindle.worker.replay.run import RoleRun
 from tools.cluster import TIMEOUT, Cluster, until
 
 NEVER = 10 * TIMEOUT
@@ -182,6 +185,55 @@ def test_a_fork_and_a_rewind_keep_only_the_passed_deadlines_before_their_line(pr
             session.send("end")
             session.result(TIMEOUT, or_paused=True)
     assert runs[0] == [True, True] and len(runs) >= 3 and all(it == [True, False] for it in runs[1:])
+
+
+@pytest.mark.parametrize("has_passed", [True, False])
+def test_a_sleep_for_the_rest_of_a_budget_wins_the_same_race_in_a_replay(make_provider, has_passed):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        other = asyncio.ensure_future(ctx.sleep(NEVER if has_passed else 0.001))
+        timer = asyncio.ensure_future(asyncio.sleep(-1 if has_passed != bool(runs) else NEVER))
+        done, _ = await asyncio.wait([other, timer], return_when="FIRST_COMPLETED")
+        runs.append(timer in done)
+        other.cancel(), timer.cancel()
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert len(runs) > 1 and set(runs) == {has_passed}
+
+
+@pytest.mark.parametrize("kind", DEADLINES)
+def test_an_edit_changes_no_recorded_deadline(make_provider, monkeypatch, kind):
+    provider, runs = make_provider(evict_after=0.01), []
+    monkeypatch.setattr(RoleRun, "_code", lambda _: len(runs))
+
+    @provider.app.workflow
+    async def flow(ctx):
+        first = await misses(kind, lambda: asyncio.sleep(NEVER), -1)
+        second = await misses(kind, lambda: ctx.sleep(0.001), -1 if runs else NEVER)
+        if runs:
+            await misses(kind, lambda: asyncio.sleep(0), NEVER)
+        runs.append([first, second, await misses(kind, lambda: asyncio.sleep(NEVER), -1)])
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert len(runs) > 1 and all(it == [True, False, True] for it in runs)
+
+
+def test_deadlines_are_tracked_while_a_test_mocks_asyncio():
+    program = """if True:
+        import asyncio, unittest.mock as mock
+        from rekindle.worker.replay import shortcuts
+        with mock.patch("asyncio.wait_for"), mock.patch("asyncio.sleep", autospec=True):
+            shortcuts.track()
+        assert asyncio.wait_for.__code__.co_filename == asyncio.sleep.__code__.co_filename == shortcuts.__file__
+        print(asyncio.run(asyncio.wait_for(fut=asyncio.sleep(delay=-1, result=7), timeout=None)))
+    """
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "7\n"
 
 
 def test_more_passed_deadlines_than_the_agent_has_memos_for_replay_alike(make_provider):

@@ -1,0 +1,64 @@
+"""Intercepts the shortcuts that asyncio takes for a deadline which has already passed."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Callable
+from types import FunctionType
+from typing import Any
+
+from .scope import current_run
+
+_INSTANT = 1e-9
+
+
+class _Limit(float):
+    """A deadline or a timeout. asyncio's first use of it is the comparison that tells whether it has passed."""
+
+    decide: Callable[[bool], bool] | None = None
+
+    def __le__(self, other: float) -> bool:
+        decide, self.decide = self.decide, None
+        return float(self) <= other if decide is None else decide(float(self) <= other)
+
+
+def _recorded(seconds: Any) -> Any:
+    run = current_run.get()
+    if run is None or not run.records_timers or run.wake is None or run.link.is_closed or not isinstance(seconds, int | float):
+        return seconds
+    limit = _Limit(seconds)
+    limit.decide = functools.partial(run.deadlines.has_passed, run.now_ms)
+    return limit
+
+
+def _timed(delay: Any) -> Any:
+    """Gives a negative sleep a timer, which is recorded. A sleep of zero only lets other tasks run."""
+    run = current_run.get()
+    return _INSTANT if run is not None and run.records_timers and delay < 0 else delay
+
+
+# These become the code of asyncio's functions, so they can use no global name.
+async def _wait_for(fut: Any, timeout: Any, *, _to: Any = None) -> Any:
+    return await _to(fut, timeout)
+
+
+async def _sleep(delay: Any, result: Any = None, *, _to: Any = None) -> Any:
+    return await _to(delay, result)
+
+
+def _redirect(function: Any, stub: Any, call: Callable[..., Any]) -> None:
+    """Changes a function in place, because the app may have imported it by name. `call` first gets the original."""
+    function.__kwdefaults__ = {"_to": functools.partial(call, FunctionType(function.__code__, function.__globals__))}
+    function.__code__ = stub.__code__
+
+
+@functools.cache
+def track() -> None:
+    """Code outside roles is not affected. The names in `asyncio` itself may be a test's mocks."""
+    _redirect(asyncio.tasks.wait_for, _wait_for, lambda wait_for, fut, timeout: wait_for(fut, _recorded(timeout)))
+    _redirect(asyncio.tasks.sleep, _sleep, lambda sleep, delay, result: sleep(_timed(delay), result))
+    # Python 3.10 lacks it.
+    if (timeout := getattr(asyncio, "Timeout", None)) is not None:
+        reschedule = timeout.reschedule
+        timeout.reschedule = lambda self, when: reschedule(self, when and _recorded(when))
