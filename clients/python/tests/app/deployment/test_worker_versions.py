@@ -216,7 +216,7 @@ def test_an_upgrade_that_would_wait_for_absent_code_is_refused(team: Team, clien
     old = team.version("v1", LOOP)
     session = client.start(team.app)
     session.signal("user", "v1")
-    until(lambda: "ok" in json.dumps(team.cluster.json("session", "timeline", session.id)))
+    until(lambda: "ok" in json.dumps(team.cluster.json("session", "show", session.id, "--steps")))
     until(lambda: session.status().status == "waiting")
     stop(old)
     assert "the protocol has changed" in team.check(team.write(LOOP)).stdout
