@@ -7,7 +7,7 @@ import contextlib
 import json
 import time
 import uuid
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any
 
 import rekindle
@@ -62,6 +62,21 @@ def _checked_timer(deadline: float, expire: Callable[[], None]) -> Iterator[None
         timer.cancel()
 
 
+@contextlib.asynccontextmanager
+async def _task_group() -> AsyncIterator[asyncio.TaskGroup]:
+    """Before Python 3.13, a group that fails leaves its cancellation counted. A timeout around it then raises `CancelledError`."""
+    task = asyncio.current_task()
+    assert task is not None
+    before = task.cancelling()
+    try:
+        async with asyncio.TaskGroup() as group:
+            yield group
+    except Exception:
+        if task.cancelling() > before:
+            task.uncancel()
+        raise
+
+
 class Instance:
     """One run of the workflow's function."""
 
@@ -83,9 +98,6 @@ class Instance:
             except Exception:
                 if op["kind"] == "approval":
                     raise
-                # In Python 3.11.2, a task group that fails leaves its cancellation counted, which breaks later timeouts.
-                while (task := asyncio.current_task()) is not None and task.cancelling():
-                    task.uncancel()
             while running := [task for task in self._tasks if not task.done()]:
                 await asyncio.wait(running)
 
@@ -135,7 +147,7 @@ class Instance:
             case "budget":
                 await self._spend(op, seconds)
             case "group":
-                async with asyncio.TaskGroup() as group:
+                async with _task_group() as group:
                     for block in blocks:
                         group.create_task(self._run_all(block))
             case "wait_for" | "timeout" | "nested" | "deadline" | "poll":

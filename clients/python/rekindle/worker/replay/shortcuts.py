@@ -27,6 +27,8 @@ def _recorded(seconds: Any) -> Any:
     run = current_run.get()
     if run is None or not run.records_timers or run.wake is None or run.link.is_closed or not isinstance(seconds, int | float):
         return seconds
+    # Even without a timer, answers must wait until the role has reacted to the expiry.
+    run.tasks.has_set_timer = True
     limit = _Limit(seconds)
     limit.decide = functools.partial(run.deadlines.has_passed, run.now_ms)
     return limit

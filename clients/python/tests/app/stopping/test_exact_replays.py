@@ -5,6 +5,7 @@ import contextlib
 import subprocess
 import sys
 import threading
+import time
 import uuid
 from asyncio import wait_for
 
@@ -203,6 +204,27 @@ def test_a_sleep_for_the_rest_of_a_budget_wins_the_same_race_in_a_replay(make_pr
     with provider.serve() as client:
         assert replay(provider, client.start(flow)) == ("completed", [])
     assert len(runs) > 1 and set(runs) == {has_passed}
+
+
+@pytest.mark.skipif(not hasattr(asyncio, "timeout"), reason="Python 3.11")
+@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+def test_a_replayed_answer_does_not_overtake_the_expiry_of_a_passed_deadline(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await ctx.step("first", time.sleep, 0.01, idempotent=True)
+        is_late = await misses("timeout_at", lambda: ctx.step("late", time.sleep, 0.01, idempotent=True), -1)
+        # A busy loop gives the agent time to answer.
+        for _ in range(5):
+            time.sleep(0.02)
+            await asyncio.sleep(0)
+        runs.append((is_late, ctx.now()))
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow))[0] == "completed"
+    assert len(runs) > 1 and len(set(runs)) == 1 and runs[0][0]
 
 
 @pytest.mark.parametrize("kind", DEADLINES)
