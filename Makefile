@@ -36,10 +36,10 @@ run: setup
 	$(REKINDLE) demo
 
 # The experiments of "Let It Recover", in under five minutes. Includes Erlang if `erlc` is installed.
-PAPER := bench strategies --paper --unit 10 --unit 100 --crashes 2 --crashes 4 --crashes 6 --log error --out $(TARGET)/paper
+PAPER := bench strategies --paper --unit 10 --unit 100 --crashes 2 --crashes 4 --crashes 6 --runs 2 --log error --out $(TARGET)/paper
 paper: setup
 	$(BUILD_DEMO)
-	$(REKINDLE) $(PAPER) --runs 2
+	$(REKINDLE) $(PAPER)
 
 # A deployment file: a crawl whose worker F1 is killed together with the leader.
 crawler: setup
@@ -194,9 +194,9 @@ bench-apps: setup
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# `make paper` on the optimised build. Copies its results into docs/reference/benchmarks.md and the README. Needs an idle machine for 15 minutes.
+# `make paper` on the optimised build. Copies its results into docs/reference/benchmarks.md and the README. Needs an idle machine for ten minutes.
 evaluation: measure
-	$(TARGET)/measure/rekindle $(PAPER) --runs 3 --in-turn
+	$(TARGET)/measure/rekindle $(PAPER) --in-turn
 	python3 tools/bench/evaluation.py $(TARGET)/paper
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.
