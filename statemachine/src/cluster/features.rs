@@ -170,7 +170,7 @@ impl Level {
     /// The lowest level that this build supports.
     pub const LOWEST: Level = Level::FIRST;
     /// The highest level that this build supports.
-    pub const HIGHEST: Level = Level(10);
+    pub const HIGHEST: Level = Level(11);
 
     /// Whether this level includes the feature.
     pub const fn has(self, feature: Feature) -> bool {

@@ -141,6 +141,12 @@ impl<'de> Deserialize<'de> for Workflow {
     }
 }
 
+/// Whether a command uses a feature.
+type Uses = fn(&AppCommand) -> bool;
+
+/// The features of level 11 that a command can need. They are tested before those of lower levels.
+const LEVEL_11: &[(Feature, Uses)] = &[];
+
 impl AppCommand {
     fn uses_bindings(&self) -> bool {
         match self {
@@ -154,7 +160,7 @@ impl AppCommand {
     }
 
     /// A feature of level 10 that it needs.
-    fn newest_feature(&self) -> Option<Feature> {
+    fn level_10_feature(&self) -> Option<Feature> {
         match self {
             AppCommand::Deploy(spec) if spec.has_patches() => Some(Feature::Moves),
             AppCommand::Deploy(spec) if !spec.sessions.is_empty() => Some(Feature::Posts),
@@ -170,7 +176,7 @@ impl AppCommand {
                 Record::Event { event, .. } if event.uses_exact_replay() => Some(Feature::ExactReplay),
                 record => record.role_feature(),
             }),
-            AppCommand::Restore(restore) => restore.saved.newest_feature(),
+            AppCommand::Restore(restore) => restore.saved.level_10_feature(),
             _ => None,
         }
     }
@@ -180,7 +186,10 @@ impl AppCommand {
         if let AppCommand::Operate(_, command) = self {
             return std::cmp::max_by_key(command.needs(), Feature::Operations, |feature| feature.since());
         }
-        if let Some(feature) = self.newest_feature() {
+        if let Some((feature, _)) = LEVEL_11.iter().find(|(_, uses)| uses(self)) {
+            return *feature;
+        }
+        if let Some(feature) = self.level_10_feature() {
             return feature;
         }
         let needs_repairs = match self {
@@ -284,7 +293,7 @@ impl RevisionSpec {
 
 impl Saved {
     /// A feature of level 10 that it needs.
-    fn newest_feature(&self) -> Option<Feature> {
+    fn level_10_feature(&self) -> Option<Feature> {
         if self.inbox.as_ref().is_some_and(|inbox| !inbox.links.is_empty()) {
             return Some(Feature::Links);
         }
