@@ -7,7 +7,7 @@
 //! Each layer imports only those before it: [`model`], [`history`], `state`, `rules`, `views`. Other crates use the re-exports below.
 //!
 //! Invariants
-//! * an entry changes at most one session, apart from its parent and children, the receivers of its posts, its successors in queues, and
+//! * an entry changes at most one session, apart from its parent and children, the receivers of its signals, its successors in queues, and
 //!   expiring history;
 //! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
 //! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
@@ -18,7 +18,7 @@ pub(crate) mod rules;
 pub(crate) mod state;
 pub(crate) mod views;
 
-pub use self::model::interactions::{expectations, grants, inbox, posts, resolutions};
+pub use self::model::interactions::{expectations, grants, inbox, outgoing_signals, resolutions};
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload};
@@ -82,13 +82,13 @@ pub mod rollback {
     pub use crate::apps::model::{
         AffectedStep, Arrow, Change, Cut, Origin, Policy, Reason, Resolution, Rollback, Rollbacks,
     };
-    pub use crate::apps::rules::recovery::cuts::{repeat_signals, withdraw_answers};
-    pub use crate::apps::rules::recovery::plan;
-    pub use crate::apps::rules::recovery::trace::{Points, Timeline, Trace};
+    pub use crate::apps::rules::supervision::cuts::{repeat_signals, withdraw_answers};
+    pub use crate::apps::rules::supervision::plan;
+    pub use crate::apps::rules::supervision::trace::{Points, Timeline, Trace};
 
     pub mod rewind {
-        pub use crate::apps::model::{Corrections, Repair, Rewind, RewindRequest, Target};
-        pub use crate::apps::rules::recovery::preview::Preview;
+        pub use crate::apps::model::{RepairOptions, Rewind, RewindOptions, RewindRequest, Target};
+        pub use crate::apps::rules::supervision::preview::Preview;
         pub use crate::apps::views::repairs::KEPT_JOURNALS_HINT;
         pub use crate::apps::views::rewinds::Runs;
     }

@@ -6,7 +6,7 @@
 //! A deterministic role replays its journal, so its failure affects no other role. A nondeterministic role resumes at a checkpoint, and the
 //! roles that depend on its later work roll back to a recovery line.
 //!
-//! Each layer imports only those before it: `journal`, `channels`, `interactions`, `recovery`, `session`, `hosting`.
+//! Each layer imports only those before it: `journal`, `channels`, `interactions`, `supervisor`, `session`, `hosting`.
 //!
 //! Invariants
 //! * no message is delivered before the monitor has checked it;
@@ -17,7 +17,7 @@ mod channels;
 mod hosting;
 mod interactions;
 mod journal;
-mod recovery;
 mod session;
+mod supervisor;
 
 pub use hosting::{Disconnection, Effect, Engine, ProcessId, Remote, handover};

@@ -31,9 +31,9 @@ pub use self::interactions::grants::{GrantChange, StepGrants};
 pub(crate) use self::interactions::inbox::{ADDRESS_SEPARATOR, CALLBACK_PREFIX};
 pub use self::interactions::inbox::{Delivery, Exchange, Inbox, Listener, Note, RequestKey, Signals, Wait};
 pub use self::interactions::ledger::{Decision, Link};
+pub use self::interactions::outgoing_signals::OutgoingSignal;
+pub(crate) use self::interactions::outgoing_signals::OutgoingSignals;
 pub use self::interactions::permits::{Limit, PermitChange, Rate, StepLimit};
-pub use self::interactions::posts::Post;
-pub(crate) use self::interactions::posts::Posts;
 pub(crate) use self::interactions::timers::{NEVER, Timer, Timers};
 pub use self::journal::{
     Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Death, Elapsed, Event, Failures, FiredTimer, Journal,
@@ -52,8 +52,8 @@ pub use self::revision::rollout::Rollout;
 pub use self::revision::{App, Code, LastTick, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
 pub(crate) use self::rollback::HeldReply;
 pub use self::rollback::{
-    AffectedStep, Arrow, Change, Corrections, Cut, Origin, Reason, Repair, Resolution, Rewind, Rollback, Rollbacks,
-    Target,
+    AffectedStep, Arrow, Change, Cut, Origin, Reason, RepairOptions, Resolution, Rewind, RewindOptions, Rollback,
+    Rollbacks, Target,
 };
 pub use self::saved::Saved;
 pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};

@@ -8,19 +8,19 @@ mod invariants;
 pub(crate) mod lifecycle;
 mod observations;
 pub(crate) mod operations;
+mod outgoing_signals;
 mod placement;
-mod posts;
-pub(crate) mod recovery;
 mod reports;
 mod signals;
 mod stops;
+pub(crate) mod supervision;
 mod timeline;
 
 use self::context::{ApplyContext, unfinished};
 use self::lifecycle::{control, moves, reshaping, revisions, schedules, scheduling, starting, undone};
 use self::placement::{bindings, relocation};
-use self::recovery::{resolutions, rewind};
 pub(crate) use self::signals::awaits_answer;
+use self::supervision::{resolutions, rewind};
 use crate::apps::model::{AppCommand, AppEffect};
 use crate::reply::{AppReply, Refusal};
 

@@ -94,13 +94,13 @@ pub enum Feature {
     /// A timeline records who has controlled its session, and why.
     Operations,
     /// A rewind lists the effects that stay, keeps the keys of failed steps in edition 3, and can supply a step's result.
-    Repairs,
+    SafeRewinds,
     /// An unnamed schedule keeps its state when its position changes.
     UnnamedSchedules,
     /// An assignment has the time at which the session or an ancestor times out.
     Deadlines,
     /// A session signals other sessions within the reach of its tokens, and cancels its children.
-    Posts,
+    OutgoingSignals,
     /// A call stores the progress that its step has last reported.
     Heartbeats,
     /// An external role can answer a question through a link.
@@ -112,7 +112,7 @@ pub enum Feature {
     /// Protocols have patches, a session that fits another protocol moves at once, and an upgrade ends once its loop is out of reach.
     Moves,
     /// A repair keeps the calls past its line, and an operator can mark listed steps as resolved.
-    Corrections,
+    Repairs,
     /// A finished session can be replaced by a tombstone.
     Erasure,
     /// A token can expire, or be unable to read values.
@@ -148,18 +148,18 @@ impl Feature {
             | Feature::RealTime
             | Feature::AttachedWorkers => Level(7),
             Feature::Grants | Feature::Bindings | Feature::Matching | Feature::ServingTokens => Level(8),
-            Feature::Stops | Feature::Operations | Feature::Repairs => Level(9),
+            Feature::Stops | Feature::Operations | Feature::SafeRewinds => Level(9),
             Feature::UnnamedSchedules
             | Feature::Erasure
             | Feature::RestrictedTokens
             | Feature::Deadlines
-            | Feature::Posts
+            | Feature::OutgoingSignals
             | Feature::Heartbeats
             | Feature::Links
             | Feature::SharedRecoveries
             | Feature::ExactReplay
             | Feature::Moves
-            | Feature::Corrections => Level(10),
+            | Feature::Repairs => Level(10),
         }
     }
 }

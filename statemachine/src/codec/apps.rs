@@ -85,7 +85,8 @@ layout! {
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
-        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding, posts,
+        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding,
+        outgoing_signals: posts,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
@@ -163,15 +164,15 @@ impl AppCommand {
     fn level_10_feature(&self) -> Option<Feature> {
         match self {
             AppCommand::Deploy(spec) if spec.has_patches() => Some(Feature::Moves),
-            AppCommand::Deploy(spec) if !spec.sessions.is_empty() => Some(Feature::Posts),
+            AppCommand::Deploy(spec) if !spec.sessions.is_empty() => Some(Feature::OutgoingSignals),
             AppCommand::Deploy(spec) if spec.protocols().chain([&**spec]).any(|it| it.keeps_no_checkpoints) => {
-                Some(Feature::Corrections)
+                Some(Feature::Repairs)
             }
-            AppCommand::Start(start) if !start.sessions.is_empty() => Some(Feature::Posts),
+            AppCommand::Start(start) if !start.sessions.is_empty() => Some(Feature::OutgoingSignals),
             AppCommand::Move(_) => Some(Feature::Moves),
-            AppCommand::Resolve(_) => Some(Feature::Corrections),
+            AppCommand::Resolve(_) => Some(Feature::Repairs),
             AppCommand::Erase(_) => Some(Feature::Erasure),
-            AppCommand::Rewind(request) if request.rewind.uses_corrections() => Some(Feature::Corrections),
+            AppCommand::Rewind(request) if request.rewind.uses_repairs() => Some(Feature::Repairs),
             AppCommand::Report(report) => report.records.iter().find_map(|record| match record {
                 Record::Event { event, .. } if event.uses_exact_replay() => Some(Feature::ExactReplay),
                 record => record.role_feature(),
@@ -192,13 +193,13 @@ impl AppCommand {
         if let Some(feature) = self.level_10_feature() {
             return feature;
         }
-        let needs_repairs = match self {
-            AppCommand::Rewind(request) => request.rewind.repair.is_some(),
-            AppCommand::Restore(restore) => restore.saved.uses_repairs(),
+        let needs_safe_rewinds = match self {
+            AppCommand::Rewind(request) => request.rewind.options.is_some(),
+            AppCommand::Restore(restore) => restore.saved.uses_safe_rewinds(),
             _ => false,
         };
-        if needs_repairs {
-            return Feature::Repairs;
+        if needs_safe_rewinds {
+            return Feature::SafeRewinds;
         }
         let needs_stops = match self {
             AppCommand::Restore(restore) => restore.saved.uses_stops(),
@@ -298,13 +299,13 @@ impl Saved {
             return Some(Feature::Links);
         }
         if !self.sessions.is_empty() {
-            return Some(Feature::Posts);
+            return Some(Feature::OutgoingSignals);
         }
         if self.rollbacks.as_ref().is_some_and(|it| it.uses_heartbeats()) {
             return Some(Feature::Heartbeats);
         }
-        if self.rollbacks.as_ref().is_some_and(|it| it.uses_corrections()) {
-            return Some(Feature::Corrections);
+        if self.rollbacks.as_ref().is_some_and(|it| it.uses_repairs()) {
+            return Some(Feature::Repairs);
         }
         self.journals()
             .any(|journal| journal.events.iter().any(Event::uses_exact_replay))
@@ -325,9 +326,9 @@ impl Saved {
         self.rollbacks.as_ref().is_some_and(|it| it.uses_matching())
     }
 
-    /// Whether it needs [`Feature::Repairs`].
-    fn uses_repairs(&self) -> bool {
-        self.rollbacks.as_ref().is_some_and(|it| it.uses_repairs())
+    /// Whether it needs [`Feature::SafeRewinds`].
+    fn uses_safe_rewinds(&self) -> bool {
+        self.rollbacks.as_ref().is_some_and(|it| it.uses_safe_rewinds())
     }
 
     /// Whether it needs [`Feature::SafeForks`].
@@ -349,7 +350,7 @@ impl Record {
         match self {
             Record::Note { note, .. } => matches!(**note, Note::OpenLink { .. }).then_some(Feature::Links),
             Record::Recovery(recovery) => recovery.death.is_some().then_some(Feature::SharedRecoveries),
-            Record::Post(_) | Record::Posted(_) => Some(Feature::Posts),
+            Record::OutgoingSignal(_) | Record::OutgoingSignalEnded(_) => Some(Feature::OutgoingSignals),
             Record::Rollback(change) if matches!(**change, Change::Ledger(Decision::Heartbeat { .. })) => {
                 Some(Feature::Heartbeats)
             }

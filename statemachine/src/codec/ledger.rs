@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::apps::model::interactions::effects::{Displaced, Moment, Settlement};
 use crate::apps::model::interactions::ledger::{
-    Booking, Correction, Deadline, Doubt, Draws, Heartbeat, Holdings, Kind, Precedence, Predecessors, Replays,
+    Deadline, Disposition, Doubt, Draws, Heartbeat, Holdings, Kind, Precedence, Predecessors, RepairState, Replays,
     Standing, Supplied,
 };
 use crate::apps::model::interactions::signature::Signature;
@@ -87,10 +87,10 @@ struct StoredDisplaced {
     is_final: bool,
     #[serde(skip_serializing_if = "is_default")]
     is_loose: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    booking: Option<Booking>,
-    #[serde(skip_serializing_if = "is_default")]
-    correction: Option<Correction>,
+    #[serde(skip_serializing_if = "is_default", rename = "booking")]
+    disposition: Option<Disposition>,
+    #[serde(skip_serializing_if = "is_default", rename = "correction")]
+    repair: Option<RepairState>,
 }
 
 impl Serialize for Displaced {

@@ -1,4 +1,4 @@
-//! The layout of a session's notices between nodes and agents. It dates from before permits and posts, so grants and receipts follow the
+//! The layout of a session's notices between nodes and agents. It dates from before permits and outgoing signals, so grants and receipts follow the
 //! fired timers.
 
 use std::collections::BTreeMap;
@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::apps::model::interactions::outgoing_signals::Receipt;
 use crate::apps::model::interactions::permits::Grant;
-use crate::apps::model::interactions::posts::Receipt;
 use crate::apps::model::{ChildOutcome, FiredTimer, Payload, Status};
 use crate::apps::views::directive::Notices;
 use crate::encoding::bytes;

@@ -28,8 +28,8 @@ use super::{
     takeovers,
 };
 use crate::journal::Violation;
-use crate::recovery::Failure;
 use crate::session::{Output, Session};
+use crate::supervisor::Failure;
 
 /// The agent's clock may be this far behind the cluster's without a correction.
 const LAG_TOLERANCE_MS: u64 = 100;

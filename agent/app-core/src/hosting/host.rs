@@ -21,7 +21,7 @@ use super::spread::Location;
 use super::stalls::Stalls;
 use super::{Effect, ProcessId, Remote};
 use crate::journal::Mark;
-use crate::recovery::Failure;
+use crate::supervisor::Failure;
 
 /// The placeholder process of an instance that waits for an agent or an attached worker. Real process ids start at 1.
 pub(super) const NO_PROCESS: ProcessId = ProcessId(0);

@@ -10,7 +10,7 @@ use rekindle_wire::outcomes::LateSuccess;
 
 use super::host::Host;
 use super::{Effect, ProcessId};
-use crate::recovery::late::{self, Held};
+use crate::supervisor::effects::late_successes::{self, Held};
 
 /// The pause before each attempt in the worker.
 const DELAYS_MS: [u64; 4] = [0, 100, 500, 2_000];
@@ -63,7 +63,7 @@ impl Undoings {
                     hosted.session.accept_late(late, Payload { content_type: late.content_type.clone(), data }, now);
                 held.map(|held| (held.execution.clone(), Some((generation, hosted.epoch, held))))
             }
-            None => late::is_unshared(late).then(|| (late.execution.clone(), None)),
+            None => late_successes::is_unshared(late).then(|| (late.execution.clone(), None)),
         };
         match undoing {
             Some((execution, record)) => _ = self.0.insert(holder, Undoing { record, execution, attempts: 0 }),

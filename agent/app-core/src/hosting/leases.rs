@@ -10,7 +10,7 @@ use rekindle_wire::frames::{InstanceId, Restart, RestartKind};
 use super::attached::{Absence, Disconnection, Stage, Worker};
 use super::host::{ABSENT, Host, NO_PROCESS};
 use super::{ProcessId, remote, takeovers};
-use crate::recovery::Failure;
+use crate::supervisor::Failure;
 
 const CHECK_INTERVAL_MS: u64 = 20;
 /// A session whose role has had no worker for this long returns to the leader, which knows the workers of other agents and versions.

@@ -12,8 +12,8 @@ use super::attached::Absence;
 use super::host::{ABSENT, Host};
 use super::hosted::{HostedSession, PlacedInstance};
 use super::{Effect, ProcessId};
-use crate::recovery::Failure;
 use crate::session::{Holdings, Session};
+use crate::supervisor::Failure;
 
 /// Keeps the header of a `reclaim` or `recorded` frame small.
 const GRANTS_PER_FRAME: usize = 1_024;

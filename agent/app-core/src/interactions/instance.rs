@@ -1,11 +1,12 @@
-//! The agent's state for one instance of a role: its pending requests, and its queued frames in both directions.
+//! The agent's state for one run (*instance*) of a role's code: the requests that it has pending, and the frames that are queued to and
+//! from its worker.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_statemachine::apps::inbox::{Listener, Note};
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
+use rekindle_statemachine::apps::outgoing_signals::OutgoingSignal;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::posts::Post;
 use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
@@ -13,13 +14,13 @@ use rekindle_statemachine::shared::{Listed, Listing};
 use rekindle_wire::draws::Drawn;
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, LinkRequest, Restart, ToWorker};
 
-use super::claims::Contests;
-use super::firings::DueTimers;
-use super::forecasts::Forecast;
+use super::claims::rules::Contests;
 use super::matching::Matcher;
-use super::permits::Limited;
-use super::places::Places;
-use super::swaps::Swaps;
+use super::matching::forecasts::Forecast;
+use super::matching::swaps::Swaps;
+use super::steps::permits::Limited;
+use super::steps::places::Places;
+use super::waits::native_timers::DueTimers;
 use super::{Arrival, Registration};
 use crate::channels::Receive;
 use crate::journal::{Env, Marks, Outbox};
@@ -296,7 +297,7 @@ pub(crate) struct Step {
     pub(crate) shown: String,
     pub(crate) limited: Option<Limited>,
     /// Set if the state machine performs it.
-    pub(crate) post: Option<Box<Post>>,
+    pub(crate) post: Option<Box<OutgoingSignal>>,
     /// The rank of its claim, while that waits for lower ones. A wide fan-out is then not scanned again for each claim.
     pub(super) queued_at: Option<u64>,
     /// Set once it may run.

@@ -1,4 +1,4 @@
-//! Checks an instance's sends and requests as they arrive, and queues them.
+//! Validates the messages and requests (steps, timers, child sessions, signals) that a role's worker sends, and queues them for execution.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -13,8 +13,10 @@ use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::FromWorker;
 
 use super::instance::{Cause, Step};
-use super::permits::{Limited, bounded_key};
-use super::{Action, CallLog, Instance, Sleep, posts, signals};
+use super::steps::outgoing_signals;
+use super::steps::permits::{Limited, bounded_key};
+use super::waits::signals;
+use super::{Action, CallLog, Instance, Sleep};
 use crate::channels::{Receive, family_named};
 use crate::journal::{Env, Recorder, Reporter, Track, Violation, digest};
 
@@ -54,7 +56,7 @@ pub(crate) fn send(
     }));
 }
 
-/// Handles an instance's request. `input` is the body of a `call`, a `listen` or a post.
+/// Handles an instance's request. `input` is the body of a `call`, a `listen` or an outgoing signal.
 pub(crate) fn accept(
     (track, instance): (&Track, &mut Instance),
     env: &Env,
@@ -151,7 +153,7 @@ fn queue(
             limit,
         } => {
             let limited = limit.map(|limit| Limited::new(*limit, &env.spec)).transpose()?;
-            let post = call.as_mut().map_or(Ok(None), |call| posts::take(call, input, env))?;
+            let post = call.as_mut().map_or(Ok(None), |call| outgoing_signals::take(call, input, env))?;
             instance.steps.push(Step {
                 request,
                 attempt: Attempt { key, name, number: attempt },

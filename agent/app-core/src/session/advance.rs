@@ -8,17 +8,16 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
 use super::{Output, Session, attempts, external, inheritance, launch, relocation, reshaping, residence, runner};
-use crate::recovery::{
-    Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, compensation, dependencies, discrepancies, doubts,
-    failures, rollback, stability, unrecorded,
-};
+use crate::supervisor::checkpoints::stable_line;
+use crate::supervisor::effects::{compensation, discrepancies, doubts, unrecorded};
+use crate::supervisor::{Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, dependencies, failures, rollback};
 
 impl Session {
     /// Does everything that can be done now, and returns when to call it again if nothing else happens.
     pub(crate) fn advance(&mut self, now: EntryTime, out: &mut Vec<Output>) -> Option<EntryTime> {
         self.env.now = now;
         self.settle_dependencies();
-        self.complete_posts();
+        self.complete_outgoing_signals();
         // This comes before the roles, which may be waiting to request such a permit again.
         let expiry = if self.residence.is_closed() { None } else { self.settle_held_permits() };
         if self.residence.is_running() {
@@ -27,7 +26,7 @@ impl Session {
                 self.residence.departure.iter_mut().for_each(|it| it.request_checkpoints(&mut self.slots, &self.env));
                 self.run(out);
             }
-            stability::commit_checkpoints(&mut self.slots, &self.env, &mut self.stores);
+            stable_line::commit_checkpoints(&mut self.slots, &self.env, &mut self.stores);
             if !self.stores.checkpointer.needs.is_empty() {
                 self.run(out);
                 self.stores.checkpointer.needs.clear();
@@ -160,11 +159,11 @@ impl Session {
             let is_settled = !has_moved
                 && coded_roles(slots).all(|role| role.setback.is_none())
                 && !unrecorded::conclude(slots, env, stores)
-                && !stability::store_choices(slots, env, stores)
+                && !stable_line::store_choices(slots, env, stores)
                 && !discrepancies::resolve(slots, env, stores, |slots, stores| {
                     residence::is_finished(slots, env, &stores.channels)
                 })
-                && !stability::release_awaited(slots, env, stores)
+                && !stable_line::release_awaited(slots, env, stores)
                 && !external::skip_outvoted(slots, env, &mut stores.reporter, &mut stores.channels)
                 && !reshaping::release_laggards(slots, env, stores)
                 && !reshaping::suspend_stuck_drain(slots, env, &mut stores.reporter, &mut stores.channels)

@@ -11,10 +11,10 @@ use rekindle_wire::frames::{FromWorker, Restart, RestartKind};
 use rekindle_wire::grants::{Reclaimed, Tenure};
 
 use super::Output;
-use crate::interactions::grants::{self, Holder};
+use crate::interactions::steps::grants::{self, Holder};
 use crate::interactions::{Arrival, Cancel, StepTag};
 use crate::journal::{Env, Track};
-use crate::recovery::{Compensation, Duty, Gate, Lifecycle, NEVER, Role, Slot, Stores};
+use crate::supervisor::{Compensation, Duty, Gate, Lifecycle, NEVER, Role, Slot, Stores};
 
 /// What a process may still be doing for an instance.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use rekindle_wire::frames::{Restart, RestartKind};
 use super::relocation;
 use crate::interactions::Relocation;
 use crate::journal::Env;
-use crate::recovery::{Lifecycle, Slot, Stores};
+use crate::supervisor::{Lifecycle, Slot, Stores};
 
 /// The maximum number of extra rounds that stopped roles run, for peers that need their messages to reach a checkpoint.
 const MAX_EXTRA_ROUNDS: u8 = 2;

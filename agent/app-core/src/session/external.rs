@@ -6,7 +6,7 @@ use rekindle_statemachine::apps::payload::Payload;
 
 use crate::channels::Channels;
 use crate::journal::{Env, Reporter, Track};
-use crate::recovery::{Slot, Stores, branches};
+use crate::supervisor::{Slot, Stores, branches};
 
 /// A larger payload is left out of a question.
 const MAX_QUESTION_BYTES: usize = 64 << 10;

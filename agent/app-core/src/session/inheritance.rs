@@ -6,7 +6,8 @@ use rekindle_wire::frames::{Restart, RestartKind};
 use super::Output;
 use crate::interactions::{CallLog, Expected};
 use crate::journal::{Env, Marks, Reporter, Stamp, Track};
-use crate::recovery::{Lifecycle, Role, Slot, Stores, compensation};
+use crate::supervisor::effects::compensation;
+use crate::supervisor::{Lifecycle, Role, Slot, Stores};
 
 pub(super) fn send_marks(role: &mut Role, track: &Track, reporter: &Reporter, out: &mut Vec<Output>) {
     if let Some(marks) = &mut role.instance.marks {

@@ -7,9 +7,10 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
 
 use super::{Session, intake, runner};
-use crate::interactions::posts;
+use crate::interactions::steps::outgoing_signals;
 use crate::journal::Violation;
-use crate::recovery::{Failure, Slot, Stores, compensation, dependencies, failures, hints};
+use crate::supervisor::effects::compensation;
+use crate::supervisor::{Failure, Slot, Stores, dependencies, failures, hints};
 
 impl Session {
     /// Handles a frame from a role's current instance, other than `failed` and `aborted`.
@@ -57,7 +58,7 @@ impl Session {
     }
 
     /// Ends the steps whose receipts have arrived.
-    pub(super) fn complete_posts(&mut self) {
+    pub(super) fn complete_outgoing_signals(&mut self) {
         let mut receipts = std::mem::take(&mut self.stores.inbox.receipts);
         if receipts.is_empty() || self.residence.is_closed() {
             return;
@@ -69,7 +70,11 @@ impl Session {
                 if let Some(post) = step.post.as_ref().filter(|post| !post.id.is_empty())
                     && let Some(receipt) = receipts.remove(&post.number)
                 {
-                    ended.push((step.request, post.id.clone(), posts::completion(receipt, step.attempt.number)));
+                    ended.push((
+                        step.request,
+                        post.id.clone(),
+                        outgoing_signals::completion(receipt, step.attempt.number),
+                    ));
                 }
             }
             let (id, Stores { reporter, calls, .. }) = (track.role, &mut self.stores);
@@ -77,7 +82,7 @@ impl Session {
             for (request, post, completion) in ended {
                 let own = (&mut *track, &mut role.instance);
                 match role.steps.complete(own, &self.env, reporter, calls, request, completion) {
-                    Ok(()) => reporter.push(Record::Posted(post)),
+                    Ok(()) => reporter.push(Record::OutgoingSignalEnded(post)),
                     Err(error) => violation = Some(error),
                 }
             }

@@ -9,13 +9,15 @@ use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 
 use super::stopping;
-use crate::interactions::firings::{self, DueTimers};
+use crate::interactions::matching::forecasts;
 use crate::interactions::matching::memos;
-use crate::interactions::{
-    Action, CallLog, Cancel, Completion, Instance, StepTag, abandonment, forecasts, heartbeats, requests, signals,
-};
+use crate::interactions::steps::heartbeats;
+use crate::interactions::stopping::abandonment;
+use crate::interactions::waits::native_timers::{self, DueTimers};
+use crate::interactions::waits::signals;
+use crate::interactions::{Action, CallLog, Cancel, Completion, Instance, StepTag, requests};
 use crate::journal::{Env, Reporter, Track, Violation};
-use crate::recovery::{Lifecycle, Role};
+use crate::supervisor::{Lifecycle, Role};
 
 /// An SDK that respects its credit stays far below this, even with bodies of the largest size.
 const MAX_BACKLOG_BYTES: usize = 1 << 30;
@@ -253,7 +255,7 @@ fn dispatch(
             return accept_stop(role, track, env, (reporter, calls), header);
         }
         FromWorker::Elapse { timers, seen, optional } => {
-            return firings::accept(instance, env, DueTimers { timers, seen, is_optional: optional });
+            return native_timers::accept(instance, env, DueTimers { timers, seen, is_optional: optional });
         }
         FromWorker::Send { to, label, content_type, place, digest } => {
             requests::send((track.role, instance), env, (to, label, place), (payload(content_type), digest));

@@ -8,10 +8,11 @@ use rekindle_wire::frames::{FamilyInfo, LedgerInfo, Restart, ToWorker, Trace, Un
 use rekindle_wire::machine::Machine;
 
 use super::{Output, lineage};
-use crate::interactions::firings;
 use crate::interactions::matching::{Matcher, memos};
+use crate::interactions::waits::native_timers;
 use crate::journal::{Env, Marks, Track};
-use crate::recovery::{Compensation, Duty, Gate, Lifecycle, Role, Slot, Stores, branches, compensation};
+use crate::supervisor::effects::compensation;
+use crate::supervisor::{Compensation, Duty, Gate, Lifecycle, Role, Slot, Stores, branches};
 
 /// The session's parameters that every `start` frame carries.
 #[derive(Debug)]
@@ -136,10 +137,10 @@ fn ledger(
         extended: true,
         stops: env.rules.stops,
         links: env.rules.links,
-        posts: env.rules.posts,
+        posts: env.rules.outgoing_signals,
         heartbeats: env.rules.heartbeats,
         unreceived: env.rules.exact_replay,
-        firings: firings::recorded(track, env),
+        firings: native_timers::recorded(track, env),
         reference: env.rules.matching.then_some(env.generation.0),
         uuids: calls.uuid_info(track.role),
         fork: lineage::info(track, &calls.state, &env.network, prompts),

@@ -12,7 +12,7 @@ use rekindle_wire::frames::{Borrowed, ForkInfo, Restart, RestartKind};
 use rekindle_wire::matching::Recorded;
 
 use crate::journal::{Env, Track};
-use crate::recovery::{Role, Slot, Stores, coded_roles, rollback};
+use crate::supervisor::{Role, Slot, Stores, coded_roles, rollback};
 
 /// A session that starts from a copy counts as having run once.
 const FIRST_EPOCH: Epoch = Epoch(2);

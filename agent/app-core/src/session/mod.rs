@@ -45,7 +45,9 @@ use self::trial::Trial;
 use crate::channels::Drain;
 use crate::interactions::{Expected, Registration, Relocation};
 use crate::journal::{Env, Stamp};
-use crate::recovery::{Lifecycle, NEVER, Slot, Stores, compensation, late, stability};
+use crate::supervisor::checkpoints::stable_line;
+use crate::supervisor::effects::{compensation, late_successes};
+use crate::supervisor::{Lifecycle, NEVER, Slot, Stores};
 
 /// Notices repeat a fired timer until its event is reported. Beyond this many, that report is no longer delayed.
 const MAX_REPEATED_TIMERS: usize = 64;
@@ -248,24 +250,29 @@ impl Session {
     }
 
     /// Records a late success. Returns it if its worker has to compensate it.
-    pub(crate) fn accept_late(&mut self, late: &LateSuccess, value: Payload, now: EntryTime) -> Option<late::Held> {
+    pub(crate) fn accept_late(
+        &mut self,
+        late: &LateSuccess,
+        value: Payload,
+        now: EntryTime,
+    ) -> Option<late_successes::Held> {
         self.env.now = now;
         let role = self.env.network.role(&late.role).filter(|_| self.env.rules.doubts)?;
-        late::accept(&self.slots[role.index()], &self.env, &mut self.stores, late, value)
+        late_successes::accept(&self.slots[role.index()], &self.env, &mut self.stores, late, value)
     }
 
-    /// See [`late::is_early`].
+    /// See [`late_successes::is_early`].
     pub(crate) fn awaits_timeout_of(&self, late: &LateSuccess) -> bool {
-        self.env.network.role(&late.role).is_some_and(|role| late::is_early(&self.slots[role.index()], late))
+        self.env.network.role(&late.role).is_some_and(|role| late_successes::is_early(&self.slots[role.index()], late))
     }
 
-    pub(crate) fn has_stored(&self, held: &late::Held) -> bool {
+    pub(crate) fn has_stored(&self, held: &late_successes::Held) -> bool {
         self.stores.reporter.is_durable(held.ticket)
     }
 
-    pub(crate) fn release_late(&mut self, held: late::Held, error: Option<&str>, now: EntryTime) {
+    pub(crate) fn release_late(&mut self, held: late_successes::Held, error: Option<&str>, now: EntryTime) {
         self.env.now = now;
-        late::release(held, error, &self.env, &mut self.stores);
+        late_successes::release(held, error, &self.env, &mut self.stores);
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -381,7 +388,7 @@ impl Session {
 
     /// Whether the role would lose no work with its instance.
     pub(crate) fn is_at_checkpoint(&self, id: RoleId) -> bool {
-        stability::is_at_checkpoint(&self.slots[id.index()], &self.stores.calls)
+        stable_line::is_at_checkpoint(&self.slots[id.index()], &self.stores.calls)
     }
 
     pub(crate) fn pending_restart(&self, role: RoleId, restart: Restart) -> PendingRestart {

@@ -4,7 +4,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::ids::EntryTime;
 
-use crate::recovery::{Lifecycle, Role, Slot, coded_roles};
+use crate::supervisor::{Lifecycle, Role, Slot, coded_roles};
 
 /// The places that one instance needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

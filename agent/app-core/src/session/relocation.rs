@@ -5,7 +5,8 @@ use rekindle_wire::frames::{Restart, RestartKind};
 
 use crate::interactions::Relocation;
 use crate::journal::{Env, Reporter, Track};
-use crate::recovery::{Lifecycle, NEVER, Role, Slot, Stores, stability};
+use crate::supervisor::checkpoints::stable_line;
+use crate::supervisor::{Lifecycle, NEVER, Role, Slot, Stores};
 
 /// How long a draining agent waits for a role that may have no checkpoints.
 const FIRST_CHECKPOINT_TIMEOUT_MS: u64 = 2_000;
@@ -61,7 +62,7 @@ pub(super) fn restart_at_checkpoint(slot: &mut Slot, env: &Env, stores: &mut Sto
         && env.stop.is_none()
         && env.borders.is_empty()
         && !stores.checkpointer.is_leaving
-        && stability::is_at_checkpoint(slot, &stores.calls);
+        && stable_line::is_at_checkpoint(slot, &stores.calls);
     if let Some(role) = slot.role.as_mut().filter(|role| is_due && role.lifecycle == Lifecycle::Running) {
         role.instance.held = false;
         replace(role, &slot.track, env, &mut stores.reporter, requested());

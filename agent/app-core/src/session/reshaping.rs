@@ -15,7 +15,8 @@ use rekindle_statemachine::apps::session::Reshape;
 use super::external;
 use crate::channels::{Channels, receives};
 use crate::journal::{Env, Reporter};
-use crate::recovery::{Candidate, Lifecycle, Slot, Stores, checkpoints, coded_roles};
+use crate::supervisor::checkpoints::commits;
+use crate::supervisor::{Candidate, Lifecycle, Slot, Stores, coded_roles};
 
 /// Holds the roles whose round the runtime has just ended, instead of restarting them.
 ///
@@ -120,7 +121,7 @@ pub(super) fn complete(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> Op
         let Some(returned) = slot.track.returned().cloned() else { continue };
         slot.track.rewind();
         let checkpoint = if slot.track.describes_undo() { slot.track.final_checkpoint() } else { returned };
-        checkpoints::commit_now(&mut slot.track, checkpoint, stores);
+        commits::commit_now(&mut slot.track, checkpoint, stores);
     }
     let mut leaving = Vec::new();
     for slot in slots
@@ -134,7 +135,7 @@ pub(super) fn complete(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> Op
         }
         // Roles that are not held: an external one, which has no state, or one that has returned.
         slot.track.progress.down = slot.role.is_some();
-        checkpoints::commit_stateless(&mut slot.track, stores);
+        commits::commit_stateless(&mut slot.track, stores);
     }
     Some(Release::Reshaped { number: reshape.number, border, leaving })
 }

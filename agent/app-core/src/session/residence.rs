@@ -13,7 +13,9 @@ use super::{Output, external, inheritance, reshaping};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
 use crate::journal::Env;
-use crate::recovery::{Checkpointer, Lifecycle, Slot, Stores, branches, coded_roles, compensation, stability};
+use crate::supervisor::checkpoints::stable_line;
+use crate::supervisor::effects::compensation;
+use crate::supervisor::{Checkpointer, Lifecycle, Slot, Stores, branches, coded_roles};
 
 #[derive(Debug, Default)]
 pub(crate) struct Residence {
@@ -62,7 +64,7 @@ impl Residence {
     pub(super) fn decide(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         let must_leave = self.is_draining || (env.rules.ledger && stores.checkpointer.is_leaving);
         self.leaving_since = must_leave.then(|| self.leaving_since.unwrap_or(env.now));
-        let is_at_checkpoint = |slot| stability::is_at_checkpoint(slot, &stores.calls);
+        let is_at_checkpoint = |slot| stable_line::is_at_checkpoint(slot, &stores.calls);
         let may_leave = stores.checkpointer.is_leaving && slots.iter().all(is_at_checkpoint);
         let is_rolling_back = || {
             coded_roles(slots).any(|role| role.instance.is_rolled_back) || compensation::is_pending(&stores.calls, env)
@@ -98,7 +100,7 @@ impl Residence {
 
     fn reach_border(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) -> Option<Release> {
         env.borders.first().filter(|_| self.is_running())?;
-        stability::is_settled(slots, &stores.calls).then_some(())?;
+        stable_line::is_settled(slots, &stores.calls).then_some(())?;
         reshaping::complete(slots, env, stores)
     }
 
@@ -161,7 +163,7 @@ impl Residence {
         let events: usize = slots.iter().map(|slot| slot.track.len()).sum();
         let delay = env.spec.evict_after_ms?.saturating_add(events as u64);
         let at = EntryTime(self.waiting_since?.0.saturating_add(delay));
-        stability::is_settled(slots, calls).then_some(at)
+        stable_line::is_settled(slots, calls).then_some(at)
     }
 
     /// Aborts the instances that are no longer wanted, and reports a release once none is left.
@@ -189,7 +191,7 @@ impl Residence {
         {
             let release = release.clone();
             if stores.checkpointer.has_stable_line && !matches!(release, Release::Reshaped { .. }) {
-                stability::commit(slots, env, stores, true);
+                stable_line::commit(slots, env, stores, true);
             }
             stores.reporter.push_now(Record::Release(release));
             self.stage = Stage::Closed;

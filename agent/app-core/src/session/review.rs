@@ -7,7 +7,7 @@ use rekindle_statemachine::ids::EntryTime;
 
 use crate::interactions::{Action, Instance, requests};
 use crate::journal::{Env, Track, Violation};
-use crate::recovery::Stores;
+use crate::supervisor::Stores;
 
 /// A role that does not block gets so many claim timeouts to return to an effect. It may be slow, and a correct one loses nothing by that.
 const REPETITION_TIMEOUTS: u64 = 6;

@@ -11,13 +11,12 @@ use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 
 use super::{monitor, review, stopping};
 use crate::channels::{Receiver, receives, request_for};
-use crate::interactions::{
-    Action, Arrival, Cancel, Expected, Instance, StepLog, abandonment, firings, prompts, signals, timers, withdrawals,
-};
+use crate::interactions::stopping::abandonment;
+use crate::interactions::waits::{cancellations, native_timers, prompts, signals, timers};
+use crate::interactions::{Action, Arrival, Cancel, Expected, Instance, StepLog};
 use crate::journal::{Env, Track, Violation, digests};
-use crate::recovery::{
-    Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores, branches, doubts,
-};
+use crate::supervisor::effects::doubts;
+use crate::supervisor::{Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores, branches};
 
 struct Runner<'a> {
     track: &'a mut Track,
@@ -147,7 +146,7 @@ impl Runner<'_> {
     fn fire_due_timers(&mut self) -> bool {
         self.instance.due_timers.is_some()
             && !self.awaits_sender()
-            && firings::answer(self.track, self.instance, &mut self.stores.reporter)
+            && native_timers::answer(self.track, self.instance, &mut self.stores.reporter)
     }
 
     fn is_admitted(&mut self) -> Result<bool, Violation> {
@@ -465,11 +464,11 @@ impl Runner<'_> {
             }
             (Event::Step(outcome), _) => self.steps.repeat((self.track, self.instance), self.env, *outcome),
             (Event::Fired(timer), _) => {
-                withdrawals::repeat_fired((self.track, self.instance), &timer, self.env, &self.stores.calls)?
+                cancellations::repeat_fired((self.track, self.instance), &timer, self.env, &self.stores.calls)?
             }
-            (Event::Withdrawn(wait), _) => withdrawals::repeat(self.track, self.instance, &wait.key, self.env),
+            (Event::Withdrawn(wait), _) => cancellations::repeat(self.track, self.instance, &wait.key, self.env),
             (Event::Elapsed(elapsed), _) => {
-                firings::repeat(self.instance, &elapsed.timers);
+                native_timers::repeat(self.instance, &elapsed.timers);
                 true
             }
             (Event::Shown, action) => action.is_some() || self.instance.pending() > 0,
@@ -500,7 +499,7 @@ impl Runner<'_> {
             && (matches!(self.instance.actions.front(), Some(Action::Done { .. }))
                 || (self.is_stuck_in_replay()
                     && !self.skip_optional()
-                    && !withdrawals::catch_up(self.track, self.instance)))
+                    && !cancellations::catch_up(self.track, self.instance)))
         {
             return Err(self.divergence(network));
         }
@@ -561,7 +560,7 @@ impl Runner<'_> {
         is_delivered
     }
 
-    /// See [`crate::recovery::unrecorded`].
+    /// See [`crate::supervisor::effects::unrecorded`].
     fn postpones_cancel(&self) -> bool {
         self.env.stop.is_some()
             && self.env.seeks_unrecorded.is_some()

@@ -15,7 +15,8 @@ use super::{Session, lineage};
 use crate::channels::Channels;
 use crate::interactions::{CallLog, Inbox, Permits};
 use crate::journal::{Env, Recorder, Reporter, Track};
-use crate::recovery::{Checkpointer, Lifecycle, NEVER, Role, Slot, Stores, dependencies, unrecorded};
+use crate::supervisor::effects::unrecorded;
+use crate::supervisor::{Checkpointer, Lifecycle, NEVER, Role, Slot, Stores, dependencies};
 
 impl Session {
     pub(crate) fn new(mut assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime, lag_ms: u64) -> Self {

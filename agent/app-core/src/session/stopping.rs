@@ -13,7 +13,7 @@ use crate::interactions::{
     Action, Arrival, CallLog, Cancel, Instance, Interest, Registration, Sleep, StepLog, StepTag,
 };
 use crate::journal::{Env, Reporter, Track};
-use crate::recovery::{Lifecycle, Role};
+use crate::supervisor::{Lifecycle, Role};
 
 /// How long a stop waits for the first frame of an instance whose worker has registered no edition.
 const UNREGISTERED_TIMEOUT_MS: u64 = 2_000;

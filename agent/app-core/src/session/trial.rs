@@ -13,7 +13,8 @@ use rekindle_statemachine::ids::EntryTime;
 use super::review;
 use crate::interactions::{CallLog, Decoding, Findings};
 use crate::journal::{Env, Track};
-use crate::recovery::{Failure, Gate, Lifecycle, NEVER, Role, Slot, coded_roles, compensation};
+use crate::supervisor::effects::compensation;
+use crate::supervisor::{Failure, Gate, Lifecycle, NEVER, Role, Slot, coded_roles};
 
 /// How long a role that never blocks gets to handle its last answers.
 const HANDLING_TIMEOUT_MS: u64 = 5_000;
@@ -107,7 +108,7 @@ impl Trial {
 
     /// The result of a repair's dry run. `None` while the roles are claiming their calls.
     fn prognosis(&self, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<Finding> {
-        if !calls.is_correcting() {
+        if !calls.is_repairing() {
             return Some(Finding::Rehearsed(Prognosis::default()));
         }
         let is_stuck = matches!(compensation::gate(slots, calls), Gate::Only(..))

@@ -41,7 +41,7 @@ const LAYERS: &[(&str, &str, &str)] = &[
         "cost backoff ids shared limits printable reply cluster encoding apps deployment command machine codec",
     ),
     ("statemachine", "apps::", "model history state rules views"),
-    ("agent/app-core", "", "journal channels interactions recovery session hosting"),
+    ("agent/app-core", "", "journal channels interactions supervisor session hosting"),
     ("agent", "", "error heap apps json_lines dispatch link agent"),
     (
         "protocol",

@@ -52,7 +52,7 @@ pub(crate) struct AppsService {
 
 /// The `--sessions` prefix of the caller's token, once the cluster can store it.
 fn session_prefix(cluster: &ClusterService, caller: &Caller) -> Result<String, RequestError> {
-    let is_stored = cluster.replica.state().level().has(Feature::Posts);
+    let is_stored = cluster.replica.state().level().has(Feature::OutgoingSignals);
     Ok(if is_stored { caller.access()?.sessions } else { String::new() })
 }
 

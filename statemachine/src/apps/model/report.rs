@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Attempt, Change, Checkpoint, ChildRequest, Deaths, Entry, Event, Failures, GrantChange, Lifetime, LogLine, Note,
-    Payload, PermitChange, Post, Progress, Question, Recovery, Retry, StopPoint, StoredMessage, TraceContext,
+    OutgoingSignal, Payload, PermitChange, Progress, Question, Recovery, Retry, StopPoint, StoredMessage, TraceContext,
 };
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 
@@ -124,9 +124,11 @@ pub enum Record {
         role: RoleId,
         note: Box<StopNote>,
     },
-    Post(Box<Post>),
-    /// Follows the outcome of the post with this id, and deletes its receipt.
-    Posted(String),
+    #[serde(rename = "Post")]
+    OutgoingSignal(Box<OutgoingSignal>),
+    /// Follows the outcome of the outgoing signal with this id, and deletes its receipt.
+    #[serde(rename = "Posted")]
+    OutgoingSignalEnded(String),
 }
 
 /// What follows from the stop of a role, or of one of its tasks.
@@ -165,7 +167,7 @@ impl Record {
             Record::Log(line) => line.bytes(),
             Record::Note { note, .. } => note.bytes(),
             Record::Stop { .. } => 1024,
-            Record::Post(post) => 1024 + post.signal.as_ref().map_or(0, |signal| signal.payload.size()),
+            Record::OutgoingSignal(post) => 1024 + post.signal.as_ref().map_or(0, |signal| signal.payload.size()),
             Record::Timeline { entries, .. } => entries.iter().map(Entry::bytes).sum(),
             _ => 256,
         }

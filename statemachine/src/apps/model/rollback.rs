@@ -464,14 +464,14 @@ pub struct Rewind {
     /// The session first moves to this revision, with this protocol.
     pub upgrade: Option<(RevisionId, Shared<Network>)>,
     /// Set for every rewind from feature level 9 on.
-    #[serde(skip_serializing_if = "is_default")]
-    pub repair: Option<Box<Repair>>,
+    #[serde(skip_serializing_if = "is_default", rename = "repair")]
+    pub options: Option<Box<RewindOptions>>,
 }
 
 /// What an operator adds to a rewind. A name is that of a step or child, or its key, and may begin with `ROLE:`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Repair {
+pub struct RewindOptions {
     /// The JSON that the target step gets instead of running.
     pub result: Option<String>,
     /// The effects and outputs past the line that may happen twice because of that result.
@@ -488,14 +488,14 @@ pub struct Repair {
     #[serde(skip_serializing_if = "is_default")]
     pub round_start: Option<u64>,
     /// Set if the calls past the line stay in effect, as `session repair` asks.
-    #[serde(skip_serializing_if = "is_default")]
-    pub corrections: Option<Corrections>,
+    #[serde(skip_serializing_if = "is_default", rename = "corrections")]
+    pub repair: Option<RepairOptions>,
 }
 
 /// The options that only `session repair` has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Corrections {
+pub struct RepairOptions {
     /// The keys of later steps of the target's role that run again too.
     pub further_steps: Vec<String>,
     /// The names of the answers past the line that still count.
@@ -507,23 +507,23 @@ pub struct Corrections {
 }
 
 impl Rewind {
-    pub fn corrections(&self) -> Option<&Corrections> {
-        self.repair.as_ref()?.corrections.as_ref()
+    pub fn repair(&self) -> Option<&RepairOptions> {
+        self.options.as_ref()?.repair.as_ref()
     }
 
     pub fn request_id(&self) -> Option<RequestId> {
-        self.repair.as_ref()?.request
+        self.options.as_ref()?.request
     }
 
     /// Whether the session has to leave its agent first, for another revision or for earlier checkpoints.
     pub fn needs_release(&self) -> bool {
-        self.upgrade.is_some() || self.corrections().is_some_and(|it| !it.checkpoints.is_empty())
+        self.upgrade.is_some() || self.repair().is_some_and(|it| !it.checkpoints.is_empty())
     }
 
-    /// Whether it needs `Feature::Corrections`.
-    pub(crate) fn uses_corrections(&self) -> bool {
-        self.repair.as_ref().is_some_and(|it| {
-            it.corrections.is_some() || !it.cause.is_empty() || it.request.is_some() || it.round_start.is_some()
+    /// Whether it needs `Feature::Repairs`.
+    pub(crate) fn uses_repairs(&self) -> bool {
+        self.options.as_ref().is_some_and(|it| {
+            it.repair.is_some() || !it.cause.is_empty() || it.request.is_some() || it.round_start.is_some()
         })
     }
 
@@ -531,12 +531,12 @@ impl Rewind {
     pub fn describe(&self) -> (Origin, String) {
         let (origin, cause) = if self.is_fork {
             (Origin::Fork, "the session is a fork")
-        } else if self.corrections().is_some() {
+        } else if self.repair().is_some() {
             (Origin::Repair, "a client asked for a repair")
         } else {
             (Origin::Rewind, "a client asked for a rewind")
         };
-        let given = self.repair.as_ref().map(|it| it.cause.as_str()).filter(|it| !it.is_empty());
+        let given = self.options.as_ref().map(|it| it.cause.as_str()).filter(|it| !it.is_empty());
         (origin, given.unwrap_or(cause).to_owned())
     }
 }

@@ -22,8 +22,8 @@ use self::packing::PackedRollbacks;
 use self::placement::seats;
 use super::{
     Activity, AppEffect, Binding, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine,
-    Payload, Phase, Placement, Posts, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals,
-    Timers, Traces, Wait, limits,
+    OutgoingSignals, Payload, Phase, Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow,
+    Signals, Timers, Traces, Wait, limits,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
@@ -68,7 +68,7 @@ pub struct AppSession {
     pub(crate) timers: Timers,
     pub signals: Signals,
     pub children: Children,
-    pub(crate) posts: Option<Box<Posts>>,
+    pub(crate) outgoing_signals: Option<Box<OutgoingSignals>>,
     pub flow: SessionFlow,
     pub(crate) traces: Traces,
     pub activity: Activity,
@@ -93,7 +93,7 @@ impl AppSession {
 
     /// See [`Start::sessions`](super::Start::sessions).
     pub(crate) fn session_prefix(&self) -> &str {
-        self.posts.as_ref().map_or("", |posts| posts.sessions.as_str())
+        self.outgoing_signals.as_ref().map_or("", |posts| posts.sessions.as_str())
     }
 
     /// A copy for a trial in other workers.

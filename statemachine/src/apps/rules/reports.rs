@@ -9,12 +9,12 @@ use super::context::ApplyContext;
 use super::lifecycle::succession::finish_and_continue;
 use super::lifecycle::{reshaping, revisions};
 use super::placement::end_delegations;
-use super::recovery::journals::{append, release_output, release_outputs, retract, store_checkpoint};
-use super::recovery::{cuts, earlier, revocations, rewind, verification};
 use super::signals::links;
 use super::signals::waits::{apply_note, prune_waits};
+use super::supervision::journals::{append, release_output, release_outputs, retract, store_checkpoint};
+use super::supervision::{cuts, kept_checkpoints, revocations, rewind, verification};
 use super::timeline::note_record;
-use super::{flow, grants, observations, posts, stops};
+use super::{flow, grants, observations, outgoing_signals, stops};
 use crate::apps::model::{
     AppEffect, AppSession, BranchSummary, Event, GrantChange, Pause, Phase, Record, Release, Report, RevisionSpec,
     Status, Stop,
@@ -49,7 +49,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
                 note_record(session, record, now, !spec.omits_arguments);
             }
             observations::measure_record(record, session, &spec.app, effects);
-            earlier::note_record(session, spec, record);
+            kept_checkpoints::note_record(session, spec, record);
             grants::follow(session, record);
             apply_record(session, spec, record, (now, entry), effects);
         }
@@ -113,8 +113,8 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Timeline { .. }
         | Record::ChildTrace { .. }
         | Record::Straggling
-        | Record::Post(_)
-        | Record::Posted(_)
+        | Record::OutgoingSignal(_)
+        | Record::OutgoingSignalEnded(_)
         | Record::Recovery(_)
         | Record::Log(_)
         | Record::Fail { .. }
@@ -217,8 +217,8 @@ fn apply_record(
         Record::ChildTrace { .. }
         | Record::Timeline { .. }
         | Record::Straggling
-        | Record::Post(_)
-        | Record::Posted(_) => {}
+        | Record::OutgoingSignal(_)
+        | Record::OutgoingSignalEnded(_) => {}
         Record::Finish { .. } => release_outputs(session, |_, _| true, effects),
     }
 }
@@ -247,7 +247,7 @@ fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
         rewind::prepare(context, report.session);
         reshaping::end_hopeless_upgrade(context, report.session);
     }
-    posts::follow(context, report);
+    outgoing_signals::follow(context, report);
     children::cancel_dropped(context, report.session);
     children::cancel_orphans(context, report);
     children::cancel_abandoned(context, report);

@@ -10,8 +10,8 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
+use crate::apps::model::interactions::outgoing_signals::Receipt;
 use crate::apps::model::interactions::permits::Grant;
-use crate::apps::model::interactions::posts::Receipt;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
     AppSession, Binding, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal, Layout, Payload, Pin,
@@ -311,7 +311,7 @@ pub struct Notices {
     pub pause: bool,
     pub fired: Vec<(RoleId, FiredTimer)>,
     pub grants: Vec<Grant>,
-    /// By the number of the post.
+    /// By the number of the outgoing signal.
     pub receipts: BTreeMap<u64, Receipt>,
     /// The agent keeps the signals that it has been sent, so a notification may omit them.
     pub signals: Vec<Signal>,
@@ -335,7 +335,11 @@ impl Notices {
             pause: session.lifecycle.pause.is_some(),
             fired: session.timers.fired().collect(),
             grants: session.flow.grants().collect(),
-            receipts: session.posts.as_ref().map(|posts| posts.awaited(session.placement.epoch)).unwrap_or_default(),
+            receipts: session
+                .outgoing_signals
+                .as_ref()
+                .map(|posts| posts.awaited(session.placement.epoch))
+                .unwrap_or_default(),
             signals: session.signals.buffered.iter().filter(|signal| signal.number > sent).cloned().collect(),
             reshape: session.reshape.clone(),
             layout: session.placement.layout.clone(),

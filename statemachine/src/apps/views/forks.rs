@@ -21,7 +21,7 @@ use crate::apps::model::{
     AffectedStep, AppSession, Change, Event, FiredTimer, Original, RevisionSpec, Rewind, Rollback, Saved, Verdict,
     limits,
 };
-use crate::apps::rules::recovery::cuts;
+use crate::apps::rules::supervision::cuts;
 use crate::cluster::features::Feature;
 use crate::ids::EntryTime;
 use crate::reply::Refusal;

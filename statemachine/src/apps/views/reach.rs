@@ -6,7 +6,7 @@ use rekindle_protocol::image::RoleId;
 
 use super::rewinds::attempts;
 use crate::apps::model::{AppSession, Event, Journal, RevisionSpec, Saved};
-use crate::apps::rules::recovery::trace::Trace;
+use crate::apps::rules::supervision::trace::Trace;
 
 /// A step within reach can be named in a rewind or fork, which may still be refused because of what depends on it.
 #[derive(Debug, Default)]

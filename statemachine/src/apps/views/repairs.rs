@@ -10,8 +10,8 @@ use super::rewinds::attempts;
 use crate::apps::model::revision::unknown_role;
 use crate::apps::model::{AppSession, Change, Fate, RevisionSpec, Rewind, Rollback, Saved, Target, limits};
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
-use crate::apps::rules::recovery::cuts;
-use crate::apps::rules::recovery::trace::Trace;
+use crate::apps::rules::supervision::cuts;
+use crate::apps::rules::supervision::trace::Trace;
 use crate::cluster::features::Feature;
 use crate::ids::EntryTime;
 use crate::printable::excerpt;
@@ -89,7 +89,7 @@ impl AppSession {
     /// A copy for the trial of a dry run, just after the cut of this repair. `None` if no call past the line can be kept.
     pub fn rehearsal(&self, spec: &RevisionSpec, plan: &Rollback) -> Option<AppSession> {
         let mut copy = self.clone();
-        copy.placement.level = Feature::Corrections.since();
+        copy.placement.level = Feature::Repairs.since();
         copy.rollbacks_mut().withdraw_questions();
         lift_pause(&mut copy);
         for cut in &plan.cuts {
@@ -102,7 +102,7 @@ impl AppSession {
         let execution = format!("{}.{}", self.generation, copy.rollbacks_mut().count + 1);
         cuts::apply(&mut copy, spec, &Change::Cut { rollback: plan.clone(), execution }, &mut Vec::new());
         copy.rollbacks_mut().is_rehearsal = true;
-        copy.rollbacks_mut().is_correcting().then_some(copy)
+        copy.rollbacks_mut().is_repairing().then_some(copy)
     }
 }
 

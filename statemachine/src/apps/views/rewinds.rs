@@ -10,9 +10,9 @@ use crate::apps::model::revision::unknown_role;
 use crate::apps::model::{
     Attempt, Call, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
 };
-use crate::apps::rules::recovery::plan::Bound;
-use crate::apps::rules::recovery::preview::Preview;
-use crate::apps::rules::recovery::trace::Trace;
+use crate::apps::rules::supervision::plan::Bound;
+use crate::apps::rules::supervision::preview::Preview;
+use crate::apps::rules::supervision::trace::Trace;
 use crate::ids::EntryTime;
 use crate::printable::excerpt;
 use crate::reply::Refusal;
@@ -128,7 +128,7 @@ impl Saved {
         let rollback = self.line(spec, &trace, &bounds, (rewind, now))?;
         let open = journals.iter().map(|journal| journal.begun.iter().cloned().collect()).collect();
         let preview = Preview { ledger: &self.rollbacks(), trace: &trace, open, signals: &self.signals };
-        preview.repair(rewind, rollback).map_err(Refusal::Invalid)
+        preview.apply_options(rewind, rollback).map_err(Refusal::Invalid)
     }
 
     pub(super) fn bounds(

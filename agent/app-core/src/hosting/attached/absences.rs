@@ -7,8 +7,8 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{InstanceId, ToWorker};
 
 use crate::hosting::ProcessId;
-use crate::recovery::Failure;
 use crate::session::Holdings;
+use crate::supervisor::Failure;
 
 #[derive(Debug, Default)]
 pub(in crate::hosting) struct Absences {

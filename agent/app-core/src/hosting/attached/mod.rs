@@ -18,7 +18,7 @@ use self::absences::Absences;
 use self::restarts::PendingRestarts;
 pub(super) use self::suspects::Suspects;
 use super::ProcessId;
-use crate::interactions::grants::Holder;
+use crate::interactions::steps::grants::Holder;
 
 #[derive(Debug, Default)]
 pub(super) struct Attached {

@@ -21,7 +21,7 @@ use self::seat::{Seat, State};
 use self::steps::Steps;
 use self::transcript::Transcript;
 use self::vote::{Ballot, Vote, request_number, requests_of};
-use crate::recovery::Failure;
+use crate::supervisor::Failure;
 
 /// A majority that has returned waits this long for the other copies, so that a disagreement in a short session is reported too.
 const STRAGGLER_TIMEOUT_MS: u64 = 250;

@@ -1,4 +1,5 @@
-//! Compares a request with a record whose changes were accepted or reported. From then on, the new values fit the record too.
+//! Matches a replayed call with a recorded one whose changed arguments an operator has accepted, or that were already reported. From then
+//! on, both the old and the new arguments match the record.
 
 use rekindle_statemachine::apps::rollback::signature::{Argument, Deviation, Signature};
 

@@ -1,4 +1,5 @@
-//! The differences that a replay has found, until they are reported or stop it.
+//! Collects the differences between a replay and its journal, such as changed arguments or omitted calls, until they are reported or pause
+//! the session.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
@@ -13,7 +14,7 @@ use super::acceptance;
 use super::records::{Record, State};
 use super::remedies::{self, Edit, Language};
 use super::request::{Request, split_name};
-use crate::interactions::calls::CallLog;
+use crate::interactions::ledger::call_log::CallLog;
 use crate::journal::{Env, Reporter};
 
 /// A pause names the changes of at most so many names, and so many bytes of their keys.

@@ -1,4 +1,4 @@
-//! Gives each request of one instance its key in the journal.
+//! Finds the journal record that belongs to each call of one run of a role, or gives a new call a key that no record has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use super::changes::{self, Change};
 use super::records::{self, Fit, Group, Record, State};
 use super::remedies::{Edit, Language};
 use super::request::{Request, split_key, split_name};
-use crate::interactions::calls::CallLog;
+use crate::interactions::ledger::call_log::CallLog;
 use crate::journal::{Env, Reporter, Track, Violation};
 
 /// Begins the key of the memo that a role has raised an exception at the position that follows.

@@ -1,4 +1,5 @@
-//! Stores what an SDK notes for later replays, and tells each new instance what its predecessors have left.
+//! Stores *memos*, the small values that an SDK asks the agent to keep for later replays of a role, and passes them to the role when it
+//! restarts.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use rekindle_wire::matching::{CODE_MEMO, MatchingInfo, PATCH_MEMO, Recorded, UNC
 
 use super::matcher::Matcher;
 use super::request::split_key;
-use crate::interactions::calls::CallLog;
+use crate::interactions::ledger::call_log::CallLog;
 use crate::journal::{Env, Reporter, Track, Violation, digest};
 
 const MAX_VALUE_BYTES: usize = 4096;

@@ -1,4 +1,5 @@
-//! Matches the requests of a replay with their records, by signature. `docs/internals/matching.md` states the rules.
+//! Gives each call of a replaying role the recorded outcome of the equal call in its journal, and detects a replay that makes other calls.
+//! Calls are compared by *signature*: their name and digests of their arguments. `docs/internals/matching.md` states the rules.
 //!
 //! A request gets its key in the journal before it is queued, so the other modules never see the worker's count.
 //!
@@ -9,10 +10,12 @@
 
 pub(crate) mod acceptance;
 mod changes;
+pub(crate) mod forecasts;
 mod matcher;
 pub(crate) mod memos;
 mod records;
 pub(crate) mod remedies;
 mod request;
+pub(crate) mod swaps;
 
 pub(crate) use self::matcher::{Matcher, RAISED_MEMO};

@@ -1,4 +1,4 @@
-//! The calls that an instance has to repeat, indexed so that a long replay does not take quadratic time.
+//! The recorded calls that a replaying role has yet to repeat, indexed so that a long replay does not take quadratic time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

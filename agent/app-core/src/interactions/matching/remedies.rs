@@ -1,11 +1,11 @@
-//! What to do about a replay that differs, in the language of the role's SDK.
+//! Writes the advice in the message about a replay that differs from its journal, with code in the programming language of the role's SDK.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::rollback::ledger::Kind;
 use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::printable::shell_word;
 
-use crate::interactions::calls::CallLog;
+use crate::interactions::ledger::call_log::CallLog;
 use crate::journal::Env;
 
 const MAX_LITERAL_BYTES: usize = 40;

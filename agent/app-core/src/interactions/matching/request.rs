@@ -1,4 +1,4 @@
-//! A frame that asks for a step, a child, a signal or a timer, while its key in the journal is being decided.
+//! Holds a worker's request for a step, a child session, a signal or a timer while the agent looks for its record in the journal.
 
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::signature::{Argument, Signature};

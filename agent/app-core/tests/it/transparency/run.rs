@@ -467,7 +467,7 @@ impl<'a> Run<'a> {
             Fault::Rewind(role) => {
                 self.resume();
                 let target = Some(Target { role, step: None });
-                let rewind = Rewind { target, repair: Some(Box::default()), ..Rewind::default() };
+                let rewind = Rewind { target, options: Some(Box::default()), ..Rewind::default() };
                 let request = Box::new(RewindRequest { id: id(SESSION), rewind });
                 self.client.has_rewound |= self.cluster.apply(AppCommand::Rewind(request)).is_ok();
                 self.outside.keeps_keys_in_rewind = self.client.has_rewound && self.scenario.is_edition_3;

@@ -224,7 +224,7 @@ async fn with_sources(
     spec.apps = caller.access()?.apps;
     spec.sessions = session_prefix(cluster, caller)?;
     let level = cluster.replica.state().level();
-    if !level.has(Feature::Corrections) {
+    if !level.has(Feature::Repairs) {
         spec.keeps_no_checkpoints = false;
         spec.protocols_mut().into_iter().for_each(|it| it.keeps_no_checkpoints = false);
     }

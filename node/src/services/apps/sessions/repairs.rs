@@ -3,7 +3,7 @@
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::SUPPLIED_BYTES;
-use rekindle_statemachine::apps::rollback::rewind::{Corrections, KEPT_JOURNALS_HINT, Runs};
+use rekindle_statemachine::apps::rollback::rewind::{KEPT_JOURNALS_HINT, RepairOptions, Runs};
 use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::features::Feature;
@@ -27,7 +27,7 @@ pub(crate) async fn repair(
     let v1::AppRepairRequest { options, keep: kept, ask_again: asked_again, since_ms, until_ms } = request;
     let mut options = options.unwrap_or_default();
     let found = lookup::find(cluster, &SessionId(options.id.clone()), None).await?;
-    let mut corrections = Corrections { kept, asked_again, ..Corrections::default() };
+    let mut repair = RepairOptions { kept, asked_again, ..RepairOptions::default() };
     if until_ms > 0 {
         let time = EntryTime(since_ms)..EntryTime(until_ms);
         let runs_in = |saved: &Saved| saved.runs(given(&options.role), &options.step, &time);
@@ -41,16 +41,16 @@ pub(crate) async fn repair(
         if let Some(skipped) = reason_to_skip(&found, &runs) {
             return Ok(v1::AppRewindReply { skipped: skipped.to_owned(), ..Default::default() });
         }
-        corrections.further_steps = aim(&mut options, &found, runs).map_err(RequestError::invalid)?;
+        repair.further_steps = aim(&mut options, &found, runs).map_err(RequestError::invalid)?;
     }
-    rewinds::go_back(service, caller, &found, &options, Some(corrections)).await
+    rewinds::go_back(service, caller, &found, &options, Some(repair)).await
 }
 
 fn check(cluster: &ClusterService, request: &v1::AppRepairRequest) -> Result<(), String> {
     let options = request.options.as_ref().filter(|it| !it.step.is_empty());
     let options = options.ok_or("a repair needs a step\nhint: name it with `--step`")?;
-    if !cluster.replica.state().level().has(Feature::Corrections) {
-        Err(format!("a repair needs feature level {}: finish the upgrade first", Feature::Corrections.since()))
+    if !cluster.replica.state().level().has(Feature::Repairs) {
+        Err(format!("a repair needs feature level {}: finish the upgrade first", Feature::Repairs.since()))
     } else if !options.fork_as.is_empty() {
         Err("a repair keeps the session's id".to_owned())
     } else if request.keep.iter().chain(&request.ask_again).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
@@ -68,7 +68,7 @@ fn reason_to_skip(found: &Found, runs: &Runs) -> Option<&'static str> {
     match found.unfinished() {
         _ if runs.calls.is_empty() && !runs.has_earlier => Some("unaffected"),
         None => Some("finished"),
-        Some(session) => session.peek_rollbacks()?.request.as_ref()?.corrections().map(|_| "pending"),
+        Some(session) => session.peek_rollbacks()?.request.as_ref()?.repair().map(|_| "pending"),
     }
 }
 

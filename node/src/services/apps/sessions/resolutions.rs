@@ -37,8 +37,8 @@ pub(crate) async fn resolve(
     }
     let _turn = TURN.lock().await;
     cluster.consensus.read_barrier().await?;
-    if !cluster.replica.state().level().has(Feature::Corrections) {
-        let level = Feature::Corrections.since();
+    if !cluster.replica.state().level().has(Feature::Repairs) {
+        let level = Feature::Repairs.since();
         return Err(RequestError::invalid(format!("`resolve` needs feature level {level}: finish the upgrade first")));
     }
     if cluster.replica.state().has_accepted(request_id) {

@@ -14,7 +14,7 @@ use rekindle_statemachine::apps::forks::Fork;
 use rekindle_statemachine::apps::limits::{PREVIEW_BYTES, SAVED_BYTES, SUPPLIED_BYTES};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::Rollback;
-use rekindle_statemachine::apps::rollback::rewind::{Corrections, Repair, Rewind, RewindRequest, Target};
+use rekindle_statemachine::apps::rollback::rewind::{RepairOptions, Rewind, RewindOptions, RewindRequest, Target};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::summary::Summary;
@@ -57,24 +57,24 @@ pub(crate) async fn rewind(
     if request.fork_as.is_empty() {
         return go_back(service, caller, &found, &request, None).await;
     }
-    repair(cluster, &request, None)?;
+    options(cluster, &request, None)?;
     fork(service, caller, &found, &request).await
 }
 
-/// Rewinds a session, or with `corrections` repairs it.
+/// Rewinds a session, or with `repair` repairs it.
 pub(super) async fn go_back(
     service: &AppsService,
     caller: &Caller,
     found: &Found,
     request: &v1::AppRewindRequest,
-    corrections: Option<Corrections>,
+    repair: Option<RepairOptions>,
 ) -> Result<v1::AppRewindReply, RequestError> {
     let (cluster, id) = (&*service.cluster, SessionId(request.id.clone()));
-    let done = if corrections.is_some() { "repaired" } else { "rewound" };
-    let mut repair = repair(cluster, request, corrections)?;
-    if let Some(repair) = repair.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Corrections)) {
-        repair.cause = cause(caller, request, repair);
-        repair.request = request::request_id(&request.request_id).ok();
+    let done = if repair.is_some() { "repaired" } else { "rewound" };
+    let mut options = options(cluster, request, repair)?;
+    if let Some(options) = options.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Repairs)) {
+        options.cause = cause(caller, request, options);
+        options.request = request::request_id(&request.request_id).ok();
     }
     if let Some(reply) = confirmation::of_retry(cluster, found, request, done) {
         return reply;
@@ -84,20 +84,20 @@ pub(super) async fn go_back(
             "session `{id}` has finished, so it cannot be {done}\nhint: `rekindle session fork` continues it under a new id"
         )));
     };
-    let corrections = repair.as_mut().and_then(|it| it.corrections.as_mut());
-    let (session, target) = run_blocking(|| aim(current, &own.spec, request, corrections))?;
+    let repair = options.as_mut().and_then(|it| it.repair.as_mut());
+    let (session, target) = run_blocking(|| aim(current, &own.spec, request, repair))?;
     let saved = run_blocking(|| Saved::copy(&session, &own.spec));
-    if let Some(repair) = repair.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Corrections)) {
-        repair.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
+    if let Some(options) = options.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Repairs)) {
+        options.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
     }
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
     let upgrade = network.filter(|_| session.revision != revision).map(|network| (revision, network));
-    let rewind = Rewind { number: 1, target, is_fork: false, upgrade, repair };
+    let rewind = Rewind { number: 1, target, is_fork: false, upgrade, options };
     let (is_running, now) = (!rewind.needs_release() && session.host().is_some(), cluster.replica.state().time());
     let mut plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
     let mut reply = v1::AppRewindReply::default();
-    if let Some(Err(why)) = rewind.repair.as_ref().map(|it| it.check_confirmed(&plan, &saved.network)) {
+    if let Some(Err(why)) = rewind.options.as_ref().map(|it| it.check_confirmed(&plan, &saved.network)) {
         if !request.dry_run {
             return Err(RequestError::invalid(format!("session `{id}` was not {done}: {why}")));
         }
@@ -120,7 +120,7 @@ pub(super) async fn go_back(
         check_result(try_out(cluster, tried, revision, renumbered.clone()).await?)
             .map_err(|problem| RequestError::invalid(format!("session `{id}` was not {done}: {problem}")))?;
     }
-    let is_repair = rewind.corrections().is_some();
+    let is_repair = rewind.repair().is_some();
     if !request.dry_run {
         let command = AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }));
         service.commit(caller, Some(request::request_id(&request.request_id)?), command).await?;
@@ -147,15 +147,15 @@ fn aim<'a>(
     session: &'a AppSession,
     spec: &RevisionSpec,
     request: &v1::AppRewindRequest,
-    corrections: Option<&mut Corrections>,
+    repair: Option<&mut RepairOptions>,
 ) -> Result<(Cow<'a, AppSession>, Option<Target>), Refusal> {
-    let Some(corrections) = corrections else {
+    let Some(repair) = repair else {
         let target = Saved::copy(session, spec).target(given(&request.role), given(&request.step))?;
         let missing = format!("the last step of session `{}` has not failed: name a step or a role", session.id);
         return Ok((Cow::Borrowed(session), Some(target.ok_or(Refusal::Invalid(missing))?)));
     };
     let (reopened, target) = session.aim_repair(spec, given(&request.role), &request.step)?;
-    corrections.checkpoints = session.checkpoints_for(spec, &reopened);
+    repair.checkpoints = session.checkpoints_for(spec, &reopened);
     Ok((reopened, target))
 }
 
@@ -172,9 +172,9 @@ fn foresee(finding: Finding, plan: &mut Rollback) -> Option<String> {
 }
 
 /// Says who has asked for a rewind or a repair, and why.
-fn cause(caller: &Caller, request: &v1::AppRewindRequest, repair: &Repair) -> String {
+fn cause(caller: &Caller, request: &v1::AppRewindRequest, options: &RewindOptions) -> String {
     let what = match given(&request.step) {
-        Some(step) if repair.corrections.is_some() || repair.result.is_some() => format!("a repair of step `{step}`"),
+        Some(step) if options.repair.is_some() || options.result.is_some() => format!("a repair of step `{step}`"),
         _ => "a rewind".to_owned(),
     };
     let who = caller.operation().map(|it| format!(" by {}", it.who)).unwrap_or_default();
@@ -182,29 +182,33 @@ fn cause(caller: &Caller, request: &v1::AppRewindRequest, repair: &Repair) -> St
     cut(&format!("{what}{who}{why}"), PREVIEW_BYTES)
 }
 
-/// Validates the operator's options. Returns `None` below [`Feature::Repairs`].
-fn repair(
+/// Validates the operator's options. Returns `None` below [`Feature::SafeRewinds`].
+fn options(
     cluster: &ClusterService,
     request: &v1::AppRewindRequest,
-    corrections: Option<Corrections>,
-) -> Result<Option<Box<Repair>>, RequestError> {
+    repair: Option<RepairOptions>,
+) -> Result<Option<Box<RewindOptions>>, RequestError> {
     let (result, confirmed, undone) = (request.result.clone(), request.confirm.clone(), request.undone.clone());
-    let repair = Repair { result, confirmed, undone, corrections, ..Repair::default() };
-    let is_supported = cluster.replica.state().level().has(Feature::Repairs);
-    let bytes: usize = repair.result.iter().chain(&repair.confirmed).chain(&repair.undone).map(|it| it.len() + 1).sum();
-    let problem = match repair.result.as_deref().map(serde_json::from_str::<serde::de::IgnoredAny>) {
-        _ if bytes == 0 => return Ok(is_supported.then(|| Box::new(repair))),
+    let options = RewindOptions { result, confirmed, undone, repair, ..RewindOptions::default() };
+    let is_supported = cluster.replica.state().level().has(Feature::SafeRewinds);
+    let bytes: usize =
+        options.result.iter().chain(&options.confirmed).chain(&options.undone).map(|it| it.len() + 1).sum();
+    let problem = match options.result.as_deref().map(serde_json::from_str::<serde::de::IgnoredAny>) {
+        _ if bytes == 0 => return Ok(is_supported.then(|| Box::new(options))),
         _ if !request.fork_as.is_empty() => "a fork takes no `result`, `confirm` or `undone`".to_owned(),
         _ if !is_supported => {
-            format!("`result` and `undone` need feature level {}: finish the upgrade first", Feature::Repairs.since())
+            format!(
+                "`result` and `undone` need feature level {}: finish the upgrade first",
+                Feature::SafeRewinds.since()
+            )
         }
         _ if bytes > SUPPLIED_BYTES => format!("the result and the names exceed {} KiB", SUPPLIED_BYTES >> 10),
         Some(Err(error)) => format!("the result is not JSON: {error}"),
         Some(_) if request.step.is_empty() => "a result needs a step\nhint: name it with `--step`".to_owned(),
-        None if !repair.confirmed.is_empty() && repair.corrections.is_none() => {
+        None if !options.confirmed.is_empty() && options.repair.is_none() => {
             "`confirm` applies only to a `result`".to_owned()
         }
-        _ => return Ok(Some(Box::new(repair))),
+        _ => return Ok(Some(Box::new(options))),
     };
     Err(RequestError::invalid(problem))
 }

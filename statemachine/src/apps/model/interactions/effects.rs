@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 pub use super::call::{Call, Detail, Form, Moment, Settlement, StepDetail};
 use super::ledger::{
-    Booking, Class, Correction, Deadline, Doubt, Draws, Holdings, Kind, Predecessors, Replays, Standing, Supplied,
+    Class, Deadline, Disposition, Doubt, Draws, Holdings, Kind, Predecessors, RepairState, Replays, Standing, Supplied,
 };
 use crate::apps::model::{Attempt, Checkpoint, Cut, Event, Origin, Payload, Status, StepOutcome, Verdict, limits};
 
@@ -192,9 +192,9 @@ pub struct Displaced {
     pub is_final: bool,
     /// An operator has accepted new code with another order, so an equal request claims it at any point.
     pub is_loose: bool,
-    pub booking: Option<Booking>,
+    pub disposition: Option<Disposition>,
     /// Set from the cut of a repair until its conclusion, and after that for its orphans.
-    pub correction: Option<Correction>,
+    pub repair: Option<RepairState>,
 }
 
 impl Displaced {

@@ -1,4 +1,5 @@
-//! The ledger: what a rollback does with the interactions past its line, the *leftovers*.
+//! The ledger records each step, timer, wait and child session of a session's roles, and what a rollback does with those that lie after its
+//! recovery line. These are the *leftovers*: each is reused (*claimed*) by an equal call, compensated, or listed for an operator.
 //!
 //! The agent makes each [`Decision`], and both it and the state machine apply it. `docs/internals/effects.md` states the rules.
 //!
@@ -8,7 +9,6 @@
 //! * a callback past the line stays open only while a kept effect contains its token.
 
 mod causality;
-mod corrections;
 mod deadlines;
 mod decisions;
 mod displacement;
@@ -21,6 +21,7 @@ mod renewals;
 mod repairs;
 mod replays;
 mod reports;
+mod rewinds;
 mod spent;
 mod standing;
 mod terms;
@@ -36,7 +37,7 @@ pub use self::precedence::{Precedence, Predecessors};
 pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 pub use self::standing::Standing;
 use self::standing::Transition;
-pub use self::terms::{Booking, Correction, Supplied, Supply, Terms, Validity};
+pub use self::terms::{Disposition, RepairState, Supplied, Supply, Terms, Validity};
 pub use super::call::{Doubt, Heartbeat, Kind, interaction_id, round_of, split_id};
 use super::effects::Displaced;
 pub use super::timers::Deadline;

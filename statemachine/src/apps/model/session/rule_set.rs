@@ -38,15 +38,15 @@ pub struct Rules {
     pub kept_deadlines: bool,
     /// A role may continue before its step's outcome is durable.
     pub early_results: bool,
+    pub safe_rewinds: bool,
     pub repairs: bool,
-    pub corrections: bool,
     pub bindings: bool,
     pub grants: bool,
     pub stops: bool,
     pub links: bool,
     pub shared_recoveries: bool,
     pub exact_replay: bool,
-    pub posts: bool,
+    pub outgoing_signals: bool,
     pub heartbeats: bool,
 }
 
@@ -71,15 +71,15 @@ impl Rules {
             loss_reports: level.has(Feature::Matching),
             kept_deadlines: level.has(Feature::Matching),
             early_results: level.has(Feature::Matching),
+            safe_rewinds: level.has(Feature::SafeRewinds),
             repairs: level.has(Feature::Repairs),
-            corrections: level.has(Feature::Corrections),
             bindings: level.has(Feature::Bindings),
             grants: level.has(Feature::Grants),
             stops: level.has(Feature::Stops),
             links: level.has(Feature::Links),
             shared_recoveries: level.has(Feature::SharedRecoveries),
             exact_replay: level.has(Feature::ExactReplay),
-            posts: level.has(Feature::Posts),
+            outgoing_signals: level.has(Feature::OutgoingSignals),
             heartbeats: level.has(Feature::Heartbeats),
         }
     }

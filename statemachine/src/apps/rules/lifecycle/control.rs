@@ -8,7 +8,7 @@ use crate::apps::model::{Action, Pause, Phase, Status, truncated};
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::placement::dismiss_survivors;
-use crate::apps::rules::recovery::journals::retract;
+use crate::apps::rules::supervision::journals::retract;
 use crate::ids::{Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
 

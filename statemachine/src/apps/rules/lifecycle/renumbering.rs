@@ -42,7 +42,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         steps: _,
         timers: _,
         children: _,
-        posts: _,
+        outgoing_signals: _,
         flow: _,
         traces: _,
         version: _,

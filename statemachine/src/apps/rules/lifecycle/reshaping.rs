@@ -15,7 +15,7 @@ use crate::apps::model::{
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::dismiss_survivors;
-use crate::apps::rules::recovery::trace::Trace;
+use crate::apps::rules::supervision::trace::Trace;
 use crate::cluster::features::Feature;
 use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};

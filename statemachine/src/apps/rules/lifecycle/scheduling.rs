@@ -10,7 +10,7 @@ use crate::apps::model::{
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::{assign, direct_delegates, follow_leases};
-use crate::apps::rules::recovery::rewind::is_unstarted_fork;
+use crate::apps::rules::supervision::rewind::is_unstarted_fork;
 use crate::apps::rules::{children, flow, observations};
 use crate::apps::state::buckets::Reservations;
 use crate::cluster::features::{Feature, Level};

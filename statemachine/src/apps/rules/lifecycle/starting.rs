@@ -15,8 +15,8 @@ use crate::apps::model::{
     effect, limits,
 };
 use crate::apps::rules::context::ApplyContext;
-use crate::apps::rules::recovery::revocations;
-use crate::apps::rules::recovery::rewind;
+use crate::apps::rules::supervision::revocations;
+use crate::apps::rules::supervision::rewind;
 use crate::apps::rules::{flow, observations, signals};
 use crate::cluster::features::Feature;
 use crate::encoding::bytes;
@@ -156,7 +156,7 @@ fn start_from(
     }
     session.apps.clone_from(&start.apps);
     if !start.sessions.is_empty() {
-        session.posts.get_or_insert_default().sessions.clone_from(&start.sessions);
+        session.outgoing_signals.get_or_insert_default().sessions.clone_from(&start.sessions);
     }
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);

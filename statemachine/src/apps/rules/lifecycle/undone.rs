@@ -8,7 +8,7 @@ use crate::apps::model::interactions::ledger::{Class, LeftoverId, Standing};
 use crate::apps::model::{Action, AppSession, Consent, limits, truncated};
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
-use crate::apps::rules::recovery::withdrawals;
+use crate::apps::rules::supervision::withdrawals;
 use crate::ids::SessionId;
 use crate::printable::excerpt;
 use crate::reply::{AppReply, Refusal};

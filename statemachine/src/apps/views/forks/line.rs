@@ -7,8 +7,8 @@ use super::relatives::Relatives;
 use super::sources::Source;
 use crate::apps::model::interactions::ledger::Kind;
 use crate::apps::model::{AffectedStep, Call, Event, Journal, Reason, RevisionSpec, Rewind, Rollback, Saved};
-use crate::apps::rules::recovery::plan::Bound;
-use crate::apps::rules::recovery::trace::Trace;
+use crate::apps::rules::supervision::plan::Bound;
+use crate::apps::rules::supervision::trace::Trace;
 use crate::ids::EntryTime;
 use crate::reply::Refusal;
 

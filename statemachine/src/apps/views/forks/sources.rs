@@ -8,7 +8,7 @@ use rekindle_protocol::network::declared_name;
 use super::inventory::{Item, events};
 use super::relatives::Relatives;
 use crate::apps::model::{CALLBACK_PREFIX, EarlierCopy, Event, Reason, RevisionSpec, Saved, Signal, Target, Verdict};
-use crate::apps::rules::recovery::plan::Bound;
+use crate::apps::rules::supervision::plan::Bound;
 use crate::encoding::bytes;
 use crate::reply::Refusal;
 

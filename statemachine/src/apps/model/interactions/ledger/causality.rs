@@ -1,4 +1,5 @@
-//! Orders leftovers: one precedes another if its outcome had reached the other's role, directly or through messages, before the request.
+//! Computes the causal order of the calls that a rollback has cut off. One call precedes another if its outcome had reached the other's
+//! role, directly or through messages, before that role made its call.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Passes the deadline of a wait that a rollback withdraws on to the next equal wait.
+//! Keeps the deadline of a wait that a rollback has cancelled, so that its timeout does not start again when the role repeats the same
+//! wait.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,4 +1,4 @@
-//! Applies the agent's decisions to the leftovers.
+//! Applies an agent's decisions about the calls that a rollback has cut off: to keep, reuse, compensate or list each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use rekindle_protocol::mutants::Mutant;
 
 use super::reports::is_unlisted;
 use super::{
-    Booking, Class, Decision, Heartbeat, Kind, LeftoverId, Predecessors, Standing, Transition, Withdrawn, round_of,
+    Class, Decision, Disposition, Heartbeat, Kind, LeftoverId, Predecessors, Standing, Transition, Withdrawn, round_of,
 };
 use crate::apps::model::interactions::effects::{Call, Displaced};
 use crate::apps::model::{Checkpoint, Consent, Form, Rollbacks};
@@ -134,7 +134,7 @@ impl Rollbacks {
             leftover.is_disturbed |= leftover.standing == Standing::Orphaned && !leftover.is_loose;
         }
         let foundation = self.foundation();
-        let is_read = |it: &Displaced| it.class() == Class::ReadOnly && !it.is_loose && it.open_correction().is_none();
+        let is_read = |it: &Displaced| it.class() == Class::ReadOnly && !it.is_loose && it.open_repair().is_none();
         self.select(|its, it| is_read(it) && (its == role || !it.precedes(its, &foundation)))
     }
 
@@ -158,7 +158,7 @@ impl Rollbacks {
         }
         self.list_undone(id);
         if let Some(leftover) = self.leftover_mut(id) {
-            (leftover.call.is_reported, leftover.booking) = (true, None);
+            (leftover.call.is_reported, leftover.disposition) = (true, None);
             leftover.standing.apply(Transition::Undo);
         }
         self.follow_undoing().iter().chain([id]).filter_map(|id| self.withdraw(id)).collect()
@@ -182,7 +182,7 @@ impl Rollbacks {
         let expired: Vec<LeftoverId> = expired.map(|(id, _)| (role, id.clone())).collect();
         self.pass_receipts(role, &passed);
         self.pass_doubts(role, passed);
-        self.pass_repairs(role, round);
+        self.pass_rewinds(role, round);
         expired.iter().filter_map(|id| self.withdraw(id)).collect()
     }
 
@@ -192,7 +192,7 @@ impl Rollbacks {
         let stays = |it: &&Displaced| {
             it.is_owed()
                 || it.is_kept_for_draws(&held)
-                || (it.open_correction().is_some() && it.class().is_effect())
+                || (it.open_repair().is_some() && it.class().is_effect())
                 || (it.standing == Standing::Pending && !it.is_discarded && it.class() == Class::Irreversible)
         };
         let claimed = self.calls().filter(|call| call.is_effect());
@@ -232,7 +232,7 @@ impl Rollbacks {
             let Some(leftover) = self.leftover_mut(&id) else { continue };
             let is_needed =
                 !leftover.is_discarded && leftover.precedes(id.0, &foundation) && !Mutant::NoPivot.is_injected();
-            let is_needed = is_needed || leftover.open_correction().is_some();
+            let is_needed = is_needed || leftover.open_repair().is_some();
             let is_undone = leftover.class() == Class::Reversible && !is_needed && !leftover.is_kept_for_draws(&held);
             leftover.standing.apply(if is_undone { Transition::Undo } else { Transition::Keep });
             // The rewind has promised to compensate this step, whose outcome is still unknown.
@@ -271,7 +271,7 @@ impl Rollbacks {
         let holders = self.leftovers().filter(|(.., it)| it.is_owed()).map(|(.., it)| &it.call);
         let held: BTreeSet<&String> = holders.flat_map(|call| &call.callbacks).collect();
         if !Mutant::CallbackSurvives.is_injected() {
-            let is_free = |it: &Displaced| !held.contains(&it.call.name) && it.open_correction().is_none();
+            let is_free = |it: &Displaced| !held.contains(&it.call.name) && it.open_repair().is_none();
             void.extend(self.select(|_, it| it.call.kind() == Kind::Callback && is_free(it)));
         }
         void
@@ -306,9 +306,9 @@ impl Rollbacks {
         if leftover.call.kind() == Kind::Callback {
             effects.callback_executions.insert(leftover.key.clone(), effects.execution.clone());
         }
-        let is_abandoned = match leftover.booking {
-            Some(Booking::Supplied | Booking::Undone) => false,
-            Some(Booking::Listed | Booking::Retried) => is_unlisted(&leftover),
+        let is_abandoned = match leftover.disposition {
+            Some(Disposition::Supplied | Disposition::Undone) => false,
+            Some(Disposition::Listed | Disposition::Retried) => is_unlisted(&leftover),
             // Below feature level 9, only the plan of a rewind names a step without a compensation.
             None => leftover.is_in_doubt() && (!leftover.is_discarded || leftover.call.has_compensation()),
         };

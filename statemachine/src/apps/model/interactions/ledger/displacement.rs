@@ -1,11 +1,12 @@
-//! Turns the interactions past a recovery line into leftovers.
+//! Applies a rollback to the ledger: the calls after the recovery line leave their roles' journals and become *leftovers*, which wait to be
+//! reused, compensated or listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 
 use super::causality::{Point, Points};
-use super::{Booking, Class, Kind, Link, STARTED_KEY, Standing, Terms, Transition, Withdrawn, round_of};
+use super::{Class, Disposition, Kind, Link, STARTED_KEY, Standing, Terms, Transition, Withdrawn, round_of};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
 use crate::apps::model::{
@@ -44,7 +45,7 @@ impl Rollbacks {
         mut cut_journal: impl FnMut(&Cut) -> (Vec<Event>, Vec<Attempt>),
     ) -> Vec<Withdrawn> {
         let (origin, terms) = (rollback.origin, rollback.terms.take());
-        let corrects = origin == Origin::Repair || (!origin.is_manual() && self.is_correcting());
+        let is_repair = origin == Origin::Repair || (!origin.is_manual() && self.is_repairing());
         self.drop_stale_resolutions();
         self.begin_cut(origin);
         self.adopt_unsorted();
@@ -99,7 +100,7 @@ impl Rollbacks {
             execution.clone_into(&mut effects.execution);
             effects.supplied.retain(|key, _| origin != Origin::Rewind || effects.calls.contains_key(key));
         }
-        self.apply_terms(terms.as_deref(), corrects);
+        self.apply_terms(terms.as_deref(), is_repair);
         self.order(points, links);
         if origin == Origin::Repair {
             self.follow_terms();
@@ -126,12 +127,12 @@ impl Rollbacks {
     }
 
     /// `corrects` is set for the cut of a repair, and for a rollback that interrupts a repair.
-    fn apply_terms(&mut self, terms: Option<&Terms>, corrects: bool) {
-        if corrects {
-            self.open_corrections(terms);
+    fn apply_terms(&mut self, terms: Option<&Terms>, is_repair: bool) {
+        if is_repair {
+            self.begin_repair(terms);
         }
         let Some(terms) = terms else { return };
-        if !corrects {
+        if !is_repair {
             self.book(terms, &self.select(|_, it| it.is_discarded && it.standing == Standing::Pending));
         }
         if let Some(supply) = &terms.supply {
@@ -175,7 +176,7 @@ impl Rollbacks {
         let mut steps: Vec<_> = self
             .leftovers()
             .filter(|(.., it)| {
-                it.cut == self.count || it.open_correction().is_some() || (it.call.is_child() && it.is_discarded)
+                it.cut == self.count || it.open_repair().is_some() || (it.call.is_child() && it.is_discarded)
             })
             .collect();
         // A rewind reports no child as an orphan, so its plan names them.
@@ -183,7 +184,7 @@ impl Rollbacks {
             it.open.is_some()
                 || it.is_in_doubt()
                 || !it.outcomes.is_empty()
-                || (it.call.is_child() && (it.is_discarded || it.correction.is_some()))
+                || (it.call.is_child() && (it.is_discarded || it.repair.is_some()))
         });
         steps.sort_by_key(|(role, _, it)| (*role, it.call.place.rank.unwrap_or(u64::MAX)));
         let affected = |(role, _, it): (RoleId, &String, &Displaced)| {
@@ -222,7 +223,7 @@ impl Displaced {
     /// Whether no request may claim it, and nothing has to be undone.
     pub(super) fn is_void(&self) -> bool {
         match self.call.kind() {
-            _ if matches!(self.booking, Some(Booking::Supplied | Booking::Undone)) => true,
+            _ if matches!(self.disposition, Some(Disposition::Supplied | Disposition::Undone)) => true,
             Kind::Wait => true,
             Kind::Timer | Kind::Callback => self.is_discarded,
             Kind::Child => self.is_discarded && self.child_status.is_some_and(|status| status != Status::Completed),

@@ -1,4 +1,5 @@
-//! Steps that have not succeeded, and may have acted all the same. From feature level 8 on.
+//! Tracks the steps that are *in doubt*: they have not reported a success, but may have acted all the same, for example before a timeout.
+//! From feature level 8 on.
 
 use rekindle_protocol::image::RoleId;
 

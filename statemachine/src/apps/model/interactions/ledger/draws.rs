@@ -1,4 +1,4 @@
-//! Where a role has drawn values of `ctx.uuid()`, and which of them are renewed.
+//! Records where a role has called `ctx.uuid()`, and which of those UUIDs get new values after a rollback.
 //!
 //! An SDK numbers its draws, and reports the first of each *batch*: the draws between two calls, answers or checkpoints.
 

@@ -1,4 +1,5 @@
-//! A call's place in the causal order of its session's leftovers.
+//! The stored position of a call in the causal order of the calls that a rollback has cut off: a rank, and a vector clock of the calls
+//! before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Steps and children that have succeeded after their callers stopped waiting. From feature level 9 on.
+//! Tracks the steps and child sessions that have succeeded after their callers stopped waiting, so that they are listed for an operator.
+//! From feature level 9 on.
 
 use rekindle_protocol::image::RoleId;
 

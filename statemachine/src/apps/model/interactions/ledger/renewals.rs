@@ -1,11 +1,12 @@
-//! Renews the values of `ctx.uuid()` past a line, except those that an uncompensated effect may hold.
+//! Decides which values of `ctx.uuid()` change after a rollback: those drawn after the recovery line, except any that a step may have
+//! passed to its provider without being compensated.
 
 use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 
 use super::draws::{Batch, Draws, Holdings};
-use super::{Booking, Class, Doubt, LeftoverId, Standing, Validity};
+use super::{Class, Disposition, Doubt, LeftoverId, Standing, Validity};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::{Cut, Origin, Rollbacks};
 
@@ -89,7 +90,7 @@ impl Rollbacks {
 
     /// Lets a repair renew the UUIDs of the reversible steps that run again or follow one that does, as a rewind would.
     pub(super) fn release_draws(&mut self) {
-        let wrong = self.select(|_, it| it.correction.is_some_and(|it| it.validity == Validity::Wrong));
+        let wrong = self.select(|_, it| it.repair.is_some_and(|it| it.validity == Validity::Wrong));
         let mut redone: BTreeSet<LeftoverId> = self.successors(wrong.iter()).into_iter().chain(wrong).collect();
         redone.retain(|id| self.leftover(id).is_some_and(|it| it.cut == self.count && it.is_reversible_success()));
         let others = self.leftovers().filter(|(role, id, _)| !redone.contains(&(*role, (*id).clone())));
@@ -125,11 +126,11 @@ impl Rollbacks {
     }
 
     pub(super) fn renew_draws(&mut self) {
-        let is_correcting = self.is_correcting();
+        let is_repairing = self.is_repairing();
         for (role, held) in self.held_draws() {
             let execution = self.of(role).execution.clone();
             let draws = self.draws_mut(role);
-            draws.kept.extend(draws.displaced.iter().filter(|it| is_correcting && it.number <= held));
+            draws.kept.extend(draws.displaced.iter().filter(|it| is_repairing && it.number <= held));
             if let Some(first) = std::mem::take(&mut draws.displaced).into_iter().find(|it| it.number > held) {
                 draws.renew(first.number, &execution);
             }
@@ -151,7 +152,7 @@ impl Displaced {
     /// Whether its role must be able to make the same request again. An equal request retries a failed step under its old key.
     fn keeps_draws(&self) -> bool {
         match self.class() {
-            _ if self.booking == Some(Booking::Undone) => false,
+            _ if self.disposition == Some(Disposition::Undone) => false,
             Class::Inert | Class::Reversible if self.keeps_key() && self.is_void() => true,
             Class::Irreversible => true,
             Class::Reversible => self.standing == Standing::Kept,

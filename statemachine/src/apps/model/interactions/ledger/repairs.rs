@@ -1,185 +1,173 @@
-//! Keeps the books of a rewind: the effects that stay, the idempotency keys of failed steps, and the results that operators supply.
-//! From feature level 9 on.
+//! Records which of the calls that `session repair` has cut off may still be reused. Their effects stay in place until the restarted roles
+//! have repeated all that they can, and the rest are then compensated or listed together. From feature level 10 on.
 
 use rekindle_protocol::image::RoleId;
 
-use super::reports::is_unlisted;
-use super::{Booking, Doubt, Kind, LeftoverId, Standing, Supplied, Supply, Terms, round_of};
+use super::{Class, Disposition, Kind, LeftoverId, Precedence, RepairState, Standing, Terms, Validity};
 use crate::apps::model::interactions::effects::Displaced;
-use crate::apps::model::interactions::signature::Signature;
-use crate::apps::model::{Call, Effects, Fate, Payload, Rollbacks, limits};
-use crate::printable::excerpt;
+use crate::apps::model::{Call, Consent, Effects, Fate, Origin, Rollbacks};
 
 impl Displaced {
-    pub(super) fn keeps_key(&self) -> bool {
-        match self.booking {
-            Some(Booking::Retried) => self.success().is_none(),
-            Some(Booking::Supplied) => true,
-            Some(Booking::Listed | Booking::Undone) | None => false,
-        }
+    /// Set while a repair has yet to decide about it.
+    pub fn open_repair(&self) -> Option<RepairState> {
+        self.repair.filter(|_| !self.is_discarded && matches!(self.standing, Standing::Pending | Standing::Kept))
     }
 
-    /// Whether its next run accounts for whatever it has done.
-    fn is_covered_by_retry(&self) -> bool {
-        let is_opaque = self.call.is_opaque() || self.call.signature.as_ref().is_some_and(|it| it.opaque);
-        self.booking == Some(Booking::Supplied) || (self.call.is_idempotent() && !is_opaque)
-    }
-
-    /// Its fate in the plan of a rewind, unless it is still to be settled or compensated.
-    pub(super) fn booked_fate(&self) -> Option<Fate> {
-        match self.booking? {
-            Booking::Supplied => Some(Fate::Supplied),
-            Booking::Undone => Some(Fate::Undone),
-            _ if self.call.is_child() || !(self.is_void() || self.standing == Standing::Orphaned) => None,
-            _ if !self.may_stand() => Some(Fate::Repeated),
-            _ if self.keeps_key() && self.is_covered_by_retry() => Some(Fate::Retried),
-            Booking::Listed | Booking::Retried => Some(Fate::Uncompensated),
-        }
+    /// Its fate in the plan of a repair. `keeps_keys` is set if a failed step runs again under its idempotency key.
+    pub fn corrected_fate(&self, keeps_keys: bool) -> Option<Fate> {
+        let is_retried = keeps_keys && self.call.is_idempotent() && self.success().is_none();
+        Some(match (self.open_repair()?.validity, self.class()) {
+            (Validity::Valid, Class::ReadOnly) if self.success().is_some() => Fate::Kept,
+            (_, Class::Inert | Class::ReadOnly) => Fate::Repeated,
+            (Validity::Valid, Class::Reversible) => Fate::Reversible,
+            (_, Class::Reversible) => Fate::Compensated,
+            (Validity::Wrong, Class::Irreversible) if is_retried => Fate::Retried,
+            (Validity::Wrong, Class::Irreversible) => Fate::Uncompensated,
+            (_, Class::Irreversible) => Fate::Irreversible,
+        })
     }
 }
 
 impl Effects {
-    /// Drops the retry of a step whose late success is about to be compensated. Returns whether there was one.
-    pub(super) fn drop_retry(&mut self, key: &str, id: &str, execution: &str) -> bool {
-        // Another request may have taken the key since. A detached run has a suffix after its execution.
-        let is_its =
-            |it: &Displaced| it.key == key && it.call.execution.split('+').next() == execution.split('+').next();
-        let dropped = self.retries.extract_if(.., |its, it| its == id || is_its(it)).count() > 0;
-        self.listed_doubts.retain(|(key, call)| !dropped || call.id(key) != id);
-        dropped
+    /// Takes back what the checkpoints up to this position have deleted, from an `older` copy. What they have listed stays listed.
+    pub(crate) fn reopen(&mut self, older: &Effects, position: u64) {
+        for (key, call) in older.calls().filter(|(_, call)| call.position < position) {
+            let passed = self.passed_doubts.remove(key);
+            let is_listed = passed.is_none() && call.is_unknown();
+            let mut call = Call { is_unreceived: false, ..passed.unwrap_or_else(|| call.clone()) };
+            if is_listed {
+                call.is_reported = true;
+                call.close_settlement();
+            }
+            self.calls.entry(key.clone()).or_insert_with(|| Box::new(call));
+        }
+        for (key, execution) in &older.callback_executions {
+            self.callback_executions.entry(key.clone()).or_insert_with(|| execution.clone());
+        }
+        let memos = older.replays.iter().flat_map(|it| it.memos.pairs());
+        for (key, memo) in memos.filter(|(_, memo)| memo.position.is_some_and(|at| at < position)) {
+            self.replays.get_or_insert_default().memos.get_or_insert_with(key.clone(), || memo.clone());
+        }
+        if let Some((own, earlier)) = self.draws.as_mut().zip(older.draws.as_ref()) {
+            let first = own.batches.first().map_or(u64::MAX, |it| it.number);
+            let passed = earlier.batches.iter().filter(|it| it.number < first && it.position < position);
+            own.batches.splice(..0, passed.copied());
+        }
+        // The messages of a later return are no longer stored, so the role has to send them again.
+        self.returned.take_if(|own| older.returned.as_ref() != Some(&*own));
     }
 }
 
 impl Rollbacks {
-    /// The result that the step with this key gets instead of running, unless the role now calls it with other arguments.
-    /// `requested` is the signature of a call that is not recorded yet.
-    pub fn supplied(&self, role: RoleId, key: &str, requested: Option<&Signature>) -> Option<&Supplied> {
-        let effects = self.effects_of(role)?;
-        let supplied = effects.supplied.get(key)?;
-        let signatures =
-            supplied.signature.as_deref().zip(requested.or_else(|| effects.call(key)?.signature.as_deref()));
-        let differences = signatures.and_then(|(its, own)| its.differences(own));
-        differences.is_none_or(|it| it.is_empty()).then_some(supplied)
-    }
-
-    /// Why the step with this key cannot get an operator's result, if a compensation stands in the way.
-    pub fn result_refusal(&self, role: RoleId, key: &str, has_succeeded: bool) -> Option<String> {
-        let own = self.leftovers().filter(|(its, _, it)| *its == role && it.key == key);
-        let mut detached = own.map(|(.., it)| it).filter(|it| it.standing == Standing::Detached);
-        if let Some(late) = detached.find(|it| it.call.has_compensation() && it.success().is_some()) {
-            return Some(format!(
-                "step `{}` has succeeded late and is being compensated, so its receipt will no longer be valid\n\
-                 hint: without `--result`, the step runs again",
-                excerpt(&late.call.name, limits::NAME_BYTES)
-            ));
-        }
-        let call = self.effects_of(role)?.call(key).filter(|it| has_succeeded && it.has_compensation())?;
-        // An earlier supplied result may be corrected.
-        self.supplied(role, key, None).is_none().then(|| {
-            format!(
-                "step `{}` has succeeded and has a compensation, which would undo the wrong thing with another result\n\
-                 hint: without `--result`, the step is compensated and runs again",
-                excerpt(&call.name, limits::NAME_BYTES)
-            )
-        })
-    }
-
-    /// In a trial, the role that has to decode a result.
-    pub fn role_on_trial(&self) -> Option<RoleId> {
-        let is_on_trial = |effects: &Effects| effects.supplied.values().any(|it| it.cut.is_none());
-        self.effects.pairs().find(|(_, effects)| is_on_trial(effects)).map(|(role, _)| *role)
-    }
-
-    pub(crate) fn supply(&mut self, supply: &Supply, cut: Option<u64>) {
-        let Supply { role, key, json, signature } = supply.clone();
-        self.of(role).supplied.insert(key, Supplied { json, signature, cut });
-    }
-
-    /// The steps that rewinds have withdrawn and that keep their keys, with their roles.
-    pub(super) fn retries(&self) -> impl Iterator<Item = (RoleId, &Displaced)> {
-        self.effects.pairs().flat_map(|(role, effects)| effects.retries.values().map(|it| (*role, it)))
+    /// Whether a repair has leftovers that are neither claimed nor given up.
+    pub fn is_repairing(&self) -> bool {
+        self.leftovers().any(|(.., it)| it.open_repair().is_some())
     }
 
     /// Whether it needs `Feature::Repairs`.
     pub(crate) fn uses_repairs(&self) -> bool {
-        let has_new_fate = |fate: Fate| matches!(fate, Fate::Retried | Fate::Supplied | Fate::Undone);
-        self.request.as_ref().is_some_and(|it| it.repair.is_some())
-            || self.effects.values().any(|it| !it.retries.is_empty() || !it.supplied.is_empty())
-            || self.leftovers().any(|(.., it)| it.booking.is_some())
-            || self.history.iter().flat_map(|it| &it.steps).any(|step| has_new_fate(step.fate))
+        !self.resolutions.is_empty()
+            || matches!(&self.request, Some(request) if request.uses_repairs())
+            || self.refusal.is_some()
+            || self.history.iter().any(|it| it.origin == Origin::Repair || it.request.is_some())
+            || self.leftovers().any(|(.., it)| it.repair.is_some())
     }
 
-    /// Applies the terms of the current rewind to leftovers past its line.
-    pub(super) fn book(&mut self, terms: &Terms, leftovers: &[LeftoverId]) {
-        let (count, inherited) = (self.count, self.inherited);
+    /// Submits the leftovers of the last cut to a repair, with those that earlier cuts have kept. Called before they are ordered.
+    pub(super) fn begin_repair(&mut self, terms: Option<&Terms>) {
+        let count = self.count;
+        let is_open = |it: &Displaced| !it.is_discarded && matches!(it.standing, Standing::Pending | Standing::Kept);
+        let has_older = self.leftovers().any(|(.., it)| it.cut < count && is_open(it));
+        let mut withdrawn = Vec::new();
+        for id in self.select(|_, it| is_open(it)) {
+            let Some(leftover) = self.leftover_mut(&id) else { continue };
+            let repair = leftover.repair.get_or_insert_default();
+            let Some(terms) = terms else { continue };
+            let is_in =
+                |keys: &[(RoleId, String)]| keys.iter().any(|(role, key)| (*role, key) == (id.0, &leftover.key));
+            repair.is_confirmed = is_in(&terms.confirmed);
+            if is_in(&terms.wrong) {
+                repair.validity = Validity::Wrong;
+            }
+            let is_supplied = leftover.cut == count
+                && terms.supply.as_ref().is_some_and(|it| (it.role, &it.key) == (id.0, &leftover.key));
+            let is_renewed = leftover.call.kind() == Kind::Callback && terms.renewed.contains(&leftover.call.name);
+            leftover.is_discarded = is_supplied || is_renewed || is_in(&terms.undone);
+            withdrawn.extend(leftover.is_discarded.then(|| id.clone()));
+            (leftover.consent, leftover.is_loose) = (Consent::NotAsked, false);
+            // The journal has the order in which the session has accepted its earlier claims.
+            if !has_older {
+                leftover.call.place =
+                    Precedence { first_order: leftover.call.place.first_order, ..Precedence::default() };
+            }
+        }
+        if let Some(terms) = terms {
+            self.book(terms, &withdrawn);
+            for (role, key) in terms.wrong.iter().chain(&terms.undone) {
+                self.of(*role).supplied.remove(key);
+            }
+        }
+    }
+
+    /// Outdates what follows an effect that the operator has undone, and the reads after a failed effect that now has a result.
+    pub(super) fn follow_terms(&mut self) {
+        let undone = self.select(|_, it| it.disposition == Some(Disposition::Undone) && it.call.is_effect());
+        self.outdate(&self.successors(undone.iter()));
+        let completed = self.select(|_, it| {
+            it.disposition == Some(Disposition::Supplied) && it.call.is_effect() && it.success().is_none()
+        });
+        let mut reads = self.successors(completed.iter());
+        reads.retain(|id| self.leftover(id).is_some_and(|it| it.call.is_readonly()));
+        self.outdate(&reads);
+    }
+
+    pub(super) fn outdate(&mut self, leftovers: &[LeftoverId]) {
         for id in leftovers {
-            let keeps_keys = self.edition_rules(id.0).keeps_failed_keys;
-            let Some(leftover) = self.leftover_mut(id).filter(|it| !it.is_final) else { continue };
-            let is_its = |role: RoleId, key: &str| role == id.0 && key == leftover.key;
-            let is_borrowed = leftover.outcomes.last().is_some_and(|it| it.order <= inherited);
-            leftover.booking =
-                if terms.supply.as_ref().is_some_and(|it| is_its(it.role, &it.key) && leftover.cut == count) {
-                    Some(Booking::Supplied)
-                } else if terms.undone.iter().any(|(role, key)| is_its(*role, key)) {
-                    Some(Booking::Undone)
-                } else if is_borrowed || !leftover.call.is_effect() {
-                    None
-                } else if leftover.call.kind() == Kind::Step && keeps_keys {
-                    Some(Booking::Retried)
-                } else {
-                    Some(Booking::Listed)
-                };
+            let repair = self.leftover_mut(id).and_then(|it| it.repair.as_mut());
+            if let Some(repair) = repair.filter(|it| it.validity == Validity::Valid) {
+                repair.validity = Validity::Outdated;
+            }
         }
     }
 
-    /// Remembers a step that leaves the ledger, if it keeps its key. Returns whether it did.
-    pub(super) fn keep_for_retry(&mut self, (role, id): &LeftoverId, leftover: &Displaced) -> bool {
-        let retries = &mut self.of(*role).retries;
-        if !leftover.keeps_key() || retries.len() >= limits::DISPLACED_CALLS {
-            return false;
+    /// Gives up what no call has claimed. Returns the leftovers that leave the ledger.
+    pub(super) fn conclude_repair(&mut self) -> Vec<LeftoverId> {
+        let (mut effects, mut repeated, mut void) = (Vec::new(), Vec::new(), Vec::new());
+        for id in self.select(|_, it| it.open_repair().is_some()) {
+            let Some(leftover) = self.leftover_mut(&id) else { continue };
+            let (repair, class) = (leftover.repair.unwrap_or_default(), leftover.class());
+            leftover.repair.take_if(|_| class != Class::Irreversible);
+            if repair.is_confirmed {
+                leftover.consent = Consent::Given;
+                leftover.call.is_reported |= class == Class::Irreversible;
+            }
+            // Its repeat gets a new idempotency key, on which it relies.
+            if leftover.is_reversible_success() && !leftover.may_rely_on_uuid() {
+                leftover.holdings.clear();
+            }
+            if repair.validity == Validity::Wrong || (class == Class::Inert && leftover.call.kind() == Kind::Step) {
+                leftover.is_discarded = true;
+                repeated.push(id.clone());
+            }
+            match class {
+                Class::Reversible | Class::Irreversible => effects.push(id),
+                Class::ReadOnly => void.push(id),
+                Class::Inert => {}
+            }
         }
-        let mut retry = leftover.clone();
-        retry.call.close_settlement();
-        retry.outcomes.iter_mut().for_each(|outcome| outcome.value = Payload::default());
-        retries.insert(id.clone(), retry);
-        true
+        self.book(&Terms::default(), &repeated);
+        self.effects.values_mut().flat_map(|it| &mut it.draws).for_each(|draws| draws.kept.clear());
+        // A question that follows other effects is a new one.
+        for own in self.effects.values_mut().filter(|_| !effects.is_empty()) {
+            own.deadlines.clear();
+        }
+        void.extend(self.accept(&effects));
+        void
     }
 
-    /// Notes the end of a leftover that was compensated, or has had no effect.
-    pub(crate) fn note_forgotten(&mut self, id: &LeftoverId, leftover: &Displaced) {
-        if leftover.keeps_key() {
-            let call = Call { doubt: None, ..leftover.call.clone() };
-            let failure = Displaced { call, open: None, outcomes: Vec::new(), ..leftover.clone() };
-            self.keep_for_retry(id, &failure);
-            self.hold_draws(&failure);
-        } else if leftover.success().is_some() {
-            // A supplied result must not stand for an effect that no longer exists.
-            let is_undone = |key: &str, it: &Supplied| key == leftover.key && it.cut < Some(leftover.cut);
-            self.of(id.0).supplied.retain(|key, it| !is_undone(key, it));
-        }
-    }
-
-    /// Notes the call that the role has just made under this key, which may retry a step.
-    pub(crate) fn note_retry(&mut self, role: RoleId, key: &str) {
-        let effects = self.of(role);
-        let Some(call) = effects.calls.get_mut(key).filter(|_| !effects.retries.is_empty()) else { return };
-        let id = call.id(key);
-        let Some(earlier) = effects.retries.remove(&id) else { return };
-        effects.listed_doubts.retain(|(key, call)| call.id(key) != id);
-        if !earlier.is_covered_by_retry() {
-            self.report(role, &earlier);
-        } else if is_unlisted(&earlier) {
-            call.doubt = Some(Doubt::Unknown(1));
-        }
-    }
-
-    /// Drops what no call after a checkpoint in this round can use, and keeps the reports.
-    pub(super) fn pass_repairs(&mut self, role: RoleId, round: u64) {
-        let effects = self.of(role);
-        effects.supplied.retain(|key, _| round_of(key) >= round);
-        let expired: Vec<_> = effects.retries.extract_if(.., |_, it| it.round < round).collect();
-        for (_, retry) in &expired {
-            self.report(role, retry);
-        }
+    /// Withdraws the questions of a pause, so that its end is no consent.
+    pub(crate) fn withdraw_questions(&mut self) {
+        let leftovers = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
+        leftovers.filter(|it| it.consent == Consent::Asked).for_each(|it| it.consent = Consent::NotAsked);
     }
 }

@@ -1,4 +1,5 @@
-//! What a role's replays leave in the ledger: the memos of its SDK, and the differences that were reported or wait for an operator.
+//! Stores what one replay of a role leaves for the next: the values that its SDK has asked to keep (*memos*), and the differences from the
+//! journal that were reported or wait for an operator's decision.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

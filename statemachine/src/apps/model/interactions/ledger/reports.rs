@@ -1,9 +1,10 @@
-//! Lists the effects that stay in the outside world although no run accounts for them.
+//! Builds a session's list of `orphaned_steps`: side effects that have happened, but that a rollback or a cancellation has separated from
+//! the session and could not undo.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
-use super::{Booking, LeftoverId, Standing, Transition};
+use super::{Disposition, LeftoverId, Standing, Transition};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::{AffectedStep, Fate, Rollbacks, limits};
 
@@ -19,7 +20,7 @@ impl Rollbacks {
             ..entry(role, it)
         });
         let orphans = self.leftovers().filter(|(.., it)| it.standing == Standing::Orphaned && is_unlisted(it));
-        let retries = self.retries().filter(|(_, it)| is_unlisted(it) && it.booking != Some(Booking::Supplied));
+        let retries = self.retries().filter(|(_, it)| is_unlisted(it) && it.disposition != Some(Disposition::Supplied));
         self.reports
             .iter()
             .cloned()
@@ -36,7 +37,8 @@ impl Rollbacks {
         let is_open =
             |it: &Displaced| !matches!(it.standing, Standing::Unsorted | Standing::Orphaned) && is_unlisted(it);
         let open = self.leftovers().filter(move |(.., it)| is_open(it) && !Mutant::EndsWithLeftovers.is_injected());
-        let replaced = self.retries().filter(|(_, it)| is_unlisted(it) && it.booking == Some(Booking::Supplied));
+        let replaced =
+            self.retries().filter(|(_, it)| is_unlisted(it) && it.disposition == Some(Disposition::Supplied));
         open.map(|(role, _, it)| (role, it)).chain(replaced).map(|(role, it)| entry(role, it))
     }
 
@@ -79,8 +81,8 @@ impl Rollbacks {
 impl Displaced {
     /// Whether it may have changed the outside world.
     pub(super) fn may_stand(&self) -> bool {
-        match self.booking {
-            Some(Booking::Undone) => false,
+        match self.disposition {
+            Some(Disposition::Undone) => false,
             Some(_) if self.call.is_child() => true,
             _ => self.class().is_effect() || self.is_in_doubt(),
         }
@@ -92,7 +94,7 @@ pub(super) fn is_unlisted(leftover: &Displaced) -> bool {
 }
 
 fn entry(role: RoleId, it: &Displaced) -> AffectedStep {
-    let stays = it.has_effect() || it.is_in_doubt() || it.booking.is_some();
+    let stays = it.has_effect() || it.is_in_doubt() || it.disposition.is_some();
     let fate = if stays { Fate::Uncompensated } else { Fate::Kept };
     AffectedStep {
         role,

@@ -1,4 +1,5 @@
-//! Lists the calls that may reuse the UUID of a compensated step, because their provider may answer with an effect that no longer exists.
+//! Lists for an operator the calls that may repeat a compensated step with the same UUID. A provider that deduplicates by that UUID would
+//! answer with the effect that was undone, such as a cancelled booking.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,4 +1,4 @@
-//! The states of a leftover, and the transitions between them.
+//! The states of a call that a rollback has cut off, from undecided to kept, compensated or listed, and the transitions between them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! What a rewind stores about the effects past its line. From feature level 9 on.
+//! The operator's choices that are stored with a rewind or a repair, such as a supplied result or the steps that were undone by hand, and
+//! how they apply to each affected step. From feature level 9 on.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
@@ -65,7 +66,7 @@ pub struct Supplied {
 
 /// What a rewind has decided about an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Booking {
+pub enum Disposition {
     /// It is listed unless it is compensated or claimed.
     Listed,
     /// Likewise, but in edition 3 an equal call retries it under its key, unless it has succeeded.
@@ -78,7 +79,7 @@ pub enum Booking {
 
 /// What a repair has noted about a leftover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Correction {
+pub struct RepairState {
     pub validity: Validity,
     /// The operator accepts that no call may claim it: the effect then stays, or is repeated with its UUID.
     pub is_confirmed: bool,

@@ -1,0 +1,135 @@
+//! Converts a worker's request for a step, timer, signal or child session into the description that the ledger stores, and by which it
+//! recognises an equal call after a rollback.
+
+use rekindle_statemachine::apps::inbox::{Note, callback_name};
+use rekindle_statemachine::apps::journal::{BACKOFF_KEY, ChildRequest};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::effects::{Call, Detail, Form, Settlement, StepDetail};
+use rekindle_statemachine::apps::rollback::ledger::Deadline;
+use rekindle_statemachine::apps::timeline::preview;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::INTENT_BYTES;
+
+use crate::interactions::instance::{Cause, Sleep, Step};
+use crate::journal::{Env, Recorder, Track, digest, digests};
+
+/// The maximum length of a call's arguments in the reason for a pause.
+const SHOWN_BYTES: usize = 256;
+const TOKEN_CHARACTERS: usize = 32;
+
+fn digest_of(text: String) -> u64 {
+    digest(&Payload::json(text), true)
+}
+
+/// The fields of a step that feature level 6 has.
+pub(crate) fn released_step(track: &Track, step: &Step, execution: String) -> Call {
+    let info = step.call.as_ref();
+    Call {
+        name: step.attempt.name.clone(),
+        arguments: info.and_then(|it| it.digest.clone().map(digest_of)),
+        shown: excerpt(&step.shown, SHOWN_BYTES),
+        position: track.progress.position,
+        execution,
+        detail: Detail::Step(released_detail(step)),
+        ..Call::default()
+    }
+}
+
+fn released_detail(step: &Step) -> StepDetail {
+    StepDetail {
+        is_idempotent: step.call.as_ref().map_or(!step.begin, |it| it.idempotent),
+        has_compensation: step.is_compensable(),
+        compensates: step.compensates,
+        ..StepDetail::default()
+    }
+}
+
+pub(crate) fn step(track: &Track, step: &Step, execution: String) -> Call {
+    let call = Call { form: Form::Full, ..released_step(track, step, execution) };
+    let Some(info) = &step.call else { return call };
+    let has_intent = call.has_compensation() && info.intent.len() <= INTENT_BYTES;
+    Call {
+        detail: Detail::Step(StepDetail {
+            hidden: info.hidden.clone().map(digest_of),
+            is_opaque: info.opaque,
+            is_unordered: info.unordered,
+            is_readonly: info.readonly && !call.has_compensation(),
+            settlement: if has_intent { Settlement::of(info.intent.clone()) } else { Settlement::Closed },
+            ..released_detail(step)
+        }),
+        request: info.request.clone().map(digest_of),
+        signature: info.signature.clone(),
+        joined: info.portable.then_some(track.base().joined),
+        callbacks: info.tokens.iter().take(limits::CALLBACKS).map(|token| callback_name(token)).collect(),
+        ..call
+    }
+}
+
+/// The fields of a child that feature level 6 has.
+pub(crate) fn released_child(track: &Track, request: &ChildRequest) -> Call {
+    let arguments = Some(digests::of_child(&request.app, &request.sizes, &request.input));
+    let detail = Detail::Child { started_as: None };
+    Call { detail, name: request.id.0.clone(), arguments, position: track.progress.position, ..Call::default() }
+}
+
+/// `is_callback` returns whether the session has a callback of this name.
+pub(crate) fn sleep(
+    track: &Track,
+    Sleep { call: key, signature, listen, .. }: &Sleep,
+    cause: &Cause,
+    env: &Env,
+    timeline: &Recorder,
+    is_callback: Option<impl Fn(&str) -> bool>,
+) -> Call {
+    let key = key.as_str();
+    let own = |detail, name: &str, arguments| Call {
+        name: name.to_owned(),
+        arguments: Some(arguments),
+        position: track.progress.position,
+        signature: signature.clone(),
+        ..Call::new(detail)
+    };
+    match cause {
+        Cause::Timer { at: Some(at), .. } => own(Detail::Timer { deadline: None }, "date", *at),
+        Cause::Timer { duration_ms, .. } => {
+            own(Detail::Timer { deadline: None }, if key.ends_with(BACKOFF_KEY) { key } else { "" }, *duration_ms)
+        }
+        Cause::Signal(note) => {
+            let about = listen.as_ref().and_then(|it| it.listener.about.as_ref()).filter(|_| signature.is_some());
+            let shown = about.map(|it| timeline.arguments(Some(&preview(it, SHOWN_BYTES)))).unwrap_or_default();
+            let detail = Detail::Wait { deadline: deadline(note, env) };
+            Call { shown, ..own(detail, "", 0) }
+        }
+        Cause::Child(request, _) => {
+            // The SDKs put the child's own key between the round and the occurrence.
+            let own_key = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/')).map_or(key, |(name, _)| name);
+            let words =
+                request.input.data.split(|byte| !byte.is_ascii_hexdigit()).filter(|it| it.len() == TOKEN_CHARACTERS);
+            let names = words.map(|word| callback_name(&String::from_utf8_lossy(word)));
+            let is_compared = track.is_exposed || signature.is_some();
+            let shown = is_compared.then(|| format!("{}, {}", request.app, preview(&request.input, SHOWN_BYTES)));
+            Call {
+                form: Form::Full,
+                signature: signature.clone(),
+                shown: excerpt(&timeline.arguments(shown.as_deref()), SHOWN_BYTES),
+                request: Some(digest_of(
+                    serde_json::json!([own_key, request.flow.key, request.detached, request.on_start.is_some()])
+                        .to_string(),
+                )),
+                callbacks: is_callback
+                    .map(|is_callback| names.filter(|name| is_callback(name)).take(limits::CALLBACKS).collect())
+                    .unwrap_or_default(),
+                ..released_child(track, request)
+            }
+        }
+    }
+}
+
+/// The deadline of a wait with a timeout that begins now.
+fn deadline(note: &Note, env: &Env) -> Option<Box<Deadline>> {
+    let Note::Listen { listener, timeout_ms: Some(ms) } = note else { return None };
+    let due = EntryTime(env.real_time().0.saturating_add(*ms));
+    env.rules.kept_deadlines.then(|| Box::new(Deadline { wait: listener.digest(*ms), due, is_fixed: false }))
+}

@@ -1,0 +1,360 @@
+//! Runs a program in a random order of moves, repairs it, and crashes its workers, its agent and the leader meanwhile.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use rekindle_app_core::ProcessId;
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{Action, AppCommand, Host};
+use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::inbox::Delivery;
+use rekindle_statemachine::apps::journal::{Event, Record, Report};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::rollback::effects::Fate;
+use rekindle_statemachine::apps::rollback::rewind::{RepairOptions, Rewind, RewindOptions, RewindRequest};
+use rekindle_statemachine::apps::saved::Saved;
+use rekindle_statemachine::apps::session::{AppSession, Phase};
+use rekindle_statemachine::ids::Generation;
+use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
+
+use super::program::{FIRST_RECEIPT, Kind, Program, Provider, Request, Values};
+use super::worker::{END, Instance, World, parse};
+use crate::agent::{Agent, Workers, send_directives};
+use crate::receiver::Receiver;
+use crate::world::{self, Cluster, id, spec_of};
+
+const PROTOCOL: &str = "global protocol Exchange(role a, role b) {
+  rec Next { choice at a { go(int) from a to b; back(int) from b to a; continue Next; } or { stop() from a to b; } }
+}";
+const SESSION: &str = "job";
+const MAX_MOVES: usize = 20_000;
+/// Longer than any run, unless a call waits for a claim that never comes.
+const CLAIM_TIMEOUT_MS: u64 = 600_000;
+
+pub(super) enum End {
+    Finished,
+    Paused,
+}
+
+#[derive(Clone, Copy)]
+enum Move {
+    Direct,
+    Read(InstanceId),
+    Write(InstanceId),
+    Perform(InstanceId, usize),
+    Commit,
+    Wake,
+    EndChild,
+}
+
+struct Seat {
+    process: ProcessId,
+    inbox: VecDeque<Frame<ToWorker>>,
+    instance: Instance,
+}
+
+#[derive(Default)]
+struct Seats(BTreeMap<InstanceId, Seat>);
+
+impl Workers for Seats {
+    fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
+        let seat = || Seat { process, inbox: VecDeque::new(), instance: Instance::default() };
+        if frame.instance.0 > 0 {
+            self.0.entry(frame.instance).or_insert_with(seat).inbox.push_back(frame);
+        }
+    }
+
+    fn kill(&mut self, process: ProcessId) -> bool {
+        self.0.retain(|_, seat| seat.process != process);
+        true
+    }
+}
+
+pub(super) struct Run {
+    random: StdRng,
+    cluster: Cluster,
+    generation: Generation,
+    agent: Agent<Seats>,
+    world: World,
+    /// The operator does not wait for the program's end.
+    is_early: bool,
+    /// The crashes that are still to come.
+    crashes: usize,
+    /// The number of idempotency keys that the provider had seen at the repair.
+    keys_before: usize,
+    /// The operator has accepted a pause, so the session no longer equals the reference.
+    has_paused: bool,
+    /// The agent of the children, for which the run itself reports.
+    child_host: Host,
+    /// The unfinished children, with their results.
+    children: VecDeque<(Generation, u64)>,
+}
+
+impl Run {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (program, provider) = (Program::generate(&mut random), Provider::default());
+        let kept_checkpoints = if program.blocks.iter().any(|it| it.checkpoints.contains(&true)) { 8 } else { 0 };
+        let spec = RevisionSpec {
+            claim_timeout_ms: Some(CLAIM_TIMEOUT_MS),
+            max_restarts: 100,
+            kept_checkpoints,
+            ..spec_of(PROTOCOL, &[], &[])
+        };
+        let mut cluster = Cluster::with(spec.with_recovery_tables());
+        let (agent, child_host) = (Agent::new(cluster.register("east", 1)), cluster.register("west", 1));
+        cluster.start(world::start(SESSION)).expect("started");
+        let world = World {
+            program,
+            provider,
+            is_corrected: false,
+            wrong: None,
+            intents: Vec::new(),
+            result: None,
+            receiver: None,
+        };
+        let (is_early, crashes) = (random.random_bool(0.3), random.random_range(0..4));
+        Run {
+            random,
+            generation: Generation(cluster.entries),
+            cluster,
+            agent,
+            world,
+            is_early,
+            crashes,
+            keys_before: 0,
+            has_paused: false,
+            child_host,
+            children: VecDeque::new(),
+        }
+    }
+
+    /// Makes each mail a signal to another session.
+    pub(super) fn with_posts(mut self) -> Self {
+        self.world.receiver = Some(Receiver::start(&mut self.cluster));
+        self
+    }
+
+    pub(super) fn finish(mut self) -> Result<End, String> {
+        let outcome = self.run();
+        outcome.map_err(|violation| format!("{violation}\n{:?}\n{:?}", self.world.program, self.world.provider))
+    }
+
+    fn run(&mut self) -> Result<End, String> {
+        let start = self.cluster.now.0;
+        for _ in 0..MAX_MOVES {
+            let Some(session) = self.cluster.machine.apps().session(self.generation) else { return self.judge_end() };
+            if session.lifecycle.phase == Phase::Paused {
+                if !std::mem::replace(&mut self.has_paused, true) {
+                    self.judge_pause()?;
+                }
+                self.cluster.control(SESSION, Action::Resume).expect("a paused session");
+            }
+            if self.cluster.now.0 - start >= CLAIM_TIMEOUT_MS {
+                return Err("a call has waited for the timeout".to_owned());
+            }
+            if self.world.is_corrected && self.crashes > 0 && self.random.random_bool(0.03) {
+                self.crash()?;
+            } else if self.is_early && !self.world.is_corrected && self.random.random_bool(0.05) {
+                self.repair();
+            } else if let Some(next) = self.moves().choose(&mut self.random).copied() {
+                self.make(next);
+            } else {
+                self.wait()?;
+            }
+            send_directives(&mut self.cluster, std::slice::from_mut(&mut self.agent));
+            for (signal, intent) in
+                self.world.receiver.as_mut().map(|it| it.arrivals(&self.cluster)).unwrap_or_default()
+            {
+                self.world.provider.perform(format!("signal {signal}"), self.world.intents[intent].1, false);
+            }
+        }
+        Err("the session never ends".to_owned())
+    }
+
+    fn session(&self) -> &AppSession {
+        self.cluster.machine.apps().session(self.generation).expect("an unfinished session")
+    }
+
+    fn moves(&self) -> Vec<Move> {
+        let mut moves = Vec::from_iter((!self.agent.from_leader.is_empty()).then_some(Move::Direct));
+        moves.extend((!self.agent.to_leader.is_empty()).then_some(Move::Commit));
+        moves.extend((!self.children.is_empty()).then_some(Move::EndChild));
+        for (id, Seat { inbox, instance, .. }) in &self.agent.workers.0 {
+            moves.extend((!inbox.is_empty()).then_some(Move::Read(*id)));
+            moves.extend((!instance.out.is_empty()).then_some(Move::Write(*id)));
+            moves.extend((0..instance.running.len()).map(|at| Move::Perform(*id, at)));
+        }
+        let needs_agent = match &self.session().lifecycle.phase {
+            Phase::Running(host) => *host != self.agent.host,
+            phase => *phase != Phase::Waiting,
+        };
+        let is_due = self.cluster.machine.app_index().next_due().is_some_and(|at| at <= self.cluster.now);
+        moves.extend((needs_agent || is_due).then_some(Move::Wake));
+        moves
+    }
+
+    fn make(&mut self, next: Move) {
+        let seats = &mut self.agent.workers.0;
+        match next {
+            Move::Direct => self.agent.handle_directive(&self.cluster),
+            Move::Commit => drop(self.agent.report(&mut self.cluster)),
+            Move::Wake => {
+                let wake = AppCommand::Wake { session: self.generation, host: Some(self.agent.host.clone()) };
+                self.cluster.apply(wake).expect("an unfinished session");
+                self.run_child(Generation(self.cluster.entries));
+            }
+            Move::EndChild => {
+                let (session, result) = self.children.pop_front().expect("a child");
+                let epoch = self.cluster.machine.apps().session(session).expect("an unfinished child").placement.epoch;
+                let records = vec![Record::Finish { result: Some(Payload::json(result.to_string())) }];
+                let report = Report { session, epoch, sequence: 1, records };
+                self.cluster.apply(AppCommand::Report(report)).expect("an assigned child");
+            }
+            Move::Read(id) => {
+                let seat = seats.get_mut(&id).expect("a seat");
+                for Frame { header, body, .. } in seat.inbox.drain(..) {
+                    seat.instance.take(header, &body, &mut self.world);
+                }
+            }
+            Move::Write(id) => {
+                let seat = seats.get_mut(&id).expect("a seat");
+                let count = self.random.random_range(1..=seat.instance.out.len());
+                for (header, body) in seat.instance.out.drain(..count) {
+                    self.agent.engine.accept(seat.process, Frame { instance: id, header, body }, self.cluster.now);
+                }
+            }
+            Move::Perform(id, at) => seats.get_mut(&id).expect("a seat").instance.perform(at, &mut self.world),
+        }
+        self.agent.poll(&self.cluster);
+    }
+
+    /// Lets a child take effect, if this entry has started one.
+    fn run_child(&mut self, session: Generation) {
+        let Some(child) = self.cluster.machine.apps().session(session).map(Assignment::from) else { return };
+        let (account, argument) = parse(&child.input.data);
+        let result = self.world.provider.perform(child.id.0, Request { kind: Kind::Child, account, argument }, false);
+        self.children.push_back((session, result));
+        self.cluster.apply(AppCommand::Wake { session, host: Some(self.child_host.clone()) }).expect("a child");
+    }
+
+    /// Lets time pass, unless the client or the operator has something to do.
+    fn wait(&mut self) -> Result<(), String> {
+        let next = self.agent.deadline.into_iter().chain(self.cluster.machine.app_index().next_due()).min();
+        let is_idle = next.is_none_or(|at| at.0 >= self.cluster.now.0 + 1_000);
+        let Some(wait) = self.session().open_waits().first().map(|it| (*it).clone()).filter(|_| is_idle) else {
+            self.cluster.now = next.ok_or("the session hangs")?.max(self.cluster.now);
+            self.agent.poll(&self.cluster);
+            return Ok(());
+        };
+        let (name, shown) = (wait.listener.label().to_owned(), wait.listener.type_name);
+        if name == END && !self.world.is_corrected {
+            self.is_early = false;
+            return self.repair().then_some(()).ok_or_else(|| "the repair is refused".to_owned());
+        }
+        let payload = Payload::json(if shown.is_empty() { "0".to_owned() } else { shown });
+        let question = self.random.random_bool(0.5).then_some(wait.number);
+        let delivery = Box::new(Delivery { name, payload, question, ..Delivery::default() });
+        self.cluster.apply(AppCommand::Send { id: id(SESSION), delivery }).expect("an open wait");
+        Ok(())
+    }
+
+    /// Asks for the repair, if the wrong result is stored. The operator keeps the answers that the corrected program gets too.
+    fn repair(&mut self) -> bool {
+        let (session, program) = (self.session(), &self.world.program);
+        let spec = self.cluster.machine.apps().spec_of(session);
+        let Some((role, key)) = &self.world.wrong else { return false };
+        let Ok((reopened, target)) = session.aim_repair(spec, Some(role), key) else { return false };
+        let journal = &Assignment::from(&*reopened).journals[usize::from(role == "b")];
+        if journal.events.iter().filter_map(Event::outcome).all(|it| it.attempt.step() != key) {
+            return false;
+        }
+        let (saved, checkpoints) = (Saved::copy(&reopened, spec), session.checkpoints_for(spec, &reopened));
+        let ((_, first, _), (_, corrected, _)) = (program.run(false), program.run(true));
+        let result = program.is_supplied.then(|| corrected[&program.wrong].to_string());
+        let rewind = |repair| {
+            let options = RewindOptions { result: result.clone(), repair: Some(repair), ..RewindOptions::default() };
+            Rewind { target: target.clone(), options: Some(Box::new(options)), ..Rewind::default() }
+        };
+        let plan = saved.plan(spec, &rewind(RepairOptions::default()), true, self.cluster.now).expect("a plan");
+        let undecided = plan.steps.into_iter().filter(|it| it.fate == Fate::Undecided).map(|it| it.name);
+        let stays =
+            |name: &String| name["ask-".len()..].parse().is_ok_and(|it: usize| first.get(&it) == corrected.get(&it));
+        let (kept, asked_again) = undecided.partition(stays);
+        let rewind = rewind(RepairOptions { kept, asked_again, checkpoints, ..RepairOptions::default() });
+        self.cluster.apply(AppCommand::Rewind(Box::new(RewindRequest { id: id(SESSION), rewind }))).expect("accepted");
+        (self.world.is_corrected, self.keys_before) = (true, self.world.provider.results.len());
+        true
+    }
+
+    fn crash(&mut self) -> Result<(), String> {
+        self.crashes -= 1;
+        let processes: Vec<ProcessId> = self.agent.workers.0.values().map(|seat| seat.process).collect();
+        match (self.random.random_range(0..3), processes.choose(&mut self.random)) {
+            (0, Some(process)) => {
+                self.agent.kill(*process, &self.cluster);
+                self.agent.poll(&self.cluster);
+            }
+            (1, _) => {
+                let restored = StateMachine::restore(&self.cluster.machine.snapshot()).expect("its own snapshot");
+                if restored != self.cluster.machine {
+                    return Err("a snapshot loses state".to_owned());
+                }
+                self.cluster.machine = restored;
+                self.agent.reconnect(&self.cluster);
+            }
+            _ => self.agent.restart(&mut self.cluster),
+        }
+        Ok(())
+    }
+
+    /// Whether the corrected program makes the same calls, and the operator has supplied the result once all of them had ended.
+    fn changes_no_call(&self) -> bool {
+        let program = &self.world.program;
+        !self.is_early && program.is_supplied && program.run(false).2 == program.run(true).2
+    }
+
+    fn judge_pause(&self) -> Result<(), String> {
+        let reason = self.cluster.get(SESSION).expect("it exists").0.reason;
+        let effect = reason.strip_prefix("the repair would leave behind ").unwrap_or_default();
+        let is_named = |kind, name| {
+            let has_run = self.world.provider.ledger().iter().flatten().any(|(request, ..)| request.kind == kind);
+            effect.starts_with(name) && (has_run || self.is_early)
+        };
+        if !(is_named(Kind::Mail, "step `Mail") || is_named(Kind::Child, "child `")) || self.changes_no_call() {
+            Err(format!("a pause is needless: {reason}"))
+        } else if self.world.provider.compensations > 0 {
+            Err("a paused repair has compensated".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn judge_end(&self) -> Result<End, String> {
+        let (World { provider, program, result, .. }, (_, details)) =
+            (&self.world, self.cluster.get(SESSION).expect("in the history"));
+        let (expected, values, _) = program.run(true);
+        let without_receipts =
+            |values: &Values| values.iter().map(|(call, it)| (*call, FIRST_RECEIPT.min(*it))).collect::<Vec<_>>();
+        if provider.has_reused_key {
+            Err("a changed call has got the idempotency key of an effect that stays".to_owned())
+        } else if self.has_paused {
+            Ok(End::Paused)
+        } else if provider.is_corrupt {
+            Err("an effect is compensated before a later one".to_owned())
+        } else if provider.ledger() != expected.ledger() {
+            Err(format!("the ledger differs from {expected:?}"))
+        } else if result.as_ref().map(without_receipts) != Some(without_receipts(&values)) {
+            Err(format!("the result is {result:?}, and not {values:?}"))
+        } else if !details.orphaned.is_empty() {
+            Err(format!("it lists {:?}", details.orphaned))
+        } else if self.changes_no_call() && provider.results.len() > self.keys_before {
+            Err("an unchanged call has run again".to_owned())
+        } else {
+            Ok(End::Finished)
+        }
+    }
+}

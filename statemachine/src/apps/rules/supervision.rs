@@ -1,0 +1,20 @@
+//! The nodes' half of the supervisor: checks and stores the recovery decisions of agents, and keeps the journals and checkpoints from which
+//! roles restart.
+//!
+//! An agent decides a recovery in `agent/app-core/src/supervisor/`, with the code of [`trace`] and [`plan`], and reports it as a *cut*: the
+//! position to which each affected role's journal is shortened. Every node checks the cut against the recovery table ([`verification`]),
+//! and applies it ([`cuts`]). Operators' rewinds, repairs and forks take the same path ([`rewind`]).
+
+mod answers;
+pub(crate) mod cuts;
+pub(crate) mod journals;
+pub(crate) mod kept_checkpoints;
+pub mod plan;
+pub(crate) mod preview;
+mod reopening;
+pub(crate) mod resolutions;
+pub(crate) mod revocations;
+pub(crate) mod rewind;
+pub(crate) mod trace;
+pub(crate) mod verification;
+pub(crate) mod withdrawals;

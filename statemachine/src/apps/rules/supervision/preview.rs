@@ -1,0 +1,210 @@
+//! Works out what a rewind or a repair would do to each step after its target, and whether the operator's options are safe. The leader
+//! checks this when it gets the request, and the agent again when it performs it, because a running session moves on in between.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+
+use super::cuts::repeat_signals;
+use super::trace::Trace;
+use crate::apps::model::interactions::ledger::{Supply, Terms};
+use crate::apps::model::{
+    AffectedStep, Attempt, Cut, Event, Fate, Origin, RepairOptions, Rewind, RewindOptions, Rollback, Rollbacks, Signal,
+    Target, Verdict, limits, truncated,
+};
+use crate::printable::excerpt;
+
+/// The name by which an operator confirms a role's outputs.
+const OUTPUT: &str = "output";
+
+/// A session before a cut.
+pub struct Preview<'a> {
+    pub ledger: &'a Rollbacks,
+    pub trace: &'a Trace<'a>,
+    /// Each role's attempts without an outcome.
+    pub open: Vec<Vec<Attempt>>,
+    pub signals: &'a [Signal],
+}
+
+impl Preview<'_> {
+    /// Adds the fates of the steps past its line to a rollback.
+    pub fn complete(&self, mut rollback: Rollback) -> Rollback {
+        let (mut ledger, mut signals) = (self.ledger.clone(), self.signals.to_vec());
+        for cut in &rollback.cuts {
+            let timeline = &self.trace.timelines[cut.role.index()];
+            for change in ledger.release_callbacks(cut, timeline.base.position, timeline.events) {
+                ledger.apply(&change);
+            }
+            repeat_signals(&mut signals, cut, self.past(cut), rollback.origin);
+        }
+        let cut_journal = |cut: &Cut| (self.past(cut).to_vec(), self.open[cut.role.index()].clone());
+        let links = self.trace.links(&rollback.cuts, true);
+        let terms = rollback.terms.clone();
+        let withdrawn = ledger.displace(&mut rollback, "", (self.open.len(), &links), cut_journal);
+        ledger.complete_plan(&mut rollback, &withdrawn, &signals);
+        if rollback.origin == Origin::Repair || terms.as_ref().is_some_and(|terms| terms.supply.is_some()) {
+            rollback.steps.extend(self.outputs(&rollback.cuts));
+        }
+        Rollback { terms, ..rollback }
+    }
+
+    /// One entry for each role that has emitted an output past the line.
+    pub fn outputs(&self, cuts: &[Cut]) -> Vec<AffectedStep> {
+        let entry = |cut: &Cut| AffectedStep {
+            role: cut.role,
+            key: String::new(),
+            name: OUTPUT.to_owned(),
+            fate: Fate::Emitted,
+            arguments: String::new(),
+        };
+        cuts.iter().filter(|cut| self.past(cut).contains(&Event::Output)).map(entry).collect()
+    }
+
+    /// Completes the rollback of a rewind, with its terms.
+    pub fn apply_options(&self, rewind: &Rewind, mut rollback: Rollback) -> Result<Rollback, String> {
+        let Some(options) = &rewind.options else { return Ok(self.complete(rollback)) };
+        let supply = options.result.as_ref().map(|json| self.supply(rewind.target.as_ref(), json)).transpose()?;
+        let mut terms = Box::new(Terms { supply, ..Terms::default() });
+        if !options.undone.is_empty() {
+            let plan = self.complete(Rollback { terms: Some(terms.clone()), ..rollback.clone() });
+            let resolve = |name: &String| find_undone(name, &plan, self.trace.network);
+            terms.undone = options.undone.iter().map(resolve).collect::<Result<_, _>>()?;
+        }
+        rollback.terms = Some(terms);
+        match (&options.repair, &rewind.target) {
+            (None, _) => Ok(self.complete(rollback)),
+            (Some(repair), Some(Target { role, step: Some(key) })) => {
+                self.plan_repair(rollback, Some((*role, key)), repair, &options.confirmed)
+            }
+            (Some(repair), None) => self.plan_repair(rollback, None, repair, &options.confirmed),
+            (Some(_), _) => Err("a repair needs a step\nhint: name it with `--step`".to_owned()),
+        }
+    }
+
+    /// Completes the rollback of `session repair`. It has no target if it only returns to earlier checkpoints.
+    fn plan_repair(
+        &self,
+        mut rollback: Rollback,
+        target: Option<(RoleId, &String)>,
+        repair: &RepairOptions,
+        confirmed: &[String],
+    ) -> Result<Rollback, String> {
+        let terms = rollback.terms.get_or_insert_default();
+        if let Some((role, key)) = target {
+            let wrong = terms.supply.is_none().then_some(key).into_iter().chain(&repair.further_steps);
+            terms.wrong = wrong.map(|key| (role, key.clone())).collect();
+        }
+        let answers = self.decide_answers(repair, &rollback.cuts, terms)?;
+        let mut plan = self.complete(rollback);
+        let is_confirmed = |step: &&AffectedStep| {
+            matches!(step.fate, Fate::Irreversible | Fate::Uncompensated | Fate::Reversible | Fate::Compensated)
+                && confirmed.iter().any(|name| is_named(name, step, self.trace.network))
+        };
+        let keys = plan.steps.iter().filter(is_confirmed).map(|step| (step.role, step.key.clone())).collect();
+        plan.terms.get_or_insert_default().confirmed = keys;
+        plan.steps.extend(answers);
+        Ok(plan)
+    }
+
+    fn supply(&self, target: Option<&Target>, json: &str) -> Result<Supply, String> {
+        let Some(Target { role, step: Some(key) }) = target else {
+            return Err("a result needs a step\nhint: name it with `--step`".to_owned());
+        };
+        let mut outcomes = self.trace.timelines[role.index()].events.iter().filter_map(Event::outcome);
+        let has_succeeded = outcomes.any(|it| it.attempt.step() == key && it.verdict == Verdict::Ok);
+        if let Some(refusal) = self.ledger.result_refusal(*role, key, has_succeeded) {
+            return Err(refusal);
+        }
+        let call = self.ledger.effects_of(*role).and_then(|effects| effects.call(key));
+        let signature = call.and_then(|it| it.signature.clone());
+        Ok(Supply { role: *role, key: key.clone(), json: json.to_owned(), signature })
+    }
+
+    pub(super) fn past(&self, cut: &Cut) -> &[Event] {
+        let timeline = &self.trace.timelines[cut.role.index()];
+        let kept = usize::try_from(cut.to.saturating_sub(timeline.base.position)).unwrap_or(usize::MAX);
+        timeline.events.get(kept..).unwrap_or_default()
+    }
+}
+
+impl RewindOptions {
+    /// Refuses a result while the plan has an effect that stays or an output, and the operator has not confirmed it.
+    pub fn check_confirmed(&self, plan: &Rollback, network: &Network) -> Result<(), String> {
+        if self.repair.is_some() {
+            return self.check_decided(plan, network);
+        }
+        let is_unconfirmed = |step: &&AffectedStep| {
+            matches!(step.fate, Fate::Uncompensated | Fate::Retried | Fate::Kept | Fate::Emitted)
+                && self.result.is_some()
+                && !self.confirmed.iter().any(|name| is_named(name, step, network))
+        };
+        let unconfirmed: Vec<&AffectedStep> = plan.steps.iter().filter(is_unconfirmed).collect();
+        if unconfirmed.is_empty() {
+            return Ok(());
+        }
+        let calls: BTreeSet<String> = unconfirmed.iter().map(|step| step.describe(network)).collect();
+        let flags: BTreeSet<String> = unconfirmed.iter().map(|step| format!("--confirm {}", step.name)).collect();
+        Err(truncated(format!(
+            "with another result, the session may repeat or contradict what it cannot undo: {}\n\
+             hint: check each, and accept that with `{}`; name a step that you have undone in `--undone` instead",
+            Vec::from_iter(calls).join(", "),
+            Vec::from_iter(flags).join(" ")
+        )))
+    }
+
+    /// Refuses a repair that passes an output or an answer, unless the operator has decided about it.
+    fn check_decided(&self, plan: &Rollback, network: &Network) -> Result<(), String> {
+        let (mut items, mut flags) = (BTreeSet::new(), BTreeSet::new());
+        for step in &plan.steps {
+            let (name, role) = (excerpt(&step.name, limits::NAME_BYTES), network.role_name(step.role));
+            if step.fate == Fate::Undecided {
+                items.insert(format!("the answer `{name}` to `{role}`"));
+                flags.insert(format!("`--keep {name}` if that answer still counts, or else `--ask-again {name}`"));
+            } else if step.fate == Fate::Emitted && !self.confirmed.iter().any(|it| is_named(it, step, network)) {
+                items.insert(format!("an output of `{role}`"));
+                flags.insert(format!("`--confirm {OUTPUT}` if clients may keep what they have read"));
+            }
+        }
+        if items.is_empty() {
+            return Ok(());
+        }
+        Err(truncated(format!(
+            "the step is followed by {}\nhint: add {}",
+            Vec::from_iter(items).join(" and "),
+            Vec::from_iter(flags).join(", and ")
+        )))
+    }
+}
+
+impl AffectedStep {
+    /// Its name and its role, for a message.
+    pub fn describe(&self, network: &Network) -> String {
+        format!("`{}` of `{}`", excerpt(&self.name, limits::NAME_BYTES), network.role_name(self.role))
+    }
+}
+
+pub(super) fn is_named(name: &str, step: &AffectedStep, network: &Network) -> bool {
+    let own = name.strip_prefix(network.role_name(step.role)).and_then(|rest| rest.strip_prefix(':'));
+    own.into_iter().chain([name]).any(|name| !name.is_empty() && (name == step.name || name == step.key))
+}
+
+/// The one step or child that an operator has declared undone.
+fn find_undone(name: &str, plan: &Rollback, network: &Network) -> Result<(RoleId, String), String> {
+    let has_ended =
+        |step: &&AffectedStep| !matches!(step.fate, Fate::Unsettled | Fate::Withdrawn | Fate::Supplied | Fate::Emitted);
+    let candidates = || plan.steps.iter().filter(has_ended);
+    let mut named: BTreeSet<(RoleId, String)> =
+        candidates().filter(|step| is_named(name, step, network)).map(|step| (step.role, step.key.clone())).collect();
+    let problem = match (named.pop_first(), named.is_empty()) {
+        (Some(found), true) => return Ok(found),
+        (Some(_), false) => "several calls",
+        (None, _) => "no call",
+    };
+    let choices: Vec<String> = candidates()
+        .take(limits::SUMMARY_ENTRIES)
+        .map(|step| format!("`{}:{}`", network.role_name(step.role), step.key))
+        .collect();
+    let hint = if choices.is_empty() { "leave it out".to_owned() } else { format!("use {}", choices.join(", ")) };
+    Err(truncated(format!("`{}` names {problem} past the line\nhint: {hint}", excerpt(name, limits::NAME_BYTES))))
+}

@@ -1,0 +1,77 @@
+//! Warns a running fork when the session that it was copied from compensates a step whose result the fork still uses: the step is listed
+//! among the fork's orphaned steps.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+
+use crate::apps::model::interactions::ledger::split_id;
+use crate::apps::model::{AffectedStep, AppSession, Change, Event, Fate, Record, Report, Rollbacks, Verdict};
+use crate::apps::rules::context::ApplyContext;
+use crate::ids::{EntryTime, Generation};
+
+/// The key of a stopping session's compensation is this, followed by the key of its step.
+const UNDO_KEY: &str = "undo/";
+
+fn rollbacks_of<'a>(context: &'a ApplyContext<'_>, generation: Generation) -> Option<&'a Rollbacks> {
+    context.state.session(generation)?.rollbacks.as_deref()
+}
+
+/// Makes a new fork known to its unfinished originals.
+pub(crate) fn register(context: &mut ApplyContext<'_>, fork: Generation) {
+    let Some(own) = rollbacks_of(context, fork).filter(|it| !it.revocable.is_empty()) else { return };
+    let originals: Vec<Generation> = own.originals.iter().map(|it| it.generation).collect();
+    for original in originals {
+        let mut forks = rollbacks_of(context, original).map(|it| it.forks.clone()).unwrap_or_default();
+        forks.retain(|it| context.state.session(*it).is_some());
+        forks.push(fork);
+        // An original that has finished compensates nothing more.
+        drop(context.change(original, |session, _, _| session.rollbacks_mut().forks = forks));
+    }
+}
+
+/// Passes the compensations in a report on to the session's forks.
+pub(crate) fn follow(context: &mut ApplyContext<'_>, report: &Report) {
+    let Some(own) = rollbacks_of(context, report.session).filter(|it| !it.forks.is_empty()) else { return };
+    let mut undone: BTreeSet<(RoleId, &str)> = report.records.iter().flat_map(undone_by).collect();
+    // A fork skips the compensations of the steps that it has borrowed itself.
+    undone.retain(|(role, key)| !own.revocable.iter().any(|it| it.role == *role && it.key == *key));
+    let is_its = |fork: &Generation| {
+        rollbacks_of(context, *fork).is_some_and(|it| it.originals.iter().any(|it| it.generation == report.session))
+    };
+    let forks: Vec<Generation> = own.forks.iter().copied().filter(|fork| !undone.is_empty() && is_its(fork)).collect();
+    let now = context.now;
+    for fork in forks {
+        drop(context.change(fork, |session, _, _| revoke(session, &undone, now)));
+    }
+}
+
+fn undone_by(record: &Record) -> Vec<(RoleId, &str)> {
+    match record {
+        // A stopping session also compensates the steps in its checkpoints.
+        Record::Event { role, event: Event::Step(outcome) } if outcome.verdict == Verdict::Ok => {
+            outcome.attempt.step().strip_prefix(UNDO_KEY).map(|key| vec![(*role, key), (*role, "")]).unwrap_or_default()
+        }
+        Record::Rollback(change) => match &**change {
+            Change::Forget { role, key } => vec![(*role, split_id(key).1)],
+            _ => Vec::new(),
+        },
+        _ => Vec::new(),
+    }
+}
+
+fn revoke(fork: &mut AppSession, undone: &BTreeSet<(RoleId, &str)>, now: EntryTime) {
+    if fork.lifecycle.stop.is_some() {
+        return;
+    }
+    let is_undone = |step: &mut AffectedStep| undone.contains(&(step.role, step.key.as_str()));
+    let revoked: Vec<AffectedStep> = fork.rollbacks_mut().revocable.extract_if(.., is_undone).collect();
+    for step in revoked {
+        let name = if step.key.is_empty() { "(before its checkpoint)".to_owned() } else { step.name };
+        let text = format!("the fork has borrowed step `{name}`, which its original has now compensated");
+        fork.log_line(step.role, "warning", text, now);
+        let rollbacks = fork.rollbacks_mut();
+        rollbacks.discrepancies += 1;
+        rollbacks.reports.push(AffectedStep { name, fate: Fate::Compensated, ..step });
+    }
+}

@@ -1,0 +1,111 @@
+//! Checks the recovery that an agent has decided, before the nodes store it: it must leave no message received but unsent, and may roll
+//! back only the roles that the recovery table allows for that failure.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+
+use super::trace::{Timeline, Trace};
+use crate::apps::model::{AppSession, Change, Cut, Origin, Pause, Phase, Record, RevisionSpec, Rollback, truncated};
+use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::flow::remnants;
+use crate::apps::rules::placement::follow_leases;
+use crate::ids::Generation;
+use crate::reply::Refusal;
+
+/// A cut that the state machine does not apply.
+pub(crate) struct WrongCut {
+    origin: Origin,
+    /// Completes "the cluster refused a rollback, because".
+    cause: String,
+}
+
+pub(crate) fn check(session: &AppSession, spec: &RevisionSpec, record: &Record) -> Result<(), WrongCut> {
+    let Record::Rollback(change) = record else { return Ok(()) };
+    let Change::Cut { rollback, .. } = &**change else { return Ok(()) };
+    if !session.placement.rules().recovery_tables {
+        return Ok(());
+    }
+    let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
+    let trace = Trace::of(spec, session.network(spec), &journals);
+    check_messages(&trace, &rollback.cuts)
+        .and_then(|()| check_rows(&trace, spec, rollback))
+        .map_err(|cause| WrongCut { origin: rollback.origin, cause })
+}
+
+/// Checks that no message is received, or still in transit, once its send is undone.
+fn check_messages(trace: &Trace<'_>, cuts: &[Cut]) -> Result<(), String> {
+    let name = |role| trace.network.role_name(role);
+    let mut line: Vec<u64> = trace.timelines.iter().map(Timeline::end).collect();
+    let mut seen = BTreeSet::new();
+    for cut in cuts {
+        let end = line.get_mut(cut.role.index()).filter(|_| seen.insert(cut.role));
+        *end.ok_or_else(|| format!("it names role `{}` twice", name(cut.role)))? = cut.to;
+    }
+
+    let sent = trace.sent_at(&line);
+    for message in trace.exchanges.iter().filter(|it| it.sent.is_some_and(|at| at >= line[it.from.index()])) {
+        let (from, to) = (message.from, message.to);
+        let is_in_journal = message.received.is_some_and(|at| at < line[to.index()]);
+        if is_in_journal || has_saved_more(trace, (from, to), sent[from.index()].get(to)) {
+            let (receiver, label, sender) = (name(to), message.label, name(from));
+            return Err(format!("role `{receiver}` would keep `{label}` from `{sender}`, whose send is rolled back"));
+        }
+    }
+
+    let keeps_unsent =
+        |cut: &&Cut| trace.states[cut.role.index()].is_some() && !sent[cut.role.index()].covers(&cut.sent);
+    match cuts.iter().find(keeps_unsent) {
+        Some(cut) => Err(format!("it keeps a message of role `{}` whose send is rolled back", name(cut.role))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the receiver's checkpoint depends on more than `count` messages of a channel.
+fn has_saved_more(trace: &Trace<'_>, (from, to): (RoleId, RoleId), count: u64) -> bool {
+    let Some(Timeline { base, .. }) = trace.timelines.get(to.index()) else { return false };
+    // A checkpoint also counts the messages that a quorum has discarded, and those that a role had consumed before it stayed down.
+    let mut forks = trace.network.roles[to.index()].nodes.iter().flat_map(|node| &node.forks);
+    base.received.get(from) > count && !base.down && forks.all(|fork| fork.quorum.is_none())
+}
+
+fn check_rows(trace: &Trace<'_>, spec: &RevisionSpec, rollback: &Rollback) -> Result<(), String> {
+    if rollback.origin != Origin::Failure {
+        return Ok(());
+    }
+    let failures = rollback.failed.iter().map(|role| (*role, trace.states.get(role.index()).copied().flatten()));
+    let allowed = spec.recovery_table_for(trace.network).affected(failures);
+    let Some(cut) = rollback.cuts.iter().find(|cut| !allowed.contains(&cut.role)) else { return Ok(()) };
+    let failed: Vec<&str> = rollback.failed.iter().map(|role| trace.network.role_name(*role)).collect();
+    if failed.is_empty() {
+        return Err("it names no role that has failed".to_owned());
+    }
+    Err(format!(
+        "the recovery table does not let this failure of `{}` roll back role `{}`",
+        failed.join("`, `"),
+        trace.network.role_name(cut.role)
+    ))
+}
+
+/// Pauses the session and ends its assignment, because the agent's copy of the journals is already cut. Returns the reply to the report.
+pub(crate) fn refuse(context: &mut ApplyContext<'_>, generation: Generation, cut: &WrongCut) -> Refusal {
+    let reason = truncated(format!("the cluster refused a rollback, because {}", cut.cause));
+    let (leases, now) = (context.leases, context.now);
+    remnants::await_agent(context, generation);
+    let outcome = context.change(generation, |session, spec, effects| {
+        // The notice has to be addressed while the session still has its agent.
+        session.notify(effects);
+        session.log_line(RoleId(0), "error", reason.clone(), now);
+        if matches!(cut.origin, Origin::Rewind | Origin::Repair) {
+            session.rollbacks_mut().request = None;
+        }
+        let reason =
+            format!("{reason}\nhint: nothing was rolled back; resume the session to recover from its stored journals");
+        session.lifecycle.pause = Some(Box::new(Pause { reason, retry: None }));
+        session.lifecycle.phase = Phase::Paused;
+        session.flow.revoke_permits(&<_>::default());
+        session.measure();
+        follow_leases(session, spec, leases, effects);
+    });
+    outcome.err().unwrap_or(Refusal::Invalid(reason))
+}
