@@ -15,6 +15,9 @@ use crate::strategies::{ONE_FOR_ONE, Outcome, Run};
 /// The loss against restarting all that the talk reports where every role depends on all others.
 const MAX_LOSS_PERCENT: f64 = 7.0;
 
+/// A cell is the mean of few runs, so a gain of up to this much, as it is printed, is a tie.
+const TIE_PERCENT: f64 = 2.0;
+
 /// The runs with crashes, by strategy.
 #[derive(Serialize)]
 pub(super) struct Soundness {
@@ -82,8 +85,7 @@ fn summary(cells: &[Cell], Soundness { app, one_for_one }: &Soundness) -> String
         };
         let verdict = |contender| {
             let all = excesses(contender, true);
-            let wins = all.iter().filter(|it| **it < 0.0).count();
-            format!("in {wins} of {} cases, and takes {}", all.len(), difference(&all))
+            format!("in {} of {} cases, and takes {}", wins(&all), all.len(), difference(&all))
         };
         let _ = writeln!(
             text,
@@ -105,6 +107,10 @@ fn summary(cells: &[Cell], Soundness { app, one_for_one }: &Soundness) -> String
     text
 }
 
+fn wins(excesses: &[f64]) -> usize {
+    excesses.iter().filter(|it| it.round() < -TIE_PERCENT).count()
+}
+
 /// The range of some excesses, in words.
 fn difference(excesses: &[f64]) -> String {
     let Some(least) = excesses.iter().copied().reduce(f64::min) else { return "no time".to_owned() };
@@ -124,6 +130,11 @@ fn difference(excesses: &[f64]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_small_gain_is_a_tie() {
+        assert_eq!(wins(&[-41.0, -2.6, -2.4, -0.3, 2.0]), 2);
+    }
 
     #[test]
     fn a_range_says_who_is_faster() {
