@@ -1,4 +1,4 @@
-//! The commands for deployment files and their sessions.
+//! The commands for deployment files and their sessions. That engine is frozen, and gets only fixes.
 
 mod checkpoint;
 mod logs;

@@ -1,4 +1,4 @@
-//! The deployment file: names a protocol, and how each of its roles is run.
+//! The deployment file: names a protocol, and how each of its roles is run. Its engine is frozen, and gets only fixes.
 //!
 //! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 

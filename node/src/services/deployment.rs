@@ -1,4 +1,4 @@
-//! The RPCs for the protocols and sessions of deployment files.
+//! The RPCs for the protocols and sessions of deployment files. That engine is frozen, and gets only fixes.
 
 pub(super) mod commands;
 mod describe;

@@ -1,4 +1,5 @@
-//! The pure core of a local supervisor: what it makes of orders, of workers' lines, of messages, and of the time.
+//! The pure core of an agent for deployment files: it handles directives, workers' lines, messages and timeouts. This engine is frozen, and
+//! gets only fixes.
 //!
 //! A [`Session`] is all roles of one session that run on one agent. Orders, lines, exits, messages and the time go in,
 //! [`Effect`]s come out, and messages go out through a [`Wire`]. Processes, disks, streams and the worker's pipes are
