@@ -35,7 +35,7 @@ run: setup
 	$(BUILD_DEMO)
 	$(REKINDLE) demo
 
-# The experiments of "Let It Recover", in under five minutes. Includes Erlang if `erlc` is installed.
+# Workloads that are modelled on those of "Let It Recover", in under five minutes. Includes Erlang if `erlc` is installed.
 PAPER := bench strategies --paper --unit 10 --unit 100 --crashes 2 --crashes 4 --crashes 6 --runs 2 --log error --out $(TARGET)/paper
 paper: setup
 	$(BUILD_DEMO)
