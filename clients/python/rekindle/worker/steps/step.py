@@ -109,6 +109,9 @@ class Step:
     backing off  `fired`   requested, or ended if the caller has stopped waiting
     """
 
+    # Few steps have such attempts.
+    _cut_attempts = 0
+
     def __init__(self, table: StepTable, call: Call, caller: FrameType | None = None) -> None:
         self.call = call
         self.attempt: Attempt | None = None
@@ -234,7 +237,10 @@ class Step:
             self.interrupt()
 
     def rejoin(self) -> None:
-        """Gives an abandoned step a new caller. Unless it has succeeded, it continues with its attempts."""
+        """Gives an abandoned step a new caller. Unless it has succeeded, it continues with its attempts.
+
+        A running attempt that is safe to repeat gets the grace period, and is then replaced.
+        """
         call = self.call
         call.answer, call.is_abandoned, call.grace = Answer(loop=call.run.loop), False, None
         call.run.link.write(f'{REJOIN},"key":{quote(self.requested_key)},"attempt":{self._number}}}')
@@ -244,6 +250,9 @@ class Step:
         elif self.has_ended:
             self._table.abandoned.interrupt()
             self._request_attempt()
+        elif self.attempt is not None and call.idempotent and call.compensation is None and not call.run.link.is_stopped:
+            # The attempt may hang. The grace doubles, so that a step which is only slow ends too.
+            self.attempt.limit((max(self._table.attempts.grace_ms, 1) << self._cut_attempts) / 1000)
         elif self.attempt is not None:
             self.attempt.resume()
 
@@ -395,6 +404,7 @@ class Step:
             return
         elif call.run.rules.settles_calls and self._was_cut_short(bool(content_type)):
             self._was_rejoined = False
+            self._cut_attempts += 1
             if not call.answer.done():
                 self._request_attempt()
         elif content_type:
