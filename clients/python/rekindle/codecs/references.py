@@ -117,7 +117,9 @@ def note_script(source: str | None) -> None:
     stem = os.path.splitext(os.path.basename(source))[0]
     for name, module in sys.modules.copy().items():
         if name.rpartition(".")[2] in (stem, "__main__") and getattr(module, "__file__", None) == source:
-            _aliases.update(dict.fromkeys(("__main__", "__mp_main__", getattr(module.__spec__, "name", stem)), module))
+            # pdb runs a script without a spec.
+            own_name = getattr(vars(module).get("__spec__"), "name", stem)
+            _aliases.update(dict.fromkeys(("__main__", "__mp_main__", own_name), module))
 
 
 def module_with(name: str, path: str) -> ModuleType:

@@ -17,7 +17,6 @@ from ..durations import seconds
 from ..errors import Unavailable, UsageError
 from ..loader import load, load_target
 from ..worker.diagnostics import mistakes
-from ..worker.replay import tasks
 from . import manifest, trial
 from .app import App
 from .service import Serving
@@ -39,7 +38,6 @@ def serve(
     _fix_hash_seed()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
-    tasks.order_as_completed()
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     with contextlib.suppress(KeyboardInterrupt):

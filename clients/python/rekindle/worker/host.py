@@ -45,7 +45,6 @@ class Host:
         self._failures: dict[int, str] = {}
         self._settling: dict[Instance, int] = {}
         loop.set_task_factory(tasks.create)
-        tasks.order_as_completed()
         primitives.track()
         shortcuts.track()
         _track_timers(loop)

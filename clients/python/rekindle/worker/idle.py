@@ -81,8 +81,9 @@ def _report(instance: Instance, busy: _Busy) -> bool:
         return True
     run, kind = instance.run, "idle"
     if run in busy.with_timers:
-        is_replaying = run.records_timers and run.recorded.is_replaying and not run.tasks.framework_waits
-        if not (is_replaying and run.tasks.has_set_timer and run.firings.awaits_only_timeouts()):
+        is_replaying = run.records_timers and (run.recorded.is_replaying or run.is_trial) and not run.tasks.framework_waits
+        is_past_journal = run.recorded.has_passed_events and not (run.link.unseen_firings or run.start.get("stopping"))
+        if not (is_replaying and run.tasks.has_set_timer and run.firings.awaits_only_timeouts(is_past_journal)):
             return False
         kind = "stalled"
     if run in busy.runnable or not instance.is_blocked():

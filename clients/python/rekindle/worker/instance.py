@@ -427,6 +427,9 @@ class Instance:
             if self._app.role_hooks:
                 self._observation = Observation(self._app.role_hooks, describe(self.run), self.link.warn_once)
             self.run.wake = partial(self._host.deliver_when_blocked, self)
+            if self.run.is_trial:
+                # This count is out of date, so it only shows that the role has loaded. The trial's time limits begin then.
+                self.link.write('{"type":"idle","seen":0}')
             self.run.progress.main = main = role.function(self.context, *arguments)
             value = await main
         finally:

@@ -16,7 +16,6 @@ from ..errors import UsageError
 from ..loader import load
 from .diagnostics import debugger, logs, mistakes, watchdog
 from .host import Host
-from .replay import tasks
 from .transport import buffers
 from .transport.connection import Connection
 from .transport.selector import WatchedSelector
@@ -34,8 +33,6 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     selector = WatchedSelector()
     loop = mistakes.WorkerLoop(selector)
     asyncio.set_event_loop(loop)
-    # The app may import the function by name.
-    tasks.order_as_completed()
     app = load(file, module, variable)
     logs.install()
     mistakes.report_missing_awaits()

@@ -21,6 +21,8 @@ from .memos import Memos
 
 _COMPLETE = "timers/complete"
 """The key of the memo which says that the journal has every timeout that has expired."""
+_EXPIRY = "expiry"
+"""The key of the memo with the Unix time at which the latest wait inside a timeout ends, and with that wait's key."""
 _MAX_BATCH = 800
 _MAX_DELAY_MS = 1 << 50
 _PRUNING_SLACK = 64
@@ -119,10 +121,21 @@ class Firings:
         """Whether a timer waits for its turn."""
         return any(timer.is_pending for timer in self._due)
 
-    def awaits_only_timeouts(self) -> bool:
-        """Whether no pending timer can fire in a replay, unless the journal says so."""
+    def awaits_only_timeouts(self, is_past_journal: bool) -> bool:
+        """Whether the rest of the journal depends on no pending timer, unless it has that timer's firing."""
         has_sleep = any(timer.name.is_sleep and timer.is_pending for timer in self._timers.values())
-        return not has_sleep and self._memos.get(_COMPLETE) is not None
+        return not has_sleep and (is_past_journal or self._memos.get(_COMPLETE) is not None)
+
+    def note_wait(self, key: str) -> None:
+        """Precedes the request for a wait. Tells the agent when a timeout that was set for it expires.
+
+        A replay may leave the wait out from then on, as with `if time_left > 0: await wait_for(ctx.signal(...), time_left)`.
+        """
+        self._follow_position()
+        own = (self._timers.get((*self._position, 0, ordinal + 1)) for ordinal in range(self._ordinals[0]))
+        if deadlines := [timer.when for timer in own if timer is not None and timer.is_pending]:
+            left_ms = min((min(deadlines) - self._loop.time()) * 1000, _MAX_DELAY_MS)
+            self._memos.tell(_EXPIRY, f"{round(time.time() * 1000 + left_ms)} {key}")
 
     def ask(self, seen: int, takes_seconds: float) -> None:
         """Asks to fire the timers that are due. The role has handled `seen` frames, the last one so long ago."""

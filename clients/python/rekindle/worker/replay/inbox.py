@@ -16,6 +16,7 @@ from ..transport.link import Link
 from . import places
 from .checkpoints.progress import Progress
 from .mailbox import Delivery
+from .scope import current_run
 from .tasks import Tasks
 
 _REMEMBERED_FORMS = 16
@@ -67,6 +68,8 @@ class Inbox:
             )
         content_type, parts = about or ("", ())
         key, request = self._progress.key(f"signal/{label}"), self._link.next_request()
+        if self._tasks.has_set_timer and (run := current_run.get()) is not None and run.records_timers:
+            run.firings.note_wait(key)
         self._progress.note_call()
         listen = self.listens[request] = _Listen(key, name if about is None else None, Answer(), delivered)
         header = {"type": "listen", "request": request, "key": key, "name": name, "content_type": content_type}

@@ -37,6 +37,11 @@ class Memos:
                 self._values[key] = value
             self._link.write(f'{{"type":"memo","key":{quote(key)},"value":{quote(value)},"lasting":{"true" if lasting else "false"}}}')
 
+    def tell(self, key: str, value: str) -> None:
+        """Sends a memo that only the agent reads, and whose value it replaces."""
+        if self.is_supported:
+            self._link.write(json.dumps({"type": "memo", "key": key, "value": value}))
+
     def dispute(self, key: str) -> None:
         """Precedes a stopped replay. Later instances find the key if an operator accepts the change."""
         if self.is_supported:

@@ -50,9 +50,14 @@ class Recorded:
         """Whether a request of this name may be among those that are still to be repeated."""
         return self.answers > 0 or any(f"/{name}/" in key for key in self._keys)
 
+    @property
+    def has_passed_events(self) -> bool:
+        """Whether at most open requests remain."""
+        return self.answers <= 0 and self.outputs <= 0 and self._sends <= 0
+
     def is_repeated(self, progress: Progress) -> bool:
         """Whether the role has made every recorded request again."""
-        return self.answers <= 0 and self.outputs <= 0 and self._sends <= 0 and all(map(progress.has_passed, self._keys))
+        return self.has_passed_events and all(map(progress.has_passed, self._keys))
 
 
 def is_patched(name: str, progress: Progress, recorded: Recorded, memos: Memos, is_final: bool) -> bool:

@@ -1,4 +1,4 @@
-"""Intercepts the shortcuts that asyncio takes for a deadline which has already passed."""
+"""Intercepts the shortcuts of asyncio that a replay would not repeat: for a deadline which has passed, and through a set of coroutines."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Any
 
+from . import tasks
 from .scope import current_run
 
 _INSTANT = 1e-9
@@ -49,9 +50,14 @@ async def _sleep(delay: Any, result: Any = None, *, _to: Any = None) -> Any:
     return await _to(delay, result)
 
 
+def _as_completed(fs: Any, *, timeout: Any = None, _to: Any = None) -> Any:
+    return _to(fs, timeout)
+
+
 def _redirect(function: Any, stub: Any, call: Callable[..., Any]) -> None:
     """Changes a function in place, because the app may have imported it by name. `call` first gets the original."""
-    function.__kwdefaults__ = {"_to": functools.partial(call, FunctionType(function.__code__, function.__globals__))}
+    original = FunctionType(function.__code__, function.__globals__)
+    function.__kwdefaults__ = {**stub.__kwdefaults__, "_to": functools.partial(call, original)}
     function.__code__ = stub.__code__
 
 
@@ -60,6 +66,7 @@ def track() -> None:
     """Code outside roles is not affected. The names in `asyncio` itself may be a test's mocks."""
     _redirect(asyncio.tasks.wait_for, _wait_for, lambda wait_for, fut, timeout: wait_for(fut, _recorded(timeout)))
     _redirect(asyncio.tasks.sleep, _sleep, lambda sleep, delay, result: sleep(_timed(delay), result))
+    _redirect(asyncio.tasks.as_completed, _as_completed, lambda original, fs, timeout: original(tasks.in_order(fs), timeout=timeout))
     # Python 3.10 lacks it.
     if (timeout := getattr(asyncio, "Timeout", None)) is not None:
         reschedule = timeout.reschedule

@@ -7,7 +7,6 @@ memory addresses.
 from __future__ import annotations
 
 import asyncio
-import functools
 import itertools
 import sys
 from collections.abc import Callable, Generator
@@ -37,6 +36,8 @@ class RoleTask(asyncio.Task[Any]):
     on_cancel: Callable[[], None] | None = None
     on_discard: Callable[[], None] | None = None
     """Is called if it is cancelled after its end, which `gather` does when it drops the results of its branches."""
+    is_wrapped = False
+    """A tracer has put its own coroutine around the call that `on_discard` abandons."""
     _is_shielded = False
     _callbacks_left = 0
 
@@ -66,11 +67,12 @@ class RoleTask(asyncio.Task[Any]):
         self.was_cancelled = True
         if self.on_cancel is not None:
             self.on_cancel()
-        if self.on_discard is not None:
-            discard, self.on_discard = self.on_discard, None
+        discard, self.on_discard = self.on_discard, None
+        run = current_run.get()
+        if discard is not None and (run is None or run.may_discard(self.is_wrapped)):
             self.outcome.keys.clear()
             discard()
-        elif (self.outcome.is_owed or not self.done()) and (run := current_run.get()) and run.link.losses is not None:
+        elif (self.outcome.is_owed or not self.done()) and run is not None and run.link.losses is not None:
             run.link.losses.note_ended_block(self.outcome.keys)
         return super().cancel(msg)
 
@@ -163,7 +165,7 @@ class Tasks:
         """Notes that the calling method of `ctx` returns a success, which a cancelled `gather` may yet drop."""
         task = asyncio.current_task()
         if self.settles_calls and isinstance(task, RoleTask) and introspection.is_bare_branch(task):
-            task.on_discard = discard
+            task.on_discard, task.is_wrapped = discard, introspection.is_wrapped(task)
         if self._link.losses is not None:
             self._link.losses.successes[key] = self._link.last_request
         while isinstance(task, RoleTask):
@@ -254,22 +256,16 @@ def create(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> a
     return task
 
 
-@functools.cache
-def order_as_completed() -> None:
-    """Makes `asyncio.as_completed` start a role's coroutines in the given order. Other callers are not affected.
+def in_order(awaitables: Any) -> Any:
+    """Starts the coroutines that a role passes to `asyncio.as_completed` in the given order.
 
-    The original starts them in the order of their addresses, so steps with one key would swap results on replay.
+    asyncio starts them in the order of their addresses, so steps with one key would swap results on replay.
     """
-    original = asyncio.as_completed
-
-    @functools.wraps(original)
-    def as_completed(fs: Any, **options: Any) -> Any:
-        run = current_run.get()
-        if run is not None and not asyncio.isfuture(fs) and not asyncio.iscoroutine(fs):
-            fs = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(fs)]
-            run.tasks.awaits_foreign_futures |= not all(isinstance(future, RoleTask) for future in fs)
-            for task in (it for it in fs if isinstance(it, RoleTask)):
-                task.outcome.is_owed = True
-        return original(fs, **options)
-
-    vars(asyncio)["as_completed"] = as_completed
+    run = current_run.get()
+    if run is None or asyncio.isfuture(awaitables) or asyncio.iscoroutine(awaitables):
+        return awaitables
+    futures = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(awaitables)]
+    run.tasks.awaits_foreign_futures |= not all(isinstance(future, RoleTask) for future in futures)
+    for task in (it for it in futures if isinstance(it, RoleTask)):
+        task.outcome.is_owed = True
+    return futures

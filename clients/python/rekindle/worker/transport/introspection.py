@@ -7,8 +7,10 @@ import sys
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextvars import Context, ContextVar
-from types import FrameType
+from types import CoroutineType, FrameType
 from typing import Any, TypeVar
+
+from ...source_files import is_own
 
 T = TypeVar("T")
 
@@ -121,16 +123,36 @@ def maker_of(callback: object) -> str:
 def is_made_by_shield(task: Any) -> bool:
     """Whether `asyncio.shield`, which has called this function's caller, was given a coroutine of the app, and not a task."""
     frame = sys._getframe(2)
-    outermost = getattr(task.get_coro(), "cr_frame", None)
+    outermost = _first_frame(task)
     return frame.f_locals.get("arg") is not task and not (outermost and outermost.f_globals.get("__name__", "").startswith("rekindle."))
 
 
 def is_bare_branch(task: Any) -> bool:
     """Whether `asyncio.gather` has made the task for only the method of `ctx` that has called this function's caller."""
     frame = sys._getframe(2)
-    outermost = getattr(task.get_coro(), "cr_frame", None)
+    outermost = _first_frame(task)
     is_decorator = outermost is frame.f_back and outermost is not None and outermost.f_globals.get("__name__") == "rekindle.steps"
     return (outermost is frame or is_decorator) and not task._log_destroy_pending
+
+
+def is_wrapped(task: Any) -> bool:
+    """Whether a library has put a coroutine of its own around the one for which the task was made."""
+    return _first_frame(task) is not getattr(task.get_coro(), "cr_frame", None)
+
+
+def _first_frame(task: Any) -> FrameType | None:
+    """That of the task's coroutine. A library's coroutine that was handed another one stands for that, as the wrappers of tracers do."""
+    frame: FrameType | None = getattr(task.get_coro(), "cr_frame", None)
+    while frame is not None and _is_third_party(frame.f_globals.get("__name__", "")):
+        handed = {value for value in frame.f_locals.values() if type(value) is CoroutineType}
+        if len(handed) != 1:
+            break
+        frame = handed.pop().cr_frame
+    return frame
+
+
+def _is_third_party(module: str) -> bool:
+    return module.partition(".")[0] not in ("asyncio", "rekindle") and module in sys.modules and not is_own(sys.modules[module])
 
 
 def _shielded_by(future: Any) -> object:
@@ -162,18 +184,20 @@ def is_woken_by_agent(task: Any, siblings: Collection[Any], is_own_primitive: Ca
     # A sibling that has ended is no longer listed.
     if _is_internal(waiter, siblings) or (isinstance(waiter, asyncio.Task) and waiter.done()):
         return True
-    frame = None
-    for frame in _frames(task):
+    frames = list(_frames(task))
+    for frame in frames:
         if frame.f_globals.get("__name__") in _PRIMITIVE_MODULES:
             return is_own_primitive(frame.f_locals.get("self"))
-    if frame is None:
+    if not frames:
         return False
+    frame = frames[-1]
     module = frame.f_globals.get("__name__")
     if module == "asyncio.tasks" and frame.f_code.co_name == "_wait":
         return all(future.done() or _is_internal(future, siblings) for future in frame.f_locals["fs"])
-    # Up to Python 3.11, it waits for a future of its own.
-    if module == "asyncio.tasks" and frame.f_code.co_name == "wait_for":
-        return _is_internal(frame.f_locals["fut"], siblings)
+    # Up to Python 3.11, it waits for a future of its own. After its timeout, a helper does so.
+    for frame in frames[-2:] if module == "asyncio.tasks" else ():
+        if frame.f_globals.get("__name__") == module and frame.f_code.co_name == "wait_for":
+            return _is_internal(frame.f_locals["fut"], siblings)
     return bool(module == "asyncio.taskgroups")
 
 
