@@ -11,7 +11,7 @@ MANUAL = Path(__file__).parents[3] / "docs/reference/python-sdk.md"
 
 ALLOWED = {
     "syntax trees": "codecs/functions roles worker/released/hash_order worker/replay/checkpoints/loops "
-    "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
+    "worker/replay/checkpoints/outlines lint/calls lint/clocks lint/reach lint/expressions lint/frames lint/loops lint/operators "
     "lint/patterns lint/sources lint/statements worker/values/assignments",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
     "worker/released/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection",
@@ -32,7 +32,6 @@ PATCHES = {
     "worker/host": "set_task_factory call_at",
     "worker/replay/checkpoints/progress": "getrandbits",
     "worker/replay/primitives": "asyncio.Lock",
-    "worker/replay/tasks": "asyncio.as_completed",
 }
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections import ChainMap
 from collections.abc import Mapping
 from types import FunctionType
 from typing import Any, NamedTuple
@@ -63,14 +61,10 @@ def resolve(callee: Value, home: str) -> Target | None:
     if type(function) is not FunctionType or (definition := sources.find(function)) is None:
         return None
     code = function.__code__
-    cells = {}
-    for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-        with contextlib.suppress(ValueError):  # The variable has no value yet.
-            cells[name] = cell.cell_contents
     names = reversed(code.co_varnames[: code.co_argcount])
     defaults = dict(zip(names, reversed(function.__defaults__ or ()), strict=False)) | (function.__kwdefaults__ or {})
     lifted = {name: lift(value) for name, value in defaults.items()}
-    return Target(definition, ChainMap(cells, function.__globals__), lifted, function is not outermost)
+    return Target(definition, sources.outer_variables(function), lifted, function is not outermost)
 
 
 def _is_foreign(function: FunctionType, home: str) -> bool:

@@ -11,9 +11,8 @@ import sys
 import typing
 from types import FunctionType
 
-from .. import steps
 from ..message import family_of, names_several
-from . import functions, operators, tasks
+from . import functions, operators, reach, tasks
 from .findings import Place
 from .frames import Frame, Outcomes
 from .messages import Exchange
@@ -68,8 +67,7 @@ def is_logging(callee: Value) -> bool:
 
 def is_step(callee: Value) -> bool:
     """Whether a function has `@rekindle.step`. A step cannot send or receive."""
-    function = object_of(callee)
-    return type(function) is FunctionType and function.__globals__ is vars(steps)
+    return reach.is_step(object_of(callee))
 
 
 def is_expected_to_return(callee: Value) -> bool:

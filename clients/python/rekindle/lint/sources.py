@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import ast
+import contextlib
 import linecache
 import math
 import os
 import site
 import sysconfig
-from collections.abc import Iterator
+from collections import ChainMap
+from collections.abc import Iterator, Mapping
 from functools import cache, cached_property, lru_cache
 from types import FunctionType
+from typing import Any
 
 from .values import MESSAGE_CALLS
 
@@ -37,7 +40,8 @@ class Function:
         self.is_generator = any(isinstance(inner, ast.Yield | ast.YieldFrom) for inner in self._own)
         self.definitions = {it.name: it.lineno for it in self._own if isinstance(it, ast.AsyncFunctionDef)}
         """The line of each coroutine function that it defines."""
-        results = [inner.value for inner in self._own if isinstance(inner, ast.Return)]
+        self.returns = [inner for inner in self._own if isinstance(inner, ast.Return)]
+        results = [inner.value for inner in self.returns]
         self.always_raises = isinstance(self.body[-1], ast.Raise) and not results and not self.is_generator
         self.returns_text = bool(results) and all(map(_is_text, results))
 
@@ -139,6 +143,15 @@ def find(function: FunctionType) -> Function | None:
     code = function.__code__
     module = _parse(code.co_filename, "".join(linecache.getlines(code.co_filename, function.__globals__)))
     return module.find(code.co_name, code.co_firstlineno) if module else None
+
+
+def outer_variables(function: FunctionType) -> Mapping[str, Any]:
+    """Its captured and its global variables."""
+    cells = {}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # The variable has no value yet.
+            cells[name] = cell.cell_contents
+    return ChainMap(cells, function.__globals__)
 
 
 @lru_cache(maxsize=64)
