@@ -19,7 +19,7 @@ class Retry:
         max: The longest wait.
         factor: Multiplies the wait after each attempt.
         jitter: Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry
-            together. Near `max`, a wait is between two thirds of that and all of it. The test kit waits without jitter.
+            together, but never beyond `max`. The test kit waits without jitter.
         then: What follows the last attempt. "raise" gives the error to the caller. "pause" pauses the session inside the
             step, so no `finally` block has run. A resume makes as many attempts again, and a repair can supply the result.
     """
@@ -90,9 +90,7 @@ class Retry:
         if not getattr(self, "jitter", False):
             return delay
         longest = max(delay, min(1.5 * delay, self.max))
-        # The wait of a subclass may be the least that a provider has asked for.
-        is_own = type(self).delay is Retry.delay and type(self).delay_after is Retry.delay_after
-        return longest - draw * (longest / 3 if is_own else longest - delay)
+        return longest - draw * (longest - delay)
 
     def __repr__(self) -> str:
         names = [name for name in self.__slots__ if name != "then" or self.then != "raise"]

@@ -68,8 +68,8 @@ impl Retry {
         Retry { factor: factor.max(1.0), ..self }
     }
 
-    /// Whether each wait is longer by a random part of up to a half, so that sessions which fail together do not retry together. Near
-    /// [`max`](Self::max), a wait is between two thirds of that and all of it. The [test kit](crate::testing) waits without jitter.
+    /// Whether each wait is longer by a random part of up to a half, so that sessions which fail together do not retry together. It
+    /// never exceeds [`max`](Self::max). The [test kit](crate::testing) waits without jitter.
     pub fn jitter(self, jitter: bool) -> Self {
         Retry { jitter, ..self }
     }
@@ -113,7 +113,7 @@ impl Retry {
             return delay;
         }
         let longest = delay.saturating_add(delay / 2).min(self.max);
-        longest.saturating_sub((longest / 3).mul_f64(f64::from(draw) / f64::from(u16::MAX)))
+        longest.saturating_sub(longest.saturating_sub(delay).mul_f64(f64::from(draw) / f64::from(u16::MAX)))
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
     fn jitter_lengthens_a_wait_and_respects_the_longest() {
         let retry = Retry::default().initial(Duration::from_secs(2)).max(Duration::from_secs(9));
         let range = |retry: &Retry, attempt| [u16::MAX, 0].map(|draw| retry.spread_delay(attempt, draw).as_millis());
-        assert_eq!([1, 2, 3, 99].map(|it| range(&retry, it)), [[2000, 3000], [4000, 6000], [6000, 9000], [6000, 9000]]);
+        assert_eq!([1, 2, 3, 99].map(|it| range(&retry, it)), [[2000, 3000], [4000, 6000], [8000, 9000], [9000, 9000]]);
         assert_eq!(range(&retry.jitter(false), 3), [8000, 8000]);
     }
 }

@@ -17,8 +17,8 @@ export interface Retry {
   /** Multiplies the wait after each attempt. Default: 2. */
   factor?: number;
   /**
-   * Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry together. Near
-   * `max`, a wait is between two thirds of that and all of it. The test kit waits without jitter. Default: true.
+   * Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry together, but never
+   * beyond `max`. The test kit waits without jitter. Default: true.
    */
   jitter?: boolean;
   /**
@@ -68,7 +68,8 @@ export class RetryPolicy {
   delayMs(attempt: number, draw?: number): number {
     const number = this.#pauses ? attempt % this.#attempts || 1 : attempt;
     const ms = this.#initialMs && Math.min(this.#initialMs * this.#factor ** (number - 1), this.#maxMs);
-    return Math.round(this.#jitter && draw !== undefined ? Math.min(1.5 * ms, this.#maxMs) * (1 - draw / 3) : ms);
+    const longestMs = Math.min(1.5 * ms, this.#maxMs);
+    return Math.round(this.#jitter && draw !== undefined ? longestMs - draw * (longestMs - ms) : ms);
   }
 
   /** Whether the attempt after this one waits for a resume. */

@@ -20,7 +20,7 @@ test("the wait before a retry depends on the session, unless the policy forbids 
   assert.ok(first === replayed && first !== other && first >= HOUR_MS && first <= 1.5 * HOUR_MS);
   assert.equal(await backoffMs("ab", { jitter: false }), HOUR_MS);
   const policy = new RetryPolicy({ initial: 2000, max: 9000 });
-  assert.deepEqual([1, 9].map((attempt) => [1, 0].map((draw) => policy.delayMs(attempt, draw))), [[2000, 3000], [6000, 9000]]);
+  assert.deepEqual([1, 3, 9].map((attempt) => [1, 0].map((draw) => policy.delayMs(attempt, draw))), [[2000, 3000], [8000, 9000], [9000, 9000]]);
 });
 
 test("a step sees the nearest timeout", async () => {
