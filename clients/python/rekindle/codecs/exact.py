@@ -309,6 +309,11 @@ _ENCODERS: dict[type, Encoder] = {
 }
 
 
+def encode_as_float(cls: type[float]) -> None:
+    """Records the instances of one of the SDK's own subclasses as plain numbers."""
+    _ENCODERS[cls] = lambda value, writer: _walk(float(value), writer)
+
+
 @lru_cache(maxsize=1024)
 def _encoder(cls: type) -> Encoder:
     if codec := custom.find(cls):

@@ -62,6 +62,8 @@ class Host:
             checkpoint, adopted = self._checkpoints.pop(id, None), self._adopted.pop(id, ())
             link = Link(id, header, self.write, self.idle.watch)
             run = RoleRun(link, header, self.loop, self.resources)
+            if run.clock is not None:
+                _track_time(self.loop)
             self.instances[id] = Instance(self, run, body, checkpoint, adopted)
         elif kind == "stopping":
             if (stopping := self.instances.get(header["instance"])) is not None:
@@ -120,11 +122,7 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
     """Hands the timers that roles set on `loop` to their instances."""
     if "call_at" in vars(loop):
         return
-    original, clock = loop.call_at, loop.time
-
-    def lead() -> float:
-        run = current_run.get()
-        return run.firings.lead if run is not None and run.tasks.has_set_timer and run.records_timers else 0
+    original = loop.call_at
 
     def call_at(
         when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
@@ -134,10 +132,19 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
             run.tasks.has_set_timer = True
             return timer_markers.set_timer(run, original, when, (callback, *args), context)
         if run is None or run.wake is None:
-            return original(when - lead(), callback, *args, context=context)
+            return original(float(when), callback, *args, context=context)
         run.tasks.has_set_timer = True
-        # Roles without timers do not pay for this until one in their process sets a timer.
-        vars(loop).setdefault("time", lambda: clock() + lead())
         return run.firings.set(original, run.wake, when, (callback, *args), context)
 
     vars(loop)["call_at"] = call_at
+
+
+def _track_time(loop: asyncio.AbstractEventLoop) -> None:
+    """Hands `loop.time()` to the clock of a replaying role. A process pays for this only once it has had such a role."""
+    original = loop.time
+
+    def time() -> float:
+        run = current_run.get()
+        return original() if run is None or run.clock is None else run.clock.read(original())
+
+    vars(loop).setdefault("time", time)

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from ..transport import Header
 from ..transport.link import Link
 from .checkpoints.progress import BEFORE_CHECKPOINT, Progress
+from .clock import Reading, ReplayClock
 from .memos import Memos
 
 _COMPLETE = "timers/complete"
@@ -50,9 +51,11 @@ class Name(NamedTuple):
 
 
 class _Timer:
-    __slots__ = ("arguments", "callback", "context", "handle", "has_fired", "name", "when")
+    __slots__ = ("arguments", "callback", "context", "deadline", "handle", "has_fired", "name", "when")
 
     handle: asyncio.TimerHandle
+    deadline: float
+    """`when` as a reading, if the role has a `ReplayClock`."""
 
     def __init__(self, name: Name, when: float, call: tuple[Any, ...], context: Context) -> None:
         self.name, self.when, self.callback, self.arguments, self.context = name, when, call[0], call[1:], context
@@ -62,11 +65,19 @@ class _Timer:
     def is_pending(self) -> bool:
         return not (self.has_fired or self.handle.cancelled())
 
-    def run(self) -> None:
+    def run(self, clock: ReplayClock | None) -> None:
         """An earlier timer of its batch may have cancelled it."""
-        if not self.handle.cancelled():
-            self.handle.cancel()
+        if self.handle.cancelled():
+            return
+        self.handle.cancel()
+        if clock is not None:
+            clock.skip_to(self.deadline)
+            clock.at_least = None if isinstance(self.when, Reading) else self.when
+        try:
             self.callback(*self.arguments)
+        finally:
+            if clock is not None:
+                clock.at_least = None
 
 
 class Firings:
@@ -82,8 +93,7 @@ class Firings:
     ) -> None:
         self.is_asking = False
         """An `elapse` has no answer yet."""
-        self.lead = 0.0
-        """How far the role's `loop.time()` is ahead of the clock, because a replay has fired timers early."""
+        self.clock: ReplayClock | None = None
         self._link, self._progress, self._memos, self._loop, self._code = link, progress, memos, loop, code
         self._timers: dict[tuple[int, ...], _Timer] = {}
         """By their names without the delay."""
@@ -103,11 +113,12 @@ class Firings:
         self._follow_position()
         is_sleep = len(call) == 3 and asyncio.isfuture(call[1])
         self._ordinals[is_sleep] += 1
-        delay_ms = (when - self._loop.time()) * 1000
+        delay_ms = (float(when) - time.monotonic()) * 1000
         delay_ms = round(max(delay_ms, 0)) if delay_ms < _MAX_DELAY_MS else _MAX_DELAY_MS
         name = Name(*self._position, int(is_sleep), self._ordinals[is_sleep], delay_ms)
         timer = _Timer(name, when, call, copy_context() if context is None else context)
-        timer.handle = schedule(when - self.lead, self._note_due, timer, wake, context=timer.context)
+        timer.deadline = when if self.clock is None else Reading(float(when), self.clock)
+        timer.handle = schedule(float(when), self._note_due, timer, wake, context=timer.context)
         if len(self._timers) >= self._prune_at:
             self._timers = {key: it for key, it in self._timers.items() if it.is_pending}
             self._prune_at = 2 * len(self._timers) + _PRUNING_SLACK
@@ -204,7 +215,7 @@ class Firings:
     def _note_due(self, timer: _Timer, wake: Callable[[], None]) -> None:
         if self._link.is_closed and not timer.has_fired:
             timer.has_fired = True
-            timer.run()
+            timer.run(self.clock)
         elif not timer.has_fired:
             self._due.append(timer)
             wake()
@@ -214,9 +225,7 @@ class Firings:
         for timer in timers:
             if timer.is_pending:
                 timer.has_fired = True
-                # A callback may compare its deadline with the time, as anyio's does.
-                self.lead = max(self.lead, timer.when - time.monotonic())
-                self._loop.call_soon(timer.run, context=timer.context)
+                self._loop.call_soon(timer.run, self.clock, context=timer.context)
 
     def _find(self, name: Name, round: int, is_same_code: bool) -> list[_Timer]:
         """The timer that a recorded name stands for, if the role has set it. `round` is that of the firing."""

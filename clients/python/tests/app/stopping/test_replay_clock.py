@@ -1,0 +1,76 @@
+"""A replay skips the waits of asyncio. Its role can measure them, and no clock moves ahead."""
+
+import asyncio
+import copy
+import time
+
+import pytest
+
+from rekindle import codecs
+from rekindle.codecs import exact
+from rekindle.worker.replay.clock import Reading, ReplayClock
+from tools.cluster import until
+
+HOUR = 3600
+
+
+def replayed(provider, body):
+    """Returns what `body` gives in a replay, for which the first run's short waits take an hour."""
+    seen = []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        seen.append(await body(HOUR if seen else 0.05))
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert provider.end(handle) == ("completed", [])
+    assert len(seen) == 2
+    return seen[1]
+
+
+def test_a_replay_measures_its_sleep_and_agrees_with_the_real_clock(make_provider):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        deadline = began + seconds
+        await asyncio.sleep(seconds)
+        now = loop.time()
+        return now - began, now >= deadline, now > time.monotonic(), began, now
+
+    elapsed, is_due, is_ahead, began, now = replayed(make_provider(evict_after=0.01), body)
+    assert (elapsed >= HOUR, is_due, is_ahead) == (True, True, False)
+    # A rate limiter would hand these to another session.
+    assert time.monotonic() - HOUR / 2 < began <= now <= time.monotonic()
+
+
+def test_a_timer_for_the_real_clock_is_not_due_after_a_skipped_sleep(make_provider):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        await asyncio.sleep(seconds)
+        timer = loop.call_at(time.monotonic() + HOUR / 2, int)
+        timer.cancel()
+        return timer.when() - time.monotonic()
+
+    assert replayed(make_provider(evict_after=0.01), body) > HOUR / 4
+
+
+def test_a_deadline_that_anyio_has_copied_expires_in_a_replay(make_provider):
+    anyio = pytest.importorskip("anyio")
+
+    async def body(seconds):
+        with anyio.CancelScope() as scope:
+            scope.deadline = anyio.current_time() + (seconds if seconds == HOUR else 1)
+            await asyncio.Event().wait()
+        return scope.cancel_called
+
+    assert replayed(make_provider(evict_after=0.01), body)
+
+
+def test_a_reading_is_stored_and_copied_as_a_number():
+    reading = Reading(1.5, ReplayClock(lambda: None))
+    copies = [copy.deepcopy(reading), codecs.decode(*codecs.join(codecs.encode(reading))), exact.decode(*codecs.join(exact.encode(reading)))]
+    assert [(type(it), it) for it in copies] == [(float, 1.5)] * 3
