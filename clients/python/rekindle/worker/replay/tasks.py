@@ -22,7 +22,10 @@ _numbers = itertools.count()
 
 
 class RoleTask(asyncio.Task[Any]):
-    """A task whose hash depends only on the role's position when it created the task."""
+    """A task whose hash depends only on the role's position when it created the task.
+
+    Apps set attributes on their tasks, so those that are added here have a prefix.
+    """
 
     was_cancelled = False
     has_effects = False
@@ -38,6 +41,7 @@ class RoleTask(asyncio.Task[Any]):
     """Is called if it is cancelled after its end, which `gather` does when it drops the results of its branches."""
     is_wrapped = False
     """A tracer has put its own coroutine around the call that `on_discard` abandons."""
+    rekindle_cancelled_in: introspection.Wait | None = None
     _is_shielded = False
     _callbacks_left = 0
 
@@ -45,7 +49,7 @@ class RoleTask(asyncio.Task[Any]):
         self._hash = hash
         self.number = next(_numbers)
         """Orders the tasks by their creation."""
-        self.outcome = Result()
+        self.rekindle_result = Result()
         super().__init__(coroutine, **options)
 
     def __hash__(self) -> int:
@@ -53,27 +57,28 @@ class RoleTask(asyncio.Task[Any]):
 
     def __await__(self) -> Generator[Any, None, Any]:
         if self.done():
-            self.outcome.keys.clear()
+            self.rekindle_result.keys.clear()
         return super().__await__()
 
     def result(self) -> Any:
         """asyncio calls it for each waiter that gets the result."""
         if self.done():
-            self.outcome.keys.clear()
+            self.rekindle_result.keys.clear()
         return super().result()
 
     def cancel(self, msg: Any = None) -> bool:
         """Python 3.10 has no `cancelling`, so the task keeps its own record."""
         self.was_cancelled = True
+        self.rekindle_cancelled_in = None if self.done() else introspection.wait_of(self)
         if self.on_cancel is not None:
             self.on_cancel()
         discard, self.on_discard = self.on_discard, None
         run = current_run.get()
         if discard is not None and (run is None or run.may_discard(self.is_wrapped)):
-            self.outcome.keys.clear()
+            self.rekindle_result.keys.clear()
             discard()
-        elif (self.outcome.is_owed or not self.done()) and run is not None and run.link.losses is not None:
-            run.link.losses.note_ended_block(self.outcome.keys)
+        elif (self.rekindle_result.is_owed or not self.done()) and run is not None and run.link.losses is not None:
+            run.link.losses.note_ended_block(self.rekindle_result.keys)
         return super().cancel(msg)
 
     # Libraries look for this method to tell whether asyncio has it.
@@ -89,7 +94,7 @@ class RoleTask(asyncio.Task[Any]):
         """`asyncio.shield` leaves no other trace, and removes this one when its caller is cancelled."""
         maker = introspection.maker_of(fn)
         self._callbacks_left += 1
-        self.outcome.is_owed |= maker in ("gather", "shield")
+        self.rekindle_result.is_owed |= maker in ("gather", "shield")
         if maker == "shield":
             self._is_shielded = True
             self.is_cleanup |= introspection.is_made_by_shield(self)
@@ -98,7 +103,7 @@ class RoleTask(asyncio.Task[Any]):
     def remove_done_callback(self, fn: Callable[[Any], object], /) -> int:
         """`asyncio.wait` does this when it returns. It leaves a task only if no group or callback of the app still follows that."""
         self._callbacks_left -= (removed := super().remove_done_callback(fn))
-        self.outcome.is_owed = not self.done() and (self.outcome.is_owed or self._callbacks_left == 1)
+        self.rekindle_result.is_owed = not self.done() and (self.rekindle_result.is_owed or self._callbacks_left == 1)
         return removed
 
     @property
@@ -169,7 +174,7 @@ class Tasks:
         if self._link.losses is not None:
             self._link.losses.successes[key] = self._link.last_request
         while isinstance(task, RoleTask):
-            task.outcome.keys.append(key)
+            task.rekindle_result.keys.append(key)
             task = task.creator
 
     def note_cancelled_call(self) -> None:
@@ -223,7 +228,7 @@ class Tasks:
 
     def _on_task_done(self, task: RoleTask) -> None:
         self.running.discard(task)
-        task.creator = task.on_cancel = None
+        task.creator = task.on_cancel = task.rekindle_cancelled_in = None
         if self._link.is_aborted and not task.cancelled():
             task.exception()
         if not self._link.is_closed and (losses := self._link.losses) is not None:
@@ -231,8 +236,8 @@ class Tasks:
                 self.is_unordered = True
                 self._link.hold_effects().note_failure()
                 losses.note_ended_block(losses.successes)
-            elif task.outcome.keys and not task.cancelled() and asyncio.Task.result(task) is not None:
-                losses.results.append(task.outcome)
+            elif task.rekindle_result.keys and not task.cancelled() and asyncio.Task.result(task) is not None:
+                losses.results.append(task.rekindle_result)
         if not self._link.is_gone:
             self._link.note_activity()
             self.notify()
@@ -267,5 +272,5 @@ def in_order(awaitables: Any) -> Any:
     futures = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(awaitables)]
     run.tasks.awaits_foreign_futures |= not all(isinstance(future, RoleTask) for future in futures)
     for task in (it for it in futures if isinstance(it, RoleTask)):
-        task.outcome.is_owed = True
+        task.rekindle_result.is_owed = True
     return futures

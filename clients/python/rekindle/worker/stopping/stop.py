@@ -58,7 +58,7 @@ class Stop:
 async def end_tasks(run: RoleRun, steps: StepTable, reason: str | None) -> None:
     """Waits for the tasks that outlive the role's function. Each is cancelled once, unless it is a shielded cleanup.
 
-    One that is already unwinding is cancelled only if it has outlasted the grace, and its cleanup has made no call.
+    One that is already unwinding is cancelled only once `Survivors` no longer waits for it.
     """
     tasks, told = run.tasks, set[RoleTask]()
     tasks.are_ending, spares_unwinding = True, True

@@ -1,16 +1,26 @@
-"""Limits how long a role that has ended waits for tasks that ignore their cancellation."""
+"""Decides how long a role that has ended waits for tasks that outlast their cancellation, and lists those that it drops.
+
+A task that drains a queue looks like one that never ends, so the wait is long while a task works, and yet has a limit.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 
 from ..replay.run import RoleRun
+from ..replay.scope import current_run
 from ..replay.tasks import RoleTask
 from ..steps.step import StepTable
+from ..transport import introspection
 
 # With `cancel_grace=0`, a task still needs time to unwind.
 _MIN_GRACE_SECONDS = 1.0
+_WORKING_PERIODS = 60
+_LOOPING_PERIODS = 6
+"""For a task that is back at the wait in which it was cancelled, and still runs steps."""
+_DROPPED = "this task was dropped, because it outlasted the end of its role; protect a cleanup with `ctx.cleanup`"
 
 
 class Survivors:
@@ -20,15 +30,20 @@ class Survivors:
         self._run = run
         self._steps = steps
         self._timer: asyncio.TimerHandle | None = None
-        self._has_expired = self._is_closed = False
-        run.tasks.watch_calls(self._follow_cleanup)
+        self._has_expired = self._is_closed = self._has_run_step = False
+        self._periods = 0
+        self._looping: set[RoleTask] = set()
+        run.tasks.watch_calls(self._follow_call)
 
     async def outlast_grace(self) -> bool:
         """Waits for the next change among the tasks. Returns whether the grace has ended instead."""
         self._follow_cleanup()
         await self._run.tasks.change()
         has_expired, self._has_expired = self._has_expired, False
-        return has_expired and not self._is_cleaning_up()
+        if not has_expired or self._is_cleaning_up():
+            return False
+        self._periods += 1
+        return self._periods >= self._allowed_periods()
 
     def close(self) -> None:
         """Ends the wait."""
@@ -42,12 +57,16 @@ class Survivors:
         tasks = sorted(run.tasks.running, key=lambda it: it.number)
         if not tasks:
             return
-        names = ", ".join(f"`{name}`" for name in dict.fromkeys(map(_name, tasks)))
+        names = list(dict.fromkeys(map(_name, tasks)))
         run.link.log(
             "warning",
-            f"the role has ended, but these tasks outlast their cancellation and `cancel_grace`, and are dropped: {names}; "
-            "let them raise `CancelledError`, or protect a cleanup with `ctx.cleanup`",
+            "the role has ended, but these tasks outlast their cancellation and `cancel_grace`, and are dropped: "
+            + ", ".join(f"`{name}`" for name in names)
+            + "; let them raise `CancelledError`, or protect a cleanup with `ctx.cleanup`",
         )
+        # After a crash the role restarts, and its tasks with it.
+        for name in names if run.link.has_stops and not run.link.is_closed else ():
+            run.link.write(json.dumps({"type": "omitted", "name": name.rpartition("<locals>.")[2], "error": _DROPPED}))
         for step in list(self._steps.pending.values()):
             step.is_left |= not step.call.answer.done()
             step.lose_caller()
@@ -60,6 +79,37 @@ class Survivors:
             task.add_done_callback(lambda it: it.cancelled() or it.exception())
             task.cancel()
         run.link.is_closed = was_closed
+
+    def _allowed_periods(self) -> int:
+        self._observe()
+        if self._run.link.is_closed or not self._is_working():
+            return 1
+        # One that waits for another task or for a signal does no work of its own.
+        if any(self._is_busy(task) for task in self._run.tasks.running - self._looping) or not self._looping:
+            return _WORKING_PERIODS
+        return _LOOPING_PERIODS if self._has_run_step else 1
+
+    def _is_working(self) -> bool:
+        """Whether a step, a child, a timer, a thread or I/O is going to wake a task."""
+        run = self._run
+        has_timer = run in introspection.with_timers(run.loop, current_run) or (run.tasks.has_set_timer and run.firings.has_due)
+        return has_timer or any(map(self._is_busy, run.tasks.running))
+
+    def _is_busy(self, task: RoleTask) -> bool:
+        answers = [*self._run.timers.values(), *(step.call.answer for step in self._steps.pending.values())]
+        is_waiting_for_work = introspection.awaited_by(task) in answers or self._run.tasks.waits_for_process(task)
+        return is_waiting_for_work or not introspection.is_suspended(task)
+
+    def _observe(self) -> None:
+        for task in self._run.tasks.running - self._looping:
+            cancelled, present = task.rekindle_cancelled_in, introspection.wait_of(task)
+            if cancelled is not None and cancelled.place == present.place and cancelled.future is not present.future:
+                self._looping.add(task)
+
+    def _follow_call(self) -> None:
+        self._has_run_step |= any(not step.call.answer.done() for step in self._steps.pending.values())
+        self._observe()
+        self._follow_cleanup()
 
     def _follow_cleanup(self) -> None:
         needs_timer = not (self._is_closed or self._is_cleaning_up())

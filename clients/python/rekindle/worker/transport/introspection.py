@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from contextvars import Context, ContextVar
 from types import CoroutineType, FrameType
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from ...source_files import is_own
 
@@ -19,6 +19,13 @@ _PRIMITIVE_MODULES = ("asyncio.locks", "asyncio.queues")
 
 class Answer(asyncio.Future[Any]):
     """A future that only a frame from the agent, or the end of the instance's own tasks, resolves."""
+
+
+class Wait(NamedTuple):
+    """Where a task is suspended, and the future for which it waits."""
+
+    place: tuple[tuple[int, int], ...]
+    future: object
 
 
 def call_soon(loop: Any, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
@@ -103,6 +110,11 @@ def with_timers(loop: Any, owner: ContextVar[T]) -> set[T]:
 def awaited_by(task: Any) -> object:
     """The future for which `task` waits, if any."""
     return task._fut_waiter
+
+
+def wait_of(task: Any) -> Wait:
+    """Two waits have the same place if the same calls have led to them."""
+    return Wait(tuple((id(frame.f_code), frame.f_lasti) for frame in _frames(task)), awaited_by(task))
 
 
 def has_raised(task: Any) -> bool:

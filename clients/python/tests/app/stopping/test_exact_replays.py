@@ -660,7 +660,7 @@ def test_a_task_that_ignores_its_cancellation_is_named_and_dropped(make_provider
 
     with provider.serve() as client:
         handle = client.start(flow)
-        assert provider.end(handle) == ("completed", [])
+        assert provider.end(handle) == ("completed", [("stubborn", "failed")])
         assert any("are dropped" in line.text and "stubborn" in line.text for line in handle.logs())
 
 
