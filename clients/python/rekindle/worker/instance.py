@@ -348,6 +348,8 @@ class Instance:
             with mistakes.report_slow_steps(self.run, self.steps.attempts, failure):
                 while self.steps.pending:
                     await self.run.tasks.change()
+        if self.run.recorded.postponed:
+            self.run.recorded.run_postponed()
         if self.link.losses is not None:
             self.link.report_losses()
         if self.steps.attempts.stragglers:

@@ -5,6 +5,8 @@ The call sends no request and does not yield, so adding or removing it leaves th
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from ..transport import Header
 from .checkpoints.progress import Progress
 from .lineage import ANSWERS, reaches
@@ -18,7 +20,7 @@ _INHERITED = "unpatched"
 class Recorded:
     """Counts down what the instance has to repeat."""
 
-    __slots__ = ("_keys", "_peer", "_sends", "answers", "is_replaying", "outputs")
+    __slots__ = ("_keys", "_peer", "_sends", "answers", "is_replaying", "outputs", "postponed")
 
     def __init__(self, matching: Header | None) -> None:
         recorded = (matching or {}).get("recorded", {})
@@ -26,6 +28,8 @@ class Recorded:
         """The agent may be waiting to learn that the instance is blocked."""
         self.answers: int = recorded.get("answers", 0)
         self.outputs: int = recorded.get("outputs", 0)
+        self.postponed: dict[str, Callable[[], None]] = {}
+        """Are called when the replay is over."""
         self._peer: str = recorded.get("peer", "")
         self._sends: int = recorded.get("sends", 0)
         self._keys: list[str] = recorded.get("keys", [])
@@ -37,6 +41,12 @@ class Recorded:
         elif kind in ANSWERS or kind == "run":
             self.answers = self.outputs = self._sends = 0
             self.is_replaying = False
+            self.run_postponed()
+
+    def run_postponed(self) -> None:
+        """Is also called when the role ends."""
+        while self.postponed:
+            self.postponed.popitem()[1]()
 
     def note_send(self, to: str) -> None:
         """Counts a send."""

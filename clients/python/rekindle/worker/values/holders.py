@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
+import threading
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 from ... import connections
+from ...codecs.state import SCALARS
 from ..released import attributes as released
 from . import kinds
 from .clients import entry
@@ -14,7 +19,15 @@ _withheld: dict[int, dict[str, tuple[Any, Any]]] = {}
 """By holder and attribute: the value that a replay has left, and the recorded one."""
 _restored: dict[int, set[str]] = {}
 """By holder, or by class if that has no weak references: the undeclared attributes of which no step has warned yet."""
+_skipped: dict[int, list[None]] = {}
+"""The holders of which a replay has skipped a change, which may have stored a connection."""
 _ABSENT = object()
+_STATELESS = (
+    type(threading.Lock()), type(threading.RLock()), threading.Condition, threading.Event, threading.Semaphore,
+    asyncio.Lock, asyncio.Condition, asyncio.Event, asyncio.Semaphore, logging.Logger,
+)
+"""They cannot be recorded, but no other attribute describes them."""
+_MAX_EXAMINED = 1000
 
 
 def has_connection(value: object, items: Iterable[Any]) -> bool:
@@ -32,7 +45,29 @@ def leaves_alone(holder: object, name: str, is_whole: bool) -> bool:
     """Whether a replay keeps this process's value of the attribute, whatever the record has."""
     cls: type = type(holder)
     declared = connections.declared(cls)
-    return name in declared if declared is not None else not is_whole and released.is_private(name)
+    if declared is not None:
+        return name in declared
+    return not is_whole and released.is_private(name) and not has_only_locks(holder)
+
+
+def has_only_locks(holder: object) -> bool:
+    """Whether it is no client: neither it nor its nearest members hold a connection, and its class declares none."""
+    if is_declared(holder) or id(holder) in _skipped:
+        return False
+    found, seen = [holder], {id(holder)}
+    for value in islice(found, _MAX_EXAMINED):
+        if (kind := kinds.of(value)) is not None:
+            members = {id(it): it for it in kind.read(value)[:_MAX_EXAMINED] if type(it) not in SCALARS and id(it) not in seen}
+            seen.update(members)
+            found += members.values()
+        elif not isinstance(value, _STATELESS) and kinds.is_resource(value):
+            return False
+    return True
+
+
+def note_skipped(holder: object) -> None:
+    """See `_skipped`."""
+    entry(_skipped, holder, list)
 
 
 def as_recorded(holder: object, items: list[Any]) -> list[Any]:

@@ -459,12 +459,19 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
     skipped: set[Path] = set()
     is_complete = True
     for change in changes:
+        if change.holder and change.holder[-1] != -1 and change.items is None:
+            with contextlib.suppress(LookupError):
+                holders.note_skipped(finder.find(change.holder))
+    for change in changes:
         try:
             owners = finder.holders(change.path)
             if left := [holder for holder, name in owners if holders.leaves_alone(holder, name, change.is_whole)]:
                 is_complete &= all(map(holders.is_declared, left))
                 continue
             value = finder.find(change.path)
+            if change.holder == (*change.path, -1) and not change.is_whole and holders.has_only_locks(value):
+                # Release 0.7 marked its private attributes as left out, but the change before this one has them.
+                continue
             kind, whole = finder.read(value)
             items, new_fields = _split_new_fields(whole, change) if kind.is_object else (whole, [])
             digest = kinds.digest(items)

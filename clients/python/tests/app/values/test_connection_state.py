@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import queue
 import threading
 
 import pydantic
@@ -10,13 +11,15 @@ import pytest
 import rekindle
 from rekindle import codecs, testing
 from rekindle.codecs import exact
+from rekindle.worker.steps import changed_objects
 from rekindle.worker.transport.link import Link
 from rekindle.worker.values import holders, mutations
+from tools.cluster import TIMEOUT, until
 
 
 class Books:
     def __init__(self, tenant="public"):
-        self.lock, self.total, self._tenant, self._seen, self.__count = threading.Lock(), 0, tenant, [], 0
+        self.wire, self.total, self._tenant, self._seen, self.__count = queue.SimpleQueue(), 0, tenant, [], 0
 
     def book(self, tenant):
         """Returns whether the connection had to switch."""
@@ -38,6 +41,18 @@ class Declared(Books):
 @rekindle.connection_state()
 class AllData(Books):
     pass
+
+
+class Cart(Books):
+    def __init__(self):
+        super().__init__()
+        self.wire = threading.Lock()
+
+
+class Pooled(Cart):
+    def __init__(self):
+        super().__init__()
+        self.pool = {"main": queue.SimpleQueue()}
 
 
 def record(books, is_whole):
@@ -66,6 +81,49 @@ def test_a_replay_restores_the_data_and_not_the_state_of_the_connection(recorded
     assert fresh.state() == state
     assert is_complete is None or results == [is_complete] * 2
     assert bool(list(holders.take_restored([fresh]))) == (replayed is Books)
+
+
+@pytest.mark.parametrize(("cls", "state"), [(Cart, [10, "acme", ["acme"], 1]), (Pooled, [10, "public", [], 0])])
+def test_a_lock_is_not_a_connection(cls, state):
+    fresh = cls()
+    assert (replay(record(cls(), False), fresh), fresh.state()) == (cls is Cart, state)
+
+
+class Counter:
+    def __init__(self):
+        self._lock, self._cents = threading.Lock(), 0
+
+    def book(self, _):
+        self._cents += 100
+
+
+def test_a_record_of_release_0_7_restores_the_data_beside_a_lock(monkeypatch):
+    with monkeypatch.context() as release:
+        release.setattr(holders, "has_only_locks", lambda _: False)
+        body = record(Counter(), False)
+    assert replay(body, fresh := Counter()) and fresh._cents == 100
+
+
+def test_the_session_logs_a_skipped_change_that_its_first_run_did_not(cluster, monkeypatch):
+    app = rekindle.App("skipped-change", edition=2, evict_after=0.01)
+
+    @app.workflow
+    async def main(ctx):
+        await ctx.step("book", Books().book, "acme")
+        await ctx.signal("first")
+        await ctx.step("between", int)
+        await ctx.signal("second")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        with monkeypatch.context() as release:
+            release.setattr(changed_objects, "warn_of_changes", lambda *_: None)
+            handle = client.start(main)
+            until(lambda: handle.status().status == "waiting")
+        handle.send("first")
+        until(lambda: (info := handle.status()).status == "waiting" and "second" in str(info.questions))
+        handle.send("second")
+        handle.result(TIMEOUT)
+        assert sum("does not repeat that change" in line.text for line in handle.logs()) == 1
 
 
 @pytest.mark.parametrize("is_whole", [False, True])
