@@ -52,9 +52,14 @@ def convert(value: Any, annotation: Any, source: Body | None = None) -> Any:
     return digits.convert(_convert, value, annotation, source)
 
 
-def _convert(value: Any, annotation: Any) -> Any:
+def convert_without_whole_floats(value: Any, annotation: Any, source: Body) -> Any:
+    """Like `convert`, but refuses 3.0 for an `int`."""
+    return digits.convert(partial(_convert, strict=False), value, annotation, source)
+
+
+def _convert(value: Any, annotation: Any, strict: Strictness = None) -> Any:
     try:
-        return _decoder(annotation, None)(value)
+        return _decoder(annotation, strict)(value)
     except _Mismatch as mismatch:
         where = f"`{mismatch.path.lstrip('.')}`: " if mismatch.path else ""
         raise PayloadError(where + mismatch.problem) from None

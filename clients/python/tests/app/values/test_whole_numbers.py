@@ -8,6 +8,8 @@ import pytest
 
 import rekindle
 from rekindle import codecs
+from rekindle.codecs import annotated
+from tools.cluster import TIMEOUT, until
 
 
 @dataclass
@@ -34,3 +36,28 @@ def test_a_whole_number_is_an_int_unless_another_type_takes_it(text, annotation,
 def test_other_values_are_no_int(text):
     with pytest.raises(rekindle.PayloadError, match="expected int"):
         codecs.decode(codecs.JSON, text, int)
+
+
+def test_a_replay_refuses_the_message_that_release_0_6_has_refused(cluster, monkeypatch):
+    protocol = rekindle.Protocol("global protocol P(role shop, role user) { order(N) from user to shop; }")
+    app, seen = rekindle.App("whole-message", protocol=protocol, edition=3, evict_after=0.01), []
+    app.external("user")
+
+    @app.role("shop")
+    async def shop(ctx):
+        message = await ctx.receive("user", int)
+        try:
+            seen.append(message.payload)
+        except rekindle.PayloadError:
+            seen.append("invalid")
+        await ctx.signal("end")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        with monkeypatch.context() as release:
+            release.setattr(annotated, "convert", annotated.convert_without_whole_floats)
+            handle = client.start(app)
+            handle.signal("user", "order", 3.0)
+            until(lambda: seen and (info := handle.status()).status == "waiting" and "end" in str(info.questions))
+        handle.send("end")
+        handle.result(TIMEOUT)
+    assert len(seen) > 1 and set(seen) == {"invalid"}
