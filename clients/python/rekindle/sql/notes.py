@@ -43,8 +43,8 @@ def carry(live: Notes, earlier: Notes, later: Notes, depth: int = _MAX_DEPTH) ->
         old, left = earlier.get(key, _ABSENT), live.get(key)
         if includes(new, old) and includes(old, new):
             continue
-        if isinstance(new, dict) and isinstance(old, dict) and depth:
-            live[key] = left if isinstance(left, dict) else _emptied(new)
+        if isinstance(new, dict) and isinstance(old, dict) and depth and not _is_frozen(new):
+            live[key] = left if isinstance(left, dict) and not _is_frozen(left) else _emptied(new)
             has_added |= carry(live[key], old, new, depth - 1)
             continue
         if includes(new, old) and isinstance(new, list):
@@ -58,13 +58,26 @@ def carry(live: Notes, earlier: Notes, later: Notes, depth: int = _MAX_DEPTH) ->
 
 
 def _copy(value: Any, depth: int = _MAX_DEPTH) -> Any:
-    if not depth or not isinstance(value, list | set | dict):
+    if not depth or not isinstance(value, list | set | dict) or _is_frozen(value):
         return value
     if not isinstance(value, dict):
         return copy.copy(value)
     duplicate = _emptied(value)
     duplicate.update({key: _copy(item, depth - 1) for key, item in value.items()})
     return duplicate
+
+
+def _is_frozen(container: Any) -> bool:
+    """Whether it is of a subclass that refuses changes, such as SQLAlchemy's `immutabledict`."""
+    if type(container) in (dict, list, set):
+        return False
+    try:
+        if (duplicate := copy.copy(container)) is container:
+            return True
+        duplicate.clear()
+    except Exception:
+        return True
+    return False
 
 
 def _emptied(value: Notes) -> Notes:

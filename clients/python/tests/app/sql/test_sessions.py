@@ -97,6 +97,18 @@ def test_each_committed_job_is_enqueued_once(db, script, calls):
     assert seen == calls
 
 
+def test_a_session_may_hold_frozen_settings(db):
+    def book(session):
+        for tenant in ("acme", "other"):
+            session.info["settings"] = sa.util.immutabledict(tenant=tenant)
+            session.execute(sa.insert(Entry).values(amount=len(tenant)))
+            session.commit()
+
+    seen = []
+    db.wait(db.transaction(book, factory(db, after_commit=lambda it: seen.append(it.info["settings"]["tenant"])))())
+    assert (seen, db.query(AMOUNTS)) == (["acme", "other"], [4, 5])
+
+
 @pytest.mark.parametrize("finish", [lambda: 1 / 0, lambda: bytes(5 << 20)], ids=["raises", "result too large"])
 def test_after_commit_does_not_run_if_the_step_rolls_back(db, finish):
     def book(session):
