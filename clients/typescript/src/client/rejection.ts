@@ -18,11 +18,10 @@ const REASONS = new Map([
   [16, "UNAUTHENTICATED"],
 ]);
 
-/** By HTTP status, for the answers of a proxy that have no gRPC status. As in gRPC's own clients, the others are retried. */
+/** By HTTP status, for the answers of a proxy that have no gRPC status. The others are retried, also 404: a proxy may lack a route to only one node. */
 const PROXY_REASONS = new Map([
   [401, "UNAUTHENTICATED"],
   [403, "FORBIDDEN"],
-  [404, "UNIMPLEMENTED"],
   [413, "LIMIT"],
 ]);
 
