@@ -49,10 +49,14 @@ impl Connection {
         Ok(Connection { socket: ours, sending: Mutex::new(()), guard: Mutex::new(guard) })
     }
 
-    /// Starts a process with `files` as its standard input, output and error.
-    pub fn launch(&self, number: u64, program: Program, files: &[OwnedFd; 3]) -> io::Result<()> {
+    /// Starts a process with `files` as its standard input, output and error. The socket of its template may follow them.
+    pub fn launch(&self, number: u64, program: Program, files: &[OwnedFd]) -> io::Result<()> {
         let _sending = self.sending.lock().unwrap_or_else(PoisonError::into_inner);
-        frames::send(&self.socket, &Order::Start { number, program }, &files.each_ref().map(AsFd::as_fd))
+        frames::send(
+            &self.socket,
+            &Order::Start { number, program: Box::new(program) },
+            &files.iter().map(AsFd::as_fd).collect::<Vec<_>>(),
+        )
     }
 
     /// Sends an order without file descriptors.

@@ -15,13 +15,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Maximum number of descriptors that accompany one message.
-const MAX_FILES: usize = 3;
+const MAX_FILES: usize = 4;
 /// The maximum message size: several times that of a command and its environment.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
 /// Sends a message with file descriptors.
-pub(crate) fn send<T: Serialize>(mut socket: &UnixStream, message: &T, files: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let body = postcard::to_stdvec(message).map_err(io::Error::other)?;
+pub(crate) fn send<T: Serialize>(socket: &UnixStream, message: &T, files: &[BorrowedFd<'_>]) -> io::Result<()> {
+    send_bytes(socket, &postcard::to_stdvec(message).map_err(io::Error::other)?, files)
+}
+
+/// Sends a message that is already encoded.
+pub(crate) fn send_bytes(mut socket: &UnixStream, body: &[u8], files: &[BorrowedFd<'_>]) -> io::Result<()> {
     let length = u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FILES))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -30,7 +34,7 @@ pub(crate) fn send<T: Serialize>(mut socket: &UnixStream, message: &T, files: &[
     }
     let sent = retry_on_intr(|| sendmsg(socket, &[IoSlice::new(&length)], &mut control, SendFlags::NOSIGNAL))?;
     socket.write_all(&length[sent..])?;
-    socket.write_all(&body)
+    socket.write_all(body)
 }
 
 /// Receives the next message; `None` at the end of the stream.

@@ -136,7 +136,7 @@ impl Cgroups {
             _ => {}
         }
         for pid in self.above.own_members() {
-            match beside.write("cgroup.procs", &pid.to_string()) {
+            match beside.admit(pid) {
                 // The process has exited meanwhile.
                 Err(error) if error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => {}
                 moved => moved.map_err(failed)?,
@@ -164,7 +164,7 @@ impl Cgroups {
         }
         for pid in beside.own_members() {
             // Best effort, as above.
-            let _ = self.above.write("cgroup.procs", &pid.to_string());
+            let _ = self.above.admit(pid);
         }
         beside.remove();
     }
@@ -202,6 +202,11 @@ impl Cgroup {
     /// Moves this process into the cgroup.
     pub(crate) fn enter(&self) -> io::Result<()> {
         self.write("cgroup.procs", "0")
+    }
+
+    /// Moves another process into the cgroup.
+    pub(crate) fn admit(&self, pid: i32) -> io::Result<()> {
+        self.write("cgroup.procs", &pid.to_string())
     }
 
     pub(crate) fn write(&self, file: &str, value: &str) -> io::Result<()> {

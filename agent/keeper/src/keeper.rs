@@ -29,7 +29,7 @@ use crate::frames;
 use crate::groups::{Cgroup, Cgroups};
 use crate::launcher::Launcher;
 use crate::lineage;
-use crate::messages::{End, Event, Order, Program, SpawnError, since_boot};
+use crate::messages::{End, Event, Order, Origin, Program, SpawnError, since_boot};
 use crate::oom_kills::OomKills;
 use crate::pacing::Pacer;
 use crate::process_tree::{self, Process};
@@ -75,6 +75,7 @@ enum Input {
 /// A worker process and all its descendants.
 struct Unit {
     marks: BTreeMap<String, String>,
+    origin: Origin,
     /// The worker process, once it runs.
     leader: Option<Box<Spawned>>,
     /// Whether its leader has exited.
@@ -240,6 +241,7 @@ impl Keeper {
                 let marks = program.marks.clone();
                 let unit = Unit {
                     marks,
+                    origin: program.origin.clone(),
                     leader: None,
                     exited: false,
                     oom_killed: false,
@@ -248,7 +250,7 @@ impl Keeper {
                     deadline: None,
                 };
                 self.units.insert(number, unit);
-                self.waiting.push_back((number, program, files));
+                self.waiting.push_back((number, *program, files));
             }
             Order::Kill { number } => self.kill(number),
             Order::Stop { number, grace_ms } => self.terminate(number, Duration::from_millis(grace_ms)),
@@ -278,7 +280,7 @@ impl Keeper {
     fn start(&mut self, number: u64, program: Program, files: Vec<OwnedFd>) {
         self.in_flight += 1;
         self.last_start = Instant::now();
-        let launcher = self.launchers.pop();
+        let launcher = self.launchers.pop_if(|_| !matches!(program.origin, Origin::Forked(_)));
         // Without a spare launcher, the process's own thread starts one, since a session starts many at once.
         let start = Start {
             program,
@@ -314,7 +316,8 @@ impl Keeper {
             Ok(mut spawned) => {
                 let (pid, unlimited) = (spawned.pid, std::mem::take(&mut spawned.unlimited));
                 self.pacer.started(pid);
-                self.send_event(Event::Started { number, pid: u32::try_from(pid).unwrap_or_default(), unlimited });
+                let is_forked = spawned.process.is_none();
+                self.send_event(Event::Started { number, pid: pid.cast_unsigned(), unlimited, is_forked });
                 let Some(unit) = self.units.get_mut(&number) else { return };
                 if unit.killed.is_some() {
                     spawned.signal(Signal::SIGKILL);
@@ -488,7 +491,7 @@ impl Keeper {
     /// Whether another unit is older than this orphan. An orphan that cannot be attributed is killed with the last unit
     /// that may have started it.
     fn may_be_of_another(&self, number: u64, orphan: &Process) -> bool {
-        let others = self.units.iter().filter(|(other, _)| **other != number);
+        let others = self.units.iter().filter(|(other, unit)| **other != number && unit.origin != Origin::Template);
         let mut leaders = others.filter_map(|(_, unit)| Process::find(unit.leader.as_ref()?.pid));
         // A process that is being started looks like an orphan.
         self.in_flight > 0 || leaders.any(|leader| leader.started <= orphan.started)

@@ -114,7 +114,7 @@ pub(crate) fn run(socket: &UnixStream, group: Option<PathBuf>) {
     let _ = set_pdeathsig(Signal::SIGKILL);
     let group = group.map(Cgroup::at);
     let entered = group.as_ref().map_or(Ok(()), Cgroup::enter);
-    lineage::begin();
+    lineage::begin(std::process::id().cast_signed());
     let Ok(Some((program, files))) = frames::receive::<Program>(socket) else { return };
     let failed = match entered {
         Ok(()) => LauncherError::SpawnError(become_worker(&program, files, group.as_ref())),

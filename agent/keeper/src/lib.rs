@@ -6,7 +6,8 @@
 //! * [`guard`] is the process between the two: it kills the workers if the keeper dies, and enforces the lease if the
 //!   keeper is late.
 //! * [`keeper`] is the keeper itself; [`process_tree`] finds and signals processes through `/proc`.
-//! * [`lookup`] finds the program of a command; [`launcher`] is the process that executes it.
+//! * [`lookup`] finds the program of a command; [`launcher`] is the process that executes it, unless a template can
+//!   [`fork`] it.
 //!
 //! A worker and all its descendants form a *unit*, including those in their own session. If the keeper may create
 //! cgroups ([`groups`]), each unit is one, and can be limited as a whole ([`limits`]). Otherwise, and for processes
@@ -30,6 +31,8 @@ mod alarm;
 pub mod connection;
 #[cfg(target_os = "linux")]
 mod deadline;
+#[cfg(target_os = "linux")]
+mod fork;
 #[cfg(target_os = "linux")]
 mod frames;
 #[cfg(target_os = "linux")]

@@ -64,6 +64,7 @@ pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Cgroup>
     }
     let is_set = limit(pid, Resource::Nofile, limits.open_files);
     let (wanted, hard) = limits.open_files.zip(hard).filter(|(wanted, hard)| !is_set && wanted > hard)?;
+    set_limit(pid, Resource::Nofile, Rlimit { current: Some(hard), maximum: Some(hard) });
     Some(format!(
         "`open_files`: {wanted} is above the agent's hard limit of {hard}, which applies instead; raise that limit (`ulimit -Hn`, or \
          `LimitNOFILE` in a systemd unit)"

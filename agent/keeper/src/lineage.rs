@@ -18,14 +18,14 @@ pub fn mark(worker: u32) -> u64 {
     MARK_BASE + u64::from(worker)
 }
 
-/// Marks this process, and all that it starts.
+/// Marks a process, and all that it starts.
 #[cfg(target_os = "linux")]
-pub(crate) fn begin() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+pub(crate) fn begin(pid: i32) {
+    use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-    let mark = mark(std::process::id());
+    let limit = Rlimit { current: Some(mark(pid.cast_unsigned())), ..getrlimit(Resource::Locks) };
     // If the hard limit is lower, only the process group and the environment identify the worker.
-    let _ = setrlimit(Resource::Locks, Rlimit { current: Some(mark), ..getrlimit(Resource::Locks) });
+    let _ = prlimit(Pid::from_raw(pid), Resource::Locks, limit);
 }
 
 /// The surviving descendants of the worker with this pid and start time. The caller ensures that the pid has not been

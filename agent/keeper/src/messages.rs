@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 /// A message from the agent. Each process is identified by a number that is unique within this keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Start a process. Its standard input, output and error are attached as file descriptors.
+    /// Start a process. Its standard input, output and error are attached as file descriptors, and then the socket of its
+    /// template if it is to be [forked](Origin::Forked).
     Start {
         number: u64,
         /// What to run.
-        program: Program,
+        program: Box<Program>,
     },
     /// Kill a process's whole unit.
     Kill {
@@ -48,6 +49,19 @@ pub struct Program {
     pub marks: BTreeMap<String, String>,
     /// Its resource limits.
     pub limits: Limits,
+    pub origin: Origin,
+}
+
+/// How a process comes to run its program.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// It executes its command.
+    #[default]
+    Executed,
+    /// It executes its command, and then only forks other processes on request.
+    Template,
+    /// A template forks it, and adds these variables and its marks. If that fails, it executes its command.
+    Forked(BTreeMap<String, String>),
 }
 
 /// Resource limits for a process and its descendants. `None` means unlimited.
@@ -96,6 +110,8 @@ pub enum Event {
         pid: u32,
         /// The limits that this host cannot enforce, each with the reason.
         unlimited: Vec<String>,
+        /// Whether a template has forked it.
+        is_forked: bool,
     },
     /// A process could not be started.
     NotStarted {

@@ -32,7 +32,7 @@ impl Connection {
         Err(refusal())
     }
 
-    pub fn launch(&self, _number: u64, _program: Program, _files: &[OwnedFd; 3]) -> io::Result<()> {
+    pub fn launch(&self, _number: u64, _program: Program, _files: &[OwnedFd]) -> io::Result<()> {
         match *self {}
     }
 

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt;
-use std::process::Child;
+use std::process::{Child, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,16 +13,18 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use rekindle_os::KillSwitch;
-use wait4::Wait4;
+use rustix::process::{WaitOptions, waitpid};
+use wait4::{ResourceUsage, Wait4};
 
 use crate::groups::{Cgroup, Cgroups};
 use crate::launcher::{Launcher, LauncherError};
-use crate::limits;
-use crate::messages::{End, Program, SpawnError, Usage};
+use crate::messages::{End, Origin, Program, SpawnError, Usage};
 use crate::process_tree::pid;
+use crate::{fork, limits};
 
 /// Small, because the thread does little.
 const STACK_BYTES: usize = 128 << 10;
+const STANDARD_STREAMS: usize = 3;
 const SIGKILL_NUMBER: i32 = Signal::SIGKILL as i32;
 
 /// A process that was started.
@@ -29,13 +32,14 @@ const SIGKILL_NUMBER: i32 = Signal::SIGKILL as i32;
 pub(crate) struct Spawned {
     /// Its id, and that of its process group.
     pub(crate) pid: i32,
-    pub(crate) process: Child,
+    /// `None` if a template has forked it.
+    pub(crate) process: Option<Child>,
     /// The cgroup of the process and its descendants, if cgroups are available.
     pub(crate) group: Option<Cgroup>,
     /// Descriptions of the limits that are not enforced.
     pub(crate) unlimited: Vec<String>,
-    /// Kills its process group if the keeper dies.
-    _kill_switch: KillSwitch,
+    /// They kill it and its process group if the keeper dies.
+    pub(crate) _kill_switches: Vec<KillSwitch>,
 }
 
 impl Spawned {
@@ -54,10 +58,10 @@ impl Spawned {
     /// Reaps the exited leader and removes its cgroup. `oom_killed` is whether the kernel has just made an OOM kill on
     /// this host; it is used if the cgroup does not count them.
     pub(crate) fn reap(mut self, oom_killed: bool) -> (End, Usage) {
-        let reaped = self.process.wait4();
+        let (status, used) = self.wait();
         let group = self.group.as_ref();
         let own = |file, name| group.and_then(|group| group.value(file, name));
-        let used = reaped.as_ref().map(|reaped| &reaped.rusage).ok();
+        let used = used.as_ref();
         let cpu = used.map(|used| used.utime + used.stime).unwrap_or_default();
         let peak = group.and_then(|group| group.read("memory.peak")?.trim().parse().ok());
         let used = Usage {
@@ -70,17 +74,26 @@ impl Spawned {
         };
         let oom_killed = own("memory.events", "oom_kill").map_or(oom_killed, |kills| kills > 0);
         let limit_bytes = group.filter(|_| oom_killed).and_then(limits::memory);
-        let status = reaped.map(|reaped| reaped.status);
-        let end = match status.as_ref().map(|status| (status.code(), status.signal())) {
-            Ok((Some(status), _)) => End::Status(status),
-            Ok((None, Some(SIGKILL_NUMBER))) if oom_killed => End::OutOfMemory { limit_bytes },
-            Ok((None, signal)) => End::Signal(signal.unwrap_or_default()),
-            Err(_) => End::Signal(0),
+        let end = match status.map(|status| (status.code(), status.signal())) {
+            Some((Some(status), _)) => End::Status(status),
+            Some((None, Some(SIGKILL_NUMBER))) if oom_killed => End::OutOfMemory { limit_bytes },
+            Some((None, signal)) => End::Signal(signal.unwrap_or_default()),
+            None => End::Signal(0),
         };
         if let Some(group) = group {
             group.remove();
         }
         (end, used)
+    }
+
+    /// Only its cgroup knows what a forked process has used.
+    fn wait(&mut self) -> (Option<ExitStatus>, Option<ResourceUsage>) {
+        if let Some(process) = &mut self.process {
+            return process.wait4().ok().map(|reaped| (reaped.status, reaped.rusage)).unzip();
+        }
+        let pid = rustix::process::Pid::from_raw(self.pid);
+        let reaped = pid.and_then(|pid| waitpid(Some(pid), WaitOptions::empty()).ok().flatten());
+        (reaped.map(|(_, status)| ExitStatus::from_raw(status.as_raw())), None)
     }
 }
 
@@ -121,7 +134,13 @@ pub(crate) fn start(
 }
 
 fn spawn(start: Start) -> Result<Spawned, SpawnError> {
-    let Start { program, files, launcher, group, groups, nice } = start;
+    let Start { program, mut files, launcher, group, groups, nice } = start;
+    let template = files.split_off(files.len().min(STANDARD_STREAMS)).pop().map(UnixStream::from);
+    if let (Some(template), Origin::Forked(variables)) = (template, &program.origin)
+        && let Ok(spawned) = fork::spawn(&template, (&program, variables), &files, (groups.as_deref(), group))
+    {
+        return Ok(spawned);
+    }
     let own = launcher.or_else(|| Launcher::start_in(groups.as_deref(), group, nice).ok());
     let group = own.as_ref().and_then(Launcher::group).cloned();
     let mut unlimited = limits::set(&program.limits, groups.as_deref().zip(group.as_ref()));
@@ -139,5 +158,5 @@ fn spawn(start: Start) -> Result<Spawned, SpawnError> {
     })?;
     let pid = pid(&process);
     unlimited.extend(limits::set_of_processes(pid, &program.limits, group.as_ref()));
-    Ok(Spawned { pid, process, group, unlimited, _kill_switch: kill_switch })
+    Ok(Spawned { pid, process: Some(process), group, unlimited, _kill_switches: vec![kill_switch] })
 }

@@ -29,7 +29,12 @@ use tokio::sync::{oneshot, watch};
 
 use self::lease_file::LeaseFile;
 use super::mask::Mask;
+use super::templates::Templates;
 
+/// Names the role that a worker loads before it is ready.
+pub(super) const ROLE_VARIABLE: &str = "REKINDLE_WORKER_ROLE";
+/// With the value 0, for an app or an agent, every worker starts cold.
+const FORK_VARIABLE: &str = "REKINDLE_FORK";
 /// Workers that start this soon after a failed preparation fail with the same cause, instead of repeating it one after the other.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -80,10 +85,13 @@ pub(super) struct Launch {
     pub(super) secrets: Variables,
     pub(super) mask: Mask,
     pub(super) limits: ProcessLimits,
+    /// Whether a template may fork the worker.
+    pub(super) may_fork: bool,
 }
 
 pub(super) struct CodeDir {
     pub(super) spec: Arc<RevisionSpec>,
+    pub(super) templates: Templates,
     store: Arc<CodeStore>,
     runtime: Handle,
     /// Locked only by threads that may block.
@@ -106,7 +114,8 @@ struct Prepared {
 
 impl CodeDir {
     pub(super) fn new(spec: Arc<RevisionSpec>, store: Arc<CodeStore>) -> Self {
-        CodeDir { spec, store, runtime: Handle::current(), prepared: Mutex::default(), warnings: Mutex::default() }
+        let (templates, prepared, warnings) = Default::default();
+        CodeDir { spec, templates, store, runtime: Handle::current(), prepared, warnings }
     }
 
     /// Whether no process of this revision has had this warning yet.
@@ -140,7 +149,7 @@ impl CodeDir {
         let directory = if prepared.bundle.is_some() { working_directory(&root)? } else { root.clone() };
         let own = role.map(|role| &role.command).filter(|own| !own.is_empty());
         let (mut command, mut environment) = (own.unwrap_or(&self.spec.command).clone(), self.spec.environment.clone());
-        environment.extend(role.map(|role| ("REKINDLE_WORKER_ROLE".to_owned(), role.name.clone())));
+        environment.extend(role.map(|role| (ROLE_VARIABLE.to_owned(), role.name.clone())));
         environment.insert("REKINDLE_SECRET_NAMES".to_owned(), Mask::variables(&self.spec));
         environment.insert("REKINDLE_CODE_ROOT".to_owned(), root.to_string_lossy().into_owned());
         if let Some(image) = role.and_then(|role| role.image.as_deref()) {
@@ -148,7 +157,7 @@ impl CodeDir {
             let package = prepared.package.insert(package).path();
             let lease = self.store.lease_file()?;
             return container::wrap(
-                Launch { command, directory, environment, secrets, mask, limits },
+                Launch { command, directory, environment, secrets, mask, limits, may_fork: false },
                 image,
                 &root,
                 package,
@@ -158,6 +167,7 @@ impl CodeDir {
         let Some((program, arguments)) = command.split_first_mut() else {
             return Err(io::Error::other("its command is empty"));
         };
+        let mut may_fork = false;
         if arguments.iter().take(2).eq(["-m", "rekindle"].iter()) {
             // The deployer's virtual environment may be deleted with the source.
             if !prepared.interpreters.get(program).is_some_and(|interpreter| interpreter.program().exists()) {
@@ -166,11 +176,14 @@ impl CodeDir {
             }
             let interpreter = &prepared.interpreters[program];
             environment.extend(interpreter.variables(&self.spec.environment));
+            may_fork = interpreter.has_templates()
+                && arguments.get(2).is_some_and(|command| command == "worker")
+                && allows_forks(role, &environment);
             *program = interpreter.program().to_string_lossy().into_owned();
         } else if Path::new(program).is_absolute() && !Path::new(program).exists() {
             *program = file_name(program).to_owned();
         }
-        Ok(Launch { command, directory, environment, secrets, mask, limits })
+        Ok(Launch { command, directory, environment, secrets, mask, limits, may_fork })
     }
 
     fn directory(&self, prepared: &mut Prepared) -> io::Result<PathBuf> {
@@ -239,6 +252,13 @@ impl Drop for CodeDir {
             cache.collect();
         }));
     }
+}
+
+/// Libraries may read a role's devices and secrets from the environment when they are imported. Forked workers share a hash seed.
+fn allows_forks(role: Option<&RoleSettings>, environment: &Variables) -> bool {
+    role.is_none_or(|role| role.resources.is_empty() && role.secrets.is_empty())
+        && python::variable("PYTHONHASHSEED", environment).is_some_and(|seed| seed != "random")
+        && python::variable(FORK_VARIABLE, environment).is_none_or(|value| value != "0")
 }
 
 fn working_directory(root: &Path) -> io::Result<PathBuf> {

@@ -18,8 +18,10 @@ mod resources;
 mod shared;
 mod socket;
 mod store;
+mod templates;
 mod trials;
 mod values;
+mod worker_logs;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,26 +8,25 @@ use std::time::Duration;
 
 use rekindle_app_core::ProcessId;
 use rekindle_keeper::messages::End;
-use rekindle_processes::launcher::{Request, Running};
-use rekindle_processes::log::rate_limit::LogRateLimiter;
-use rekindle_processes::log::{LogLines, WorkerLog};
+use rekindle_processes::launcher::{Origin, Request, Running};
 use rekindle_statemachine::command::signal_name;
-use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL, STDERR_HEADING};
-use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use super::Environment;
 use super::code::{CodeDir, Launch};
 use super::mask::Mask;
 use super::shared::{Loans, SharedBodies};
 use super::socket::{self, Outgoing, Reader};
+use super::{Environment, worker_logs};
 
+/// Names the descriptor of a worker's socket.
+pub(super) const SOCKET_VARIABLE: &str = "REKINDLE_WORKER_FD";
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// How long to wait for the exit of a worker that has closed its socket. It is usually exiting, and its exit status is the better
 /// diagnostic.
@@ -120,11 +119,22 @@ impl WorkerTask {
         let held = self.kill.run_until_cancelled(self.environment.inventory.take(&request)).await;
         let held = held.ok_or("it was stopped while it waited for its resources")??;
         launch.environment.extend(held.variable());
-        let (request, mask) = self.request(launch);
+        let may_fork = launch.may_fork;
+        let (mut request, mask) = self.request(launch);
+        let mut template = may_fork.then(|| self.code.templates.of(&request, &mask, &self.environment, &self.tasks));
+        if let Some(template) = &mut template {
+            let offer = self.kill.run_until_cancelled(template.offer(&mut request)).await;
+            offer.ok_or("it was stopped while its libraries were being loaded")?;
+        }
+        let is_offered = request.template.is_some();
         let (mut socket, input) = socket_pair().map_err(|error| error.to_string())?;
         let handle = self.environment.launcher.handle();
         let running = self.environment.launcher.start(&handle, request, input, &self.tasks).await;
-        let Running { pid, unlimited, stdout, stderr, exit } = running.map_err(|spawn_error| spawn_error.message)?;
+        let Running { pid, unlimited, is_forked, stdout, stderr, exit } =
+            running.map_err(|spawn_error| spawn_error.message)?;
+        if let Some(template) = template.as_ref().filter(|_| is_offered && !is_forked) {
+            template.discard();
+        }
         let role = settings.map_or("", |role| role.name.as_str());
         for warning in unlimited.iter().map(|limit| format!("role `{role}` runs without its limit {limit}")) {
             if self.code.is_new_warning(&warning) {
@@ -171,11 +181,11 @@ impl WorkerTask {
         Ok(with_tail(mask.text(&cause), tail))
     }
 
-    fn request(&self, launch: Launch) -> (Request, Mask) {
-        let Launch { command, directory, mut environment, secrets, mask, limits } = launch;
+    fn request(&self, launch: Launch) -> (Request, Arc<Mask>) {
+        let Launch { command, directory, mut environment, secrets, mask, limits, .. } = launch;
         let app = &self.code.spec.app;
         environment.extend(secrets);
-        environment.insert("REKINDLE_WORKER_FD".to_owned(), "0".to_owned());
+        environment.insert(SOCKET_VARIABLE.to_owned(), "0".to_owned());
         let request = Request {
             owner: (SessionId(app.clone()), Generation::UNNAMED),
             name: app.clone(),
@@ -184,8 +194,10 @@ impl WorkerTask {
             environment,
             marks: [("REKINDLE_WORKER_ID".to_owned(), format!("{:032x}", rand::random::<u128>()))].into(),
             limits,
+            origin: Origin::Executed,
+            template: None,
         };
-        (request, mask)
+        (request, Arc::new(mask))
     }
 
     /// Passes frames on until the socket closes. Returns what was wrong with a malformed one.
@@ -213,30 +225,20 @@ impl WorkerTask {
     }
 
     /// Copies standard output or error to the agent's log, and keeps the last lines.
-    async fn log(&self, mut pipe: pipe::Receiver, mask: &Mask, tail: &mut VecDeque<String>) {
-        let (limits, session) = (&self.environment.limits, SessionId(self.code.spec.app.clone()));
-        let mut limiter = LogRateLimiter::new(limits.log_burst_bytes, limits.log_bytes_per_second, Instant::now());
-        let mut line = |text: &str| {
-            let text = &*mask.text(text);
-            let (incarnation, stall) = (Incarnation(self.id.0), stall_report(text));
+    async fn log(&self, pipe: pipe::Receiver, mask: &Mask, tail: &mut VecDeque<String>) {
+        let is_logged = |text: &str| {
+            let Some(frame) = stall_report(text) else {
+                tail.push_back(text.to_owned());
+                tail.drain(..tail.len().saturating_sub(TAIL_LINES));
+                return true;
+            };
             // A report with an empty stack only means that a debugger has stopped the worker, and is not logged.
-            if !stall.as_ref().is_some_and(|it| matches!(&it.header, FromWorker::Log { text, .. } if text.is_empty())) {
-                limiter.take(text, Instant::now(), |text| {
-                    (self.environment.log)(&WorkerLog { session: &session, role: "worker", incarnation, text });
-                });
-            }
+            let has_stack = !matches!(&frame.header, FromWorker::Log { text, .. } if text.is_empty());
             // The report is lost if the queue is full. The stall is then logged without its stack.
-            if let Some(frame) = stall {
-                return drop(self.events.try_send(Event::Frames(self.id, vec![frame])));
-            }
-            tail.push_back(text.to_owned());
-            tail.drain(..tail.len().saturating_sub(TAIL_LINES));
+            drop(self.events.try_send(Event::Frames(self.id, vec![frame])));
+            has_stack
         };
-        let (mut lines, mut chunk) = (LogLines::new(limits.log_line_bytes), vec![0; 8 << 10]);
-        while let Ok(count @ 1..) = pipe.read(&mut chunk).await {
-            lines.push(&chunk[..count], &mut line);
-        }
-        lines.finish(line);
+        worker_logs::copy(pipe, (&self.code.spec.app, self.id.0), &self.environment, mask, is_logged).await;
     }
 }
 
@@ -253,7 +255,7 @@ fn stall_report(line: &str) -> Option<Frame<FromWorker>> {
     Some(Frame { instance: InstanceId(instance), header, body: <_>::default() })
 }
 
-fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
+pub(super) fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     for end in [&ours, &theirs] {
         // Large payloads cross in fewer system calls. The kernel caps the size, and the default works too.

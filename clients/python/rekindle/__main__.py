@@ -25,6 +25,10 @@ _CLIENT_OPTIONS = ("endpoints", "token_file", "secret_file", "tls_ca", "tls_dir"
 
 def main(arguments: list[str]) -> int:
     """Runs a command and returns the exit status."""
+    if arguments[:1] == ["zygote"] and "REKINDLE_TEMPLATE" in os.environ:
+        from .worker import template
+
+        arguments = template.serve(arguments)
     try:
         # Workers skip argparse to start sooner.
         if len(arguments) == 2 and arguments[0] == "worker" and "REKINDLE_WORKER_FD" in os.environ:

@@ -24,9 +24,21 @@ impl KillSwitch {
     /// # Errors
     /// The group does not exist, or this process is out of file descriptors.
     pub fn arm(group: i32) -> io::Result<Self> {
+        Self::with_owner(-group)
+    }
+
+    /// Arms a switch for one process, in whichever group it is.
+    ///
+    /// # Errors
+    /// The process does not exist, or this process is out of file descriptors.
+    pub fn arm_for_process(pid: i32) -> io::Result<Self> {
+        Self::with_owner(pid)
+    }
+
+    fn with_owner(owner: c_int) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         for end in [reader.as_fd(), writer.as_fd()] {
-            set(end, libc::F_SETOWN, -group)?;
+            set(end, libc::F_SETOWN, owner)?;
             set(end, F_SETSIG, libc::SIGKILL)?;
             set(end, libc::F_SETFL, libc::O_ASYNC)?;
         }
@@ -36,7 +48,7 @@ impl KillSwitch {
 
 #[allow(unsafe_code, reason = "`F_SETOWN` and `F_SETSIG` have no safe wrapper")]
 fn set(file: BorrowedFd<'_>, command: c_int, value: c_int) -> io::Result<()> {
-    // SAFETY: the descriptor is open, and each command that `arm` passes takes an integer and accesses no memory.
+    // SAFETY: the descriptor is open, and each command that `with_owner` passes takes an integer and accesses no memory.
     if unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == -1 {
         return Err(io::Error::last_os_error());
     }

@@ -25,7 +25,7 @@ use rekindle_keeper::messages::SpawnError;
 use rekindle_keeper::process_tree;
 use rekindle_launch::signals::SOCKET_VARIABLE;
 use rekindle_net::backoff::Backoff;
-use rekindle_processes::launcher::{self, ExitWatch, Handle, Launcher, Request, Running, secrets};
+use rekindle_processes::launcher::{self, ExitWatch, Handle, Launcher, Origin, Request, Running, secrets};
 use rekindle_processes::log::{LogSource, SessionLogs};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::Version;
@@ -313,6 +313,8 @@ impl WorkerTask {
             environment,
             marks: marks.map(|(variable, value)| (variable.to_owned(), value)).into(),
             limits: process.limits.clone(),
+            origin: Origin::Executed,
+            template: None,
         })
     }
 
@@ -321,7 +323,7 @@ impl WorkerTask {
         if let Some(version) = start_data.version {
             self.send_input(Input::Version { role, incarnation, version }).await;
         }
-        let Running { pid, unlimited, stdout, stderr: error_pipe, exit: mut exit_watch } = running;
+        let Running { pid, unlimited, stdout, stderr: error_pipe, exit: mut exit_watch, .. } = running;
         let dead = CancellationToken::new();
         self.send_input(Input::Started { role, incarnation, pid, unlimited }).await;
         let (inputs, report_after) = (self.ctx.inputs.clone(), (self.ctx.limits.unread_lines / 4).max(1));

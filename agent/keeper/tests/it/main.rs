@@ -58,6 +58,7 @@ fn start_within(keeper: &Connection, number: u64, script: &str, limits: Limits) 
         // A large environment: more than the process could allocate if its limits applied before `exec`.
         environment: (0..10).map(|n| (format!("MUCH_{n}"), "x".repeat(100_000))).collect(),
         limits,
+        ..Program::default()
     };
     let files = [OwnedFd::from(input), OwnedFd::from(writer), OwnedFd::from(error)];
     keeper.launch(number, program, &files).expect("an order");

@@ -33,6 +33,7 @@ pub(crate) struct Spawned {
     pub(crate) pid: u32,
     /// The limits that this host cannot enforce, each with the reason.
     pub(crate) unlimited: Vec<String>,
+    pub(crate) is_forked: bool,
 }
 
 /// Ends the keeper when it is dropped.
@@ -85,7 +86,7 @@ impl Table {
 
 /// An order that has not been sent to the keeper yet.
 enum Queued {
-    Start(u64, Program, [OwnedFd; 3]),
+    Start(u64, Program, Vec<OwnedFd>),
     End(Order),
     /// Stands for the latest lease at the time that it is sent.
     Lease,
@@ -160,8 +161,14 @@ impl Keeper {
         number
     }
 
-    /// Starts a process whose standard input is `their_input`.
-    pub(crate) fn launch(&self, number: u64, program: Program, their_input: OwnedFd) -> io::Result<Launched> {
+    /// Starts a process whose standard input is `their_input`. `template` is the socket of the process that is to fork it.
+    pub(crate) fn launch(
+        &self,
+        number: u64,
+        program: Program,
+        their_input: OwnedFd,
+        template: Option<OwnedFd>,
+    ) -> io::Result<Launched> {
         let (our_output, their_output) = io::pipe()?;
         let (our_error, their_error) = io::pipe()?;
         descriptors::check_reserve(&their_error)?;
@@ -180,7 +187,8 @@ impl Keeper {
             number,
             Process { name, started: Some(started_sender), ended: Some(ended_sender), hangs: Some(hangs_sender) },
         );
-        table.enqueue(Queued::Start(number, program, [their_input, their_output.into(), their_error.into()]));
+        let files = [their_input, their_output.into(), their_error.into()].into_iter().chain(template);
+        table.enqueue(Queued::Start(number, program, files.collect()));
         let (stdout, stderr) = (our_output.into(), our_error.into());
         Ok(Launched { stdout, stderr, started, ended, hangs })
     }
@@ -305,10 +313,10 @@ impl Keeper {
     fn handle_event(&self, event: Event) {
         let mut table = self.table();
         match event {
-            Event::Started { number, pid, unlimited } => {
+            Event::Started { number, pid, unlimited, is_forked } => {
                 let process = table.processes.get_mut(&number);
                 let waiting = process.and_then(|process| process.started.take());
-                drop(waiting.map(|started| started.send(Ok(Spawned { pid, unlimited }))));
+                drop(waiting.map(|started| started.send(Ok(Spawned { pid, unlimited, is_forked }))));
             }
             Event::NotStarted { number, spawn_error } => {
                 let process = table.processes.remove(&number);
@@ -378,7 +386,7 @@ mod tests {
         for name in ["x".repeat(4 << 20), "LAST\n".to_owned()] {
             let number = keeper.number();
             let input = io::pipe().expect("a pipe").0.into();
-            keeper.launch(number, Program { name, ..Program::default() }, input).expect("it is queued");
+            keeper.launch(number, Program { name, ..Program::default() }, input, None).expect("it is queued");
             keeper.lease(Duration::from_secs(number));
             keeper.kill(number);
         }

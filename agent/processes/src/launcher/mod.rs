@@ -13,6 +13,7 @@ use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+pub use rekindle_keeper::messages::Origin;
 use rekindle_keeper::messages::{End, Limits, Program, SpawnError, Usage};
 use rekindle_statemachine::ids::SessionKey;
 use rekindle_statemachine::spec::ProcessLimits;
@@ -43,6 +44,9 @@ pub struct Request {
     /// Further variables, which together identify it and its descendants.
     pub marks: BTreeMap<String, String>,
     pub limits: ProcessLimits,
+    pub origin: Origin,
+    /// The socket of the template that is to fork it.
+    pub template: Option<OwnedFd>,
 }
 
 /// A process that has started. The caller has the other end of its standard input.
@@ -50,6 +54,8 @@ pub struct Running {
     pub pid: u32,
     /// The limits that this host cannot enforce, each with the reason.
     pub unlimited: Vec<String>,
+    /// Whether a template has forked it.
+    pub is_forked: bool,
     pub stdout: pipe::Receiver,
     pub stderr: pipe::Receiver,
     pub exit: ExitWatch,
@@ -87,19 +93,19 @@ impl Launcher {
         input: OwnedFd,
         tasks: &TaskTracker,
     ) -> Result<Running, SpawnError> {
-        let Request { owner, name, command, directory, environment, marks, limits } = request;
+        let Request { owner, name, command, directory, environment, marks, limits, origin, template } = request;
         let ProcessLimits { memory_bytes, open_files, cpu_thousandths, processes } = limits;
         let limits =
             Limits { memory_bytes, cpu_thousandths, processes, open_files, usual_open_files: descriptors::raise() };
-        let program = Program { name: name.clone(), command, folder: directory, environment, marks, limits };
+        let program = Program { name: name.clone(), command, folder: directory, environment, marks, limits, origin };
         self.keeper.start().map_err(|error| SpawnError {
             is_permanent: error.kind() == io::ErrorKind::Unsupported,
             message: error.to_string(),
         })?;
-        let launched = self.keeper.launch(handle.number, program, input);
+        let launched = self.keeper.launch(handle.number, program, input, template);
         let Launched { stdout, stderr, started, ended, hangs } =
             launched.map_err(|error| SpawnError::transient(error.to_string()))?;
-        let Spawned { pid, unlimited } =
+        let Spawned { pid, unlimited, is_forked } =
             started.await.map_err(|_| SpawnError::transient("its keeper has exited"))??;
         let register = |pipe| {
             pipe::Receiver::from_owned_fd(pipe).map_err(|error| {
@@ -109,7 +115,7 @@ impl Launcher {
         };
         let (stdout, stderr) = (register(stdout)?, register(stderr)?);
         let ended = self.record((pid, owner, name), ended, tasks);
-        Ok(Running { pid, unlimited, stdout, stderr, exit: ExitWatch { ended, hangs } })
+        Ok(Running { pid, unlimited, is_forked, stdout, stderr, exit: ExitWatch { ended, hangs } })
     }
 
     /// Records a process until it has ended, so that a successor of this agent finds it if the agent is killed together with its

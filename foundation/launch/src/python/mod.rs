@@ -42,7 +42,15 @@ spec = importlib.util.find_spec('rekindle')
 base = getattr(sys, '_base_executable', sys.executable)
 has_package = bool(spec and spec.origin)
 has_schemas = not has_package or importlib.machinery.PathFinder.find_spec('interface', spec.submodule_search_locations or [])
-print('', base, sys.version_info[0], sys.version_info[1], int(has_package), int(bool(has_schemas)), sep='\\n')";
+workers = [path + '/worker' for path in (has_package and spec.submodule_search_locations or [])]
+has_templates = not has_package or importlib.machinery.PathFinder.find_spec('template', workers)
+print('', base, *sys.version_info[:2], *(int(bool(it)) for it in (has_package, has_schemas, has_templates)), sep='\\n')";
+/// Compiles the directory in its argument. It too imports nothing from the current directory.
+const COMPILE_SCRIPT: &str = "\
+import sys
+sys.path = [entry for entry in sys.path if entry]
+import compileall
+compileall.compile_dir(sys.argv[1], quiet=2)";
 const MIN_PYTHON_VERSION: (u32, u32) = (3, 10);
 
 /// Registers the files and the `pyproject.toml` of the `rekindle` package.
@@ -63,6 +71,7 @@ pub struct Interpreter {
     /// The embedded `rekindle` package, if the interpreter has none installed.
     package: Option<Entry>,
     describes_schemas: bool,
+    has_templates: bool,
     /// The virtual environment, if it is in the cache.
     environment: Option<Entry>,
     /// The directories from which the project's own packages are imported.
@@ -79,8 +88,9 @@ impl Interpreter {
         let output = output.map_err(|error| io::Error::new(error.kind(), format!("cannot run {name}: {error}")))?;
         let printed = String::from_utf8_lossy(&output.stdout);
         // `sitecustomize` may print before the probe does.
-        let lines: Vec<&str> = printed.lines().rev().take(5).collect();
-        let (true, &[has_schemas, has_package, minor, major, base]) = (output.status.success(), lines.as_slice())
+        let lines: Vec<&str> = printed.lines().rev().take(6).collect();
+        let (true, &[has_templates, has_schemas, has_package, minor, major, base]) =
+            (output.status.success(), lines.as_slice())
         else {
             let stderr = String::from_utf8_lossy(&output.stderr);
             return Err(io::Error::other(format!("{name} is not a working Python 3: {}", stderr.trim())));
@@ -90,12 +100,16 @@ impl Interpreter {
             return Err(io::Error::other(format!("{name} is Python {major}.{minor}, and apps need 3.10 or later")));
         }
         let package = (has_package != "1").then(|| package(cache)).transpose()?;
+        if let Some(package) = &package {
+            compile(package.path(), (program, version), variables);
+        }
         Ok(Interpreter {
             program: program.to_owned(),
             base: base.into(),
             version,
             package,
             describes_schemas: has_schemas == "1",
+            has_templates: has_templates == "1",
             environment: None,
             sources: Vec::new(),
             _metadata: None,
@@ -133,6 +147,11 @@ impl Interpreter {
         self.describes_schemas
     }
 
+    /// False if its installed `rekindle` package is of a release that cannot fork workers from a template.
+    pub fn has_templates(&self) -> bool {
+        self.has_templates
+    }
+
     /// The environment variables that its processes need in addition to `variables`.
     pub fn variables(&self, variables: &Variables) -> Variables {
         let scripts: Vec<PathBuf> = self.environment.iter().map(|environment| environment.path().join("bin")).collect();
@@ -161,6 +180,20 @@ pub fn package(cache: &Cache) -> io::Result<Entry> {
         })
     });
     entry.map_err(|error| io::Error::other(format!("cannot unpack the `rekindle` Python package: {error}")))
+}
+
+/// Writes the bytecode of an unpacked package, once for each version of Python. Under `PYTHONDONTWRITEBYTECODE`, every process would
+/// otherwise compile it again. A failure costs only that time.
+fn compile(package: &Path, (program, (major, minor)): (&Path, (u32, u32)), variables: &Variables) {
+    let marker = package.join(format!(".compiled-{major}.{minor}"));
+    if marker.exists() {
+        return;
+    }
+    let mut command = Command::new(program);
+    command.args(["-c", COMPILE_SCRIPT]).arg(package).envs(variables).stdin(Stdio::null());
+    if command.output().is_ok_and(|output| output.status.success()) {
+        drop(fs::File::create(marker));
+    }
 }
 
 /// A variable as a child process sees it, unless it is empty.
