@@ -196,7 +196,7 @@ bench-apps: setup
 
 # `make paper` on the optimised build. Copies its results into docs/reference/benchmarks.md and the README. Needs an idle machine for ten minutes.
 evaluation: measure
-	$(TARGET)/measure/rekindle $(PAPER) --in-turn
+	PYTHONDONTWRITEBYTECODE=1 $(TARGET)/measure/rekindle $(PAPER) --in-turn
 	python3 tools/bench/evaluation.py $(TARGET)/paper
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.

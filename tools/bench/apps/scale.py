@@ -69,6 +69,10 @@ def main() -> int:
     standby.add_argument("--load", type=float, default=10, help="seconds that a worker takes to load")
     standby.add_argument("--crashes", type=size, default=5, help="with a standby; there is one without")
 
+    kills = add_check("kills", "ten kills of a hosted worker in quick succession, with forked and with cold workers")
+    kills.add_argument("--interval-ms", type=float, default=50, help="between two kills")
+    kills.add_argument("--repeats", type=int, default=5, help="series of ten kills")
+
     voting = add_check("voting", "one of three copies flips bits, and the others are killed")
     voting.add_argument("--rounds", type=size, default=10_000, help="each has a side effect")
     voting.add_argument("--flip-rate", type=float, default=0.01, help="share of rounds in which copy 2 flips a bit")
@@ -122,8 +126,8 @@ def main() -> int:
     upgrade = add_check("upgrade", "`deploy --check` and a bulk upgrade, with code that breaks three sessions")
     upgrade.add_argument("--sessions", type=size, default=10_000, help="waiting sessions")
 
-    rollout = add_check("rollout", "waiting sessions move to a new attached worker, at two sizes")
-    rollout.add_argument("--sessions", type=size, default=100_000, help="the larger size; the other is a tenth")
+    rollout = add_check("rollout", "waiting sessions move to a new attached worker while some get signals")
+    rollout.add_argument("--sessions", type=size, default=100_000, help="waiting sessions")
 
     evolution = add_check("evolution", "a rollout that changes the protocol, against one that changes only the code")
     evolution.add_argument("--sessions", type=size, default=100_000, help="waiting sessions")

@@ -9,7 +9,7 @@ import time
 
 import rekindle
 
-from checks.rollout import POLL_INTERVAL, SAMPLE, attach, until_at_most
+from checks.rollout import SAMPLE, attach, until_all_wait, until_at_most
 from harness import processes
 from harness.cluster import Cluster
 from harness.load import STALL_TIMEOUT
@@ -22,25 +22,20 @@ def is_early(number: int) -> bool:
     return number % 2 == 0
 
 
-async def until_all_wait(client: rekindle.AsyncClient) -> None:
-    while await client.list(APP, status=["queued", "running"], page_size=1000):
-        await asyncio.sleep(POLL_INTERVAL)
-
-
 async def main(options: argparse.Namespace) -> bool:
     cluster, count = Cluster(options), options.sessions
     await cluster.start()
     client = rekindle.AsyncClient(await cluster.endpoints(), timeout=STALL_TIMEOUT)
     worker, durations, costs = await attach(cluster, "first", APP), [], []
     await start_many(cluster, client, APP, is_early, range(count), options.timeout)
-    await until_all_wait(client)
+    await until_all_wait(client, APP)
     for release in ("edited", "patched"):
         old, worker = worker, await attach(cluster, release, APP)
         old.terminate()
         await until_at_most(cluster, count - 1, APP)
         cpu, begun = processes.cpu_seconds(), time.monotonic()
         await until_at_most(cluster, 0, APP)
-        await until_all_wait(client)
+        await until_all_wait(client, APP)
         durations.append(time.monotonic() - begun)
         growth = processes.growth(cpu, processes.cpu_seconds(), 1000 / count)
         costs.append(sum(growth.values()))

@@ -1,4 +1,4 @@
-"""Checkouts under random kills of workers, agents and leaders, with a deploy of a changed protocol in the middle."""
+"""Checkouts under random kills of workers, templates, agents and leaders, with a deploy of a changed protocol halfway."""
 
 import argparse
 import asyncio
@@ -17,6 +17,7 @@ from harness.cluster import Cluster
 from harness.load import Clients, Meter
 
 PROTOCOLS = ("Checkout", "CheckoutWithQuote")
+KINDS = ("worker", "template", "agent", "leader")
 
 
 async def place_order(client: rekindle.AsyncClient, number: int) -> audit.Outcome:
@@ -49,14 +50,14 @@ async def inject(cluster: Cluster, options: argparse.Namespace, stop: asyncio.Ev
     """Kills one process at a time. Each kind has a turn before any has its next."""
     chooser = random.Random(options.seed)
     while True:
-        for kind in chooser.sample(["worker", "agent", "leader"], 3):
+        for kind in chooser.sample(KINDS, len(KINDS)):
             await asyncio.sleep(options.fault_interval * chooser.uniform(0.5, 1.5))
             if stop.is_set():
                 return
-            if kind == "worker":
-                workers = [process.pid for group, process in processes.family() if group == "workers"]
+            if kind in ("worker", "template"):
+                command = processes.WORKER_COMMAND if kind == "worker" else processes.TEMPLATE_COMMAND
                 try:
-                    processes.kill(chooser.choice(workers))
+                    processes.kill(chooser.choice(processes.running(command)))
                 except (IndexError, psutil.NoSuchProcess):
                     continue
             elif kind == "agent":
@@ -127,7 +128,7 @@ async def main(options: argparse.Namespace) -> bool:
     print(f"audit of {len(seen):,} orders: {dict(Counter(violations.values())) or 'no violations'}")
     for number, problem in list(violations.items())[:10]:
         print(f"  order-{number} ({audit.fate(number)}): {problem}: {seen[number]} {stored[number]} {accounts[number]}")
-    is_complete = len(kills) == 3 and len(protocols) == 2
+    is_complete = len(kills) == len(KINDS) and len(protocols) == 2
     if not is_complete:
         print("the run was too short for every kind of kill and both revisions: raise --sessions")
     return is_complete and not violations

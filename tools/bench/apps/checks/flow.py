@@ -9,7 +9,7 @@ from pathlib import Path
 import rekindle
 
 from checks import flow_audit
-from checks.faults import inject
+from checks.faults import KINDS, inject
 from harness.cluster import Cluster
 from harness.load import STALL_TIMEOUT, Meter
 
@@ -63,6 +63,6 @@ async def main(options: argparse.Namespace) -> bool:
     print(f"outcomes: {dict(statuses)}; {len(calls) - 2 * total:,} calls repeated")
     print(f"customers with overlapping, reordered or missing orders: {len(disordered)} {disordered[:10] or ''}")
     print(f"largest excess over {options.rate} charges per second: {burst:.2f}, with a burst of {options.burst}")
-    if len(kills) < 3:
+    if len(kills) < len(KINDS):
         print("the run was too short for every kind of kill: raise --orders")
-    return len(kills) == 3 and statuses == {"completed": total} and not disordered and burst <= options.burst
+    return len(kills) == len(KINDS) and statuses == {"completed": total} and not disordered and burst <= options.burst

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 import rekindle
 
-from checks.faults import inject
+from checks.faults import KINDS, inject
 from harness import processes
 from harness.cluster import Cluster
 from programs import pool, work
@@ -85,7 +85,7 @@ async def main(options: argparse.Namespace) -> bool:
 
     passed, *_ = await asyncio.gather(load(), sample(), inject(cluster, options, stop, kills))
     print(f"kills: {dict(kills)}; {rate(job):,.0f} items per second")
-    if len(kills) < 3 or len(memory) < 8:
+    if len(kills) < len(KINDS) or len(memory) < 8:
         print("the run was too short for every kind of kill: raise --items")
         passed = False
     else:

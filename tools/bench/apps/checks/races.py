@@ -12,7 +12,7 @@ from collections import Counter, defaultdict
 
 import rekindle
 
-from checks.faults import inject
+from checks.faults import KINDS, inject
 from harness.cluster import Cluster
 from harness.load import Clients
 from programs import race, work
@@ -60,7 +60,7 @@ async def main(options: argparse.Namespace) -> bool:
     print(f"{len(results):,} races: {dict(sorted(branches.items()))}; {len(wrong):,} without one agreed branch")
     for number in wrong[:10]:
         print(f"  race-{number}: the roles returned {results[number]} and acted on {sorted(effects[number])}")
-    is_complete = len(kills) == 3 and len(branches) >= len(APPS) * len(race.BRANCHES)
+    is_complete = len(kills) == len(KINDS) and len(branches) >= len(APPS) * len(race.BRANCHES)
     if not is_complete:
         print("the run was too short for every kind of kill and both branches: raise --sessions")
     return is_complete and not wrong

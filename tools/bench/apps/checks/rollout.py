@@ -1,4 +1,4 @@
-"""Replaces the attached worker of many waiting sessions, at two sizes, and times their move and new sessions meanwhile."""
+"""Replaces the attached worker of many waiting sessions twice, and times their move, and starts and signals meanwhile."""
 
 import argparse
 import asyncio
@@ -7,6 +7,8 @@ import statistics
 import subprocess
 import sys
 import time
+from collections import defaultdict
+from typing import Any
 
 import rekindle
 
@@ -20,6 +22,9 @@ SAMPLE = 100
 PROBE_INTERVAL = 0.05
 BASELINE_SECONDS = 5
 POLL_INTERVAL = 0.25
+EVICTION_SECONDS = 0.325
+OLDER_PROBES = 300
+LAST_RELEASE = "third"
 
 
 async def attach(cluster: Cluster, release: str, app: str = APP) -> subprocess.Popen[bytes]:
@@ -29,20 +34,44 @@ async def attach(cluster: Cluster, release: str, app: str = APP) -> subprocess.P
     return worker
 
 
-async def median_latency(client: rekindle.AsyncClient, end: asyncio.Task[None]) -> float:
-    """Starts sessions at a fixed rate. A closed loop would start most of them while the cluster is fast."""
+async def until_all_wait(client: rekindle.AsyncClient, app: str = APP) -> None:
+    while await client.list(app, status=["queued", "running"], page_size=1000):
+        await asyncio.sleep(POLL_INTERVAL)
 
-    async def probe() -> float:
+
+async def median_latencies(
+    client: rekindle.AsyncClient, older: list[rekindle.AsyncHandle[Any]], end: asyncio.Task[None]
+) -> dict[str, float]:
+    """Probes at a fixed rate, and uses up `older`. A closed loop would send most probes while the cluster is fast."""
+    latencies: dict[str, list[float]] = defaultdict(list)
+
+    async def start() -> None:
         begun = time.monotonic()
         await (await client.start(APP, False)).result(STALL_TIMEOUT, or_paused=True)
-        return time.monotonic() - begun
+        latencies["a new session"].append(time.monotonic() - begun)
 
-    probes = []
+    async def signal(kind: str, session: rekindle.AsyncHandle[Any]) -> None:
+        begun = time.monotonic()
+        await session.send("end")
+        await session.result(STALL_TIMEOUT, or_paused=True)
+        latencies[kind].append(time.monotonic() - begun)
+
+    async def signal_newer() -> None:
+        session = await client.start(APP, True)
+        await asyncio.sleep(EVICTION_SECONDS)
+        await signal("a signal to a session of the current version", session)
+
+    async def signal_older() -> None:
+        if older:
+            await signal("a signal to a session that has yet to move", older.pop())
+
+    probes, kinds = [], itertools.cycle((start, signal_newer, signal_older))
     while not end.done():
-        probes.append(asyncio.create_task(probe()))
+        probes.append(asyncio.create_task(next(kinds)()))
         await asyncio.sleep(PROBE_INTERVAL)
     end.result()
-    return 1000 * statistics.median(await asyncio.gather(*probes))
+    await asyncio.gather(*probes)
+    return {kind: 1000 * statistics.median(seconds) for kind, seconds in sorted(latencies.items())}
 
 
 async def until_at_most(cluster: Cluster, count: int, app: str = APP) -> None:
@@ -51,30 +80,46 @@ async def until_at_most(cluster: Cluster, count: int, app: str = APP) -> None:
         await asyncio.sleep(POLL_INTERVAL)
 
 
+async def stop_version(cluster: Cluster, worker: subprocess.Popen[bytes]) -> None:
+    """Stops the worker that all waiting sessions have, and returns when the first of them has moved."""
+    count = await cluster.unfinished(APP, only_earlier=True)
+    worker.terminate()
+    await until_at_most(cluster, count - 1)
+
+
 async def main(options: argparse.Namespace) -> bool:
-    cluster = Cluster(options)
+    cluster, count = Cluster(options), options.sessions
     await cluster.start()
     client = rekindle.AsyncClient(await cluster.endpoints(), timeout=STALL_TIMEOUT)
-    worker, durations = await attach(cluster, "0"), []
-    for started, count in itertools.pairwise((0, max(options.sessions // 10, 1), options.sessions)):
-        await start_many(cluster, client, APP, lambda _: True, range(started, count), options.timeout)
-        while await client.list(APP, status=["queued", "running"], page_size=1000):
-            await asyncio.sleep(1)
-        old, worker = worker, await attach(cluster, str(count))
-        before = await median_latency(client, asyncio.create_task(asyncio.sleep(BASELINE_SECONDS)))
-        old.terminate()
-        await until_at_most(cluster, count - 1)
-        cpu, begun = processes.cpu_seconds(), time.monotonic()
-        during = await median_latency(client, asyncio.create_task(until_at_most(cluster, 0)))
-        durations.append(time.monotonic() - begun)
-        used = processes.describe(processes.growth(cpu, processes.cpu_seconds(), 1000 / count), "ms of CPU")
-        print(f"{count:,} sessions moved in {durations[-1]:.1f} s, each with {used}")
-        print(f"  median latency of new sessions: {before:.1f} ms before, {during:.1f} ms meanwhile; ratio {during / before:.2f}")
-    print(f"ten times the sessions took {durations[1] / durations[0]:.1f} times as long")
+    worker = await attach(cluster, "first")
+    await start_many(cluster, client, APP, lambda _: True, range(count), options.timeout)
+    await until_all_wait(client)
+
+    old, worker = worker, await attach(cluster, "second")
+    entries = await cluster.progress()
+    await stop_version(cluster, old)
+    cpu, begun = processes.cpu_seconds(), time.monotonic()
+    await until_at_most(cluster, 0)
+    await until_all_wait(client)
+    duration, entries = time.monotonic() - begun, await cluster.progress() - entries
+    used = processes.describe(processes.growth(cpu, processes.cpu_seconds(), 1000 / count), "ms of CPU")
+    print(f"{count:,} sessions moved in {duration:.1f} s, each with {entries / count:.2f} log entries and {used}")
+
+    # The newest sessions move last.
+    older = [await client.start(APP, True) for _ in range(OLDER_PROBES)]
+    await until_all_wait(client)
+    old, worker = worker, await attach(cluster, LAST_RELEASE)
+    before = await median_latencies(client, older, asyncio.create_task(asyncio.sleep(BASELINE_SECONDS)))
+    await stop_version(cluster, old)
+    begun = time.monotonic()
+    during = await median_latencies(client, older, asyncio.create_task(until_at_most(cluster, 0)))
+    print(f"beside probes, they moved in {time.monotonic() - begun:.1f} s; median latencies before and meanwhile:")
+    for kind, latency in during.items():
+        print(f"  {kind}: {before[kind]:.1f} and {latency:.1f} ms; ratio {latency / before[kind]:.2f}")
 
     async def finish(number: int) -> object:
         await client.session(f"{APP}-{number}").send("end")
         return await client.session(f"{APP}-{number}").result(STALL_TIMEOUT, or_paused=True)
 
     sample = range(0, options.sessions, max(options.sessions // SAMPLE, 1))
-    return set(await asyncio.gather(*map(finish, sample))) == {str(options.sessions)}
+    return set(await asyncio.gather(*map(finish, sample))) == {LAST_RELEASE}

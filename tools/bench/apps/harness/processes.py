@@ -15,6 +15,9 @@ import psutil
 
 T = TypeVar("T")
 
+WORKER_COMMAND = ["-m", "rekindle", "worker"]
+TEMPLATE_COMMAND = ["-m", "rekindle", "zygote"]
+
 _PR_SET_CHILD_SUBREAPER = 36
 _groups: dict[psutil.Process, str] = {}
 # The last reading of each process, so that those that have exited still count.
@@ -51,10 +54,20 @@ def family() -> Iterator[tuple[str, psutil.Process]]:
         with contextlib.suppress(psutil.Error):
             if process not in _groups:
                 _groups[process] = next((_groups[p] for p in process.parents() if p in _groups), "client")
-            if _groups[process] == "agents" and process.cmdline()[1:4] == ["-m", "rekindle", "worker"]:
+            if _groups[process] == "agents" and process.cmdline()[1:4] in (WORKER_COMMAND, TEMPLATE_COMMAND):
                 _groups[process] = "workers"
             if process.status() != psutil.STATUS_ZOMBIE:
                 yield _groups[process], process
+
+
+def running(command: list[str]) -> list[int]:
+    """Returns the agents' processes whose arguments begin with `command`."""
+    found = []
+    for group, process in family():
+        with contextlib.suppress(psutil.Error):
+            if group == "workers" and process.cmdline()[1:4] == command:
+                found.append(process.pid)
+    return found
 
 
 def cpu_seconds() -> dict[str, float]:
