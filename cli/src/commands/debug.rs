@@ -32,7 +32,7 @@ pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, 
     }
     let (file, path) = (&bundle.file, bundle.file.display());
     ensure!(file.symlink_metadata().is_err(), "{path} already exists\nhint: name another file");
-    let archive = AtomicFile::begin(file).with_context(|| format!("cannot write {path}"))?;
+    let archive = AtomicFile::begin_output(file).with_context(|| format!("cannot write {path}"))?;
     let found = gather(bundle, &Global { timeout: global.timeout.min(REQUEST_TIMEOUT), ..global.clone() })?;
     found.pack(archive).with_context(|| format!("cannot write {path}"))?;
     for (name, why) in &found.missing {

@@ -76,7 +76,8 @@ pub async fn write(saved: &v1::SavedSession, path: &Path, blobs: Option<&str>) -
         states.download(&store, saved).await?;
     }
     let text = serde_json::to_string_pretty(&file)?;
-    rekindle_files::replace(path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
+    rekindle_files::rewrite(path, &text, rekindle_files::UserFile::Output)
+        .with_context(|| format!("cannot write {}", path.display()))?;
     states.keep_only(file.large().map(|(_, large)| large))
 }
 

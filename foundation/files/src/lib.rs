@@ -2,14 +2,15 @@
 //!
 //! Invariants
 //! * reads are bounded and never wait for a writer: only regular files are read, up to a size limit;
-//! * writes never follow a symlink or truncate an existing file: a file is newly created, replaced atomically or opened as it is;
-//! * Rekindle's own files are accessible only to the user who runs it.
+//! * writes of Rekindle's own files never follow a symlink or truncate: a file is newly created, replaced atomically or opened as it is;
+//! * those files are accessible only to the user who runs it.
 
 mod blocking;
 mod paths;
 mod text;
 mod torn_log;
 mod units;
+mod user_files;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -24,6 +25,7 @@ pub use self::paths::{has_extension, parse_path};
 pub use self::text::{abridge, decode_text, json_error, read_document, read_text, syntax_error};
 pub use self::torn_log::open_despite_torn_log;
 pub use self::units::{format_size, hex, parse_duration, parse_duration_or_seconds, parse_size};
+pub use self::user_files::{UserFile, rewrite};
 
 /// Whether the last component of a path may be a symlink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +78,16 @@ pub fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// Atomically creates or replaces a file with these bytes. The file is durable when this returns.
+/// Makes the creation, renaming or removal of a file durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(parent_of(path))?.sync_all()
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Atomically creates or replaces one of Rekindle's own files, which is durable when this returns. For a user's file, see [`rewrite`].
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut draft = AtomicFile::begin(path)?;
     draft.write_all(bytes)?;
@@ -93,7 +104,7 @@ pub struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates an empty temporary file next to `target`, accessible only to this user.
+    /// Creates an empty temporary file next to `target`, accessible only to this user. It replaces one that a killed process has left.
     pub fn begin(target: &Path) -> io::Result<Self> {
         let mut path = target.as_os_str().to_owned();
         path.push(".new");
@@ -111,9 +122,7 @@ impl AtomicFile {
     pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.path, &self.target)?;
-        // Sync the parent directory, to make the rename durable.
-        let folder = self.target.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+        sync_parent(&self.target)
     }
 }
 

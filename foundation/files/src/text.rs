@@ -24,8 +24,48 @@ pub fn read_text(path: &Path, limit: u64, links: Links) -> io::Result<String> {
 /// Every kind of line end becomes `\n`, and a Markdown code fence around the content is dropped. Line numbers do not change.
 pub fn read_document(path: &Path, limit: u64) -> io::Result<String> {
     let text = read_text(path, limit, Links::Followed).map_err(|error| explain_missing(path, error))?;
+    Ok(document(text))
+}
+
+fn document(text: String) -> String {
     let text = if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text };
-    Ok(without_fence(&text).unwrap_or(text))
+    without_fence(&text).unwrap_or(text)
+}
+
+/// Encodes a new version of a [document](read_document) like the file's content `before`.
+pub(crate) fn in_style_of(before: &[u8], text: &str) -> Vec<u8> {
+    let Ok(stored) = decode_text(before.to_vec()) else { return text.into() };
+    let mut text = with_line_ends_of(&stored, text);
+    if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = before {
+        text.insert(0, '\u{feff}');
+    }
+    match before {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        _ => text.into(),
+    }
+}
+
+/// If the number of lines is unchanged, each keeps its own end, and a code fence stays. Otherwise all end like the first.
+fn with_line_ends_of(stored: &str, text: &str) -> String {
+    let earlier = document(stored.to_owned());
+    if earlier.split('\n').count() != text.split('\n').count() {
+        let first = &stored[..line_length(stored)];
+        let end = ["\r\n", "\r"].into_iter().find(|end| first.ends_with(end));
+        return end.map_or_else(|| text.to_owned(), |end| text.replace('\n', end));
+    }
+    let (mut edited, mut rest) = (String::new(), stored);
+    for (old, new) in earlier.split('\n').zip(text.split('\n')) {
+        let (line, later) = rest.split_at(line_length(rest));
+        edited.extend([new, line.strip_prefix(old).unwrap_or_default()]);
+        rest = later;
+    }
+    edited + rest
+}
+
+/// The length of the first line, with its end.
+fn line_length(text: &str) -> usize {
+    text.find(['\r', '\n']).map_or(text.len(), |at| at + if text[at..].starts_with("\r\n") { 2 } else { 1 })
 }
 
 /// Decodes UTF-8, or UTF-16 as Windows tools write it. A byte order mark is dropped; nothing else changes.

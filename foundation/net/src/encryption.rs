@@ -15,5 +15,6 @@ mod root_keys;
 pub use self::cipher::{Cipher, FRAME_BYTES, Frames};
 pub use self::files::{FileReader, FileWriter};
 pub use self::root_keys::{
-    DataKey, KeyError, KeySource, configure, create_key_file, is_enabled, load, rotate_key_file, variable,
+    DataKey, KeyError, KeySource, NO_KEY, configure, create_key_file, fingerprint, fingerprints, is_enabled, load,
+    rotate_key_file, variable,
 };

@@ -13,7 +13,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
 };
-use rekindle_files::Links;
+use rekindle_files::{Links, UserFile};
 
 const DAY: Duration = Duration::from_hours(24);
 /// The file with the private key of the CA. No node, agent or client needs it.
@@ -80,7 +80,7 @@ impl CertificateAuthority {
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         for (name, text) in [("ca.pem", &self.certificate), ("cert.pem", &certificate)] {
             let file = folder.join(name);
-            rekindle_files::replace(&file, text.as_bytes())
+            rekindle_files::rewrite(&file, text, UserFile::Output)
                 .with_context(|| format!("cannot write {}", file.display()))?;
         }
         Ok(())
@@ -93,7 +93,7 @@ fn key(file: &Path) -> Result<KeyPair> {
         Ok(text) => KeyPair::from_pem(&text).with_context(|| format!("{} holds no key", file.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let key = KeyPair::generate()?;
-            rekindle_files::replace(file, key.serialize_pem().as_bytes())
+            rekindle_files::rewrite(file, &key.serialize_pem(), UserFile::Output)
                 .with_context(|| format!("cannot write {}", file.display()))?;
             Ok(key)
         }

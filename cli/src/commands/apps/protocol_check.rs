@@ -114,7 +114,8 @@ fn sized(program: &Program, protocol: &str, args: &Check, has_others: bool) -> P
 
 pub(super) fn apply(file: &Path, fix: &OnDemandFix) -> Result<()> {
     let name = shown(&file.to_string_lossy());
-    std::fs::write(file, &fix.text).with_context(|| format!("cannot write {name}"))?;
+    rekindle_files::rewrite(file, &fix.text, rekindle_files::UserFile::Source)
+        .with_context(|| format!("cannot write {name}"))?;
     say(&format!("fixed {name}: declared `{}` on demand", fix.roles.join("`, `")));
     Ok(())
 }

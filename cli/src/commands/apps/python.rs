@@ -79,6 +79,7 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> R
         return output.value(&json!({"file": name, "code": code}), |_| code.clone());
     };
     let file = directory.join(name);
-    std::fs::write(&file, code).with_context(|| format!("cannot write {}", file.display()))?;
+    rekindle_files::rewrite(&file, &code, rekindle_files::UserFile::Source)
+        .with_context(|| format!("cannot write {}", file.display()))?;
     output.value(&json!({"file": file.to_string_lossy()}), |_| file.display().to_string())
 }

@@ -1,6 +1,5 @@
 //! `rekindle protocol codegen`: an API for the workers of a role, for type checkers.
 
-use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -51,13 +50,9 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
         return output.value(&Written { file, code: Some(code) }, |written| written.code.clone().unwrap_or_default());
     };
     let file = folder.join(file);
-    write(&file, &code).with_context(|| format!("cannot write {}", file.display()))?;
+    rekindle_files::rewrite(&file, &code, rekindle_files::UserFile::Source)
+        .with_context(|| format!("cannot write {}", file.display()))?;
     output.value(&Written { file, code: None }, |written| written.file.display().to_string())
-}
-
-/// Writes the file only if it changed, so that tools that compare modification times do not rebuild.
-fn write(file: &Path, code: &str) -> std::io::Result<()> {
-    if fs::read(file).is_ok_and(|before| before == code.as_bytes()) { Ok(()) } else { fs::write(file, code) }
 }
 
 fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {
@@ -133,6 +128,8 @@ fn quoted(word: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

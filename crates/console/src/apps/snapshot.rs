@@ -34,7 +34,8 @@ pub fn write(session: &str, snapshot: &v1::AppSnapshot, path: &Path) -> Result<(
         state: STANDARD.encode(&snapshot.state),
     };
     let text = serde_json::to_string_pretty(&file)?;
-    rekindle_files::replace(path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
+    rekindle_files::rewrite(path, &text, rekindle_files::UserFile::Output)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Returns the state, for [`v1::AppRestoreRequest`].

@@ -3,17 +3,21 @@
 //! A key file has one root key per line, in 64 hex digits. The first wraps data keys, and the others only unwrap them. A wrapped key is
 //! text too: the root key's id, and the encrypted data key in hex.
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::io::{self, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use rekindle_files::{Links, hex};
+use rekindle_files::{Links, UserFile, hex};
 
 use super::Cipher;
 use crate::secret::{SecretError, read_private, variables};
 
+/// In place of a fingerprint: the process does not encrypt.
+pub const NO_KEY: &str = "none";
+const FINGERPRINT_BYTES: usize = 16;
 const WRAPPED_PLACE: &[u8] = b"data key";
 const EXPECTED: &str = "encryption key: 64 hex digits per line, as `rekindle cluster key create` writes them";
 
@@ -49,11 +53,29 @@ pub fn is_enabled() -> bool {
 }
 
 /// The environment variable that gives a child process the same keys.
-pub fn variable() -> Option<(&'static str, &'static OsStr)> {
+pub fn variable() -> Option<(&'static str, OsString)> {
     SOURCE.get().map(|source| match source {
-        KeySource::File(path) => (variables::KEY_FILE, path.as_os_str()),
-        KeySource::Command(command) => (variables::KEY_COMMAND, OsStr::new(command)),
+        KeySource::File(path) => (variables::KEY_FILE, path.into()),
+        KeySource::Command(command) => (variables::KEY_COMMAND, in_this_directory(command)),
     })
+}
+
+/// A child process may run in another directory, where the command's relative paths would name other files.
+fn in_this_directory(command: &str) -> OsString {
+    let Ok(directory) = std::env::current_dir() else { return command.into() };
+    let parts: Vec<&[u8]> = directory.as_os_str().as_bytes().split(|byte| *byte == b'\'').collect();
+    let quoted = parts.join(&br"'\''"[..]);
+    OsString::from_vec([&b"cd '"[..], &quoted[..], &b"' || exit\n"[..], command.as_bytes()].concat())
+}
+
+/// The public names of this process's root keys. The first key wraps data keys, and the others are earlier ones.
+pub fn fingerprints() -> Vec<String> {
+    root_keys().unwrap_or_default().iter().map(Cipher::id).collect()
+}
+
+/// The fingerprint of the root key that this process uses, or [`NO_KEY`].
+pub fn fingerprint() -> String {
+    root_keys().unwrap_or_default().first().map_or_else(|| NO_KEY.to_owned(), Cipher::id)
 }
 
 /// Reads the root keys now, if encryption is on. Blocks.
@@ -97,6 +119,7 @@ pub fn create_key_file(path: &Path) -> io::Result<String> {
     let mut file = rekindle_files::create_new(path)?;
     writeln!(file, "{}", hex(&key.0))?;
     file.sync_all()?;
+    rekindle_files::sync_parent(path)?;
     Ok(key.id())
 }
 
@@ -104,7 +127,7 @@ pub fn create_key_file(path: &Path) -> io::Result<String> {
 pub fn rotate_key_file(path: &Path) -> io::Result<String> {
     let (key, earlier) = (Cipher(rand::random()), read_file(path)?);
     let text: String = std::iter::once(&key).chain(&earlier).map(|key| hex(&key.0) + "\n").collect();
-    rekindle_files::replace(&path.canonicalize()?, text.as_bytes())?;
+    rekindle_files::rewrite(path, &text, UserFile::Private)?;
     Ok(key.id())
 }
 
@@ -129,6 +152,17 @@ impl DataKey {
         Self::open_with(root_keys()?, wrapped)
     }
 
+    /// The fingerprint of the root key that has wrapped a stored key.
+    pub fn root_of(wrapped: &[u8]) -> Option<&str> {
+        std::str::from_utf8(wrapped.get(..FINGERPRINT_BYTES)?).ok()
+    }
+
+    /// This key, wrapped by the root key with this fingerprint; `None` if this process lacks that.
+    pub fn wrapped_by(&self, fingerprint: &str) -> Option<String> {
+        let root = root_keys().ok()?.iter().find(|root| root.id() == fingerprint)?;
+        Some(Self::wrap(root, self.cipher.clone()).wrapped)
+    }
+
     /// The key that a file holds. If encryption is on, this creates or rewraps it; the caller must exclude other processes.
     pub fn of_file(path: &Path) -> io::Result<Option<Cipher>> {
         let stored = match rekindle_files::read(path, Self::WRAPPED_BYTES as u64, Links::Refused) {
@@ -150,7 +184,7 @@ impl DataKey {
         let damaged = || KeyError("its data key is damaged".to_owned());
         let text = std::str::from_utf8(wrapped).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()));
         let text = text.filter(|text| text.len() == Self::WRAPPED_BYTES).ok_or_else(damaged)?;
-        let (id, record) = text.split_at(16);
+        let (id, record) = text.split_at(FINGERPRINT_BYTES);
         let Some(position) = roots.iter().position(|root| root.id() == id) else {
             let given: Vec<String> = roots.iter().map(Cipher::id).collect();
             let given = if given.is_empty() { "no key".to_owned() } else { format!("only {}", given.join(", ")) };

@@ -79,5 +79,6 @@ impl JoinToken {
 }
 
 fn replace(file: &Path, text: &str) -> Result<()> {
-    rekindle_files::replace(file, text.as_bytes()).with_context(|| format!("cannot write {}", file.display()))
+    rekindle_files::rewrite(file, text, rekindle_files::UserFile::Output)
+        .with_context(|| format!("cannot write {}", file.display()))
 }

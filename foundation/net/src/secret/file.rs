@@ -26,7 +26,7 @@ pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>,
     }
     let mode = known.mode() & 0o777;
     let is_root = || rekindle_os::user_id() == 0;
-    if !is_private(mode, known.uid(), is_root) {
+    if !is_private(mode, (known.uid(), known.gid()), is_root) {
         return Err(SecretError::Exposed { path: path.to_owned(), mode });
     }
     let mut text = Vec::new();
@@ -38,11 +38,11 @@ pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>,
 /// Whether only the owner has access, or root has granted a group read access.
 ///
 /// Kubernetes (`fsGroup`) and systemd mount secrets as root with mode 0440, which the reader cannot change. A writable file that the
-/// reader owns can be made private, so it must be.
-fn is_private(mode: u32, owner: u32, reader_is_root: impl Fn() -> bool) -> bool {
+/// reader owns can be made private, so it must be, unless root has given it to a service's group.
+fn is_private(mode: u32, (owner, group): (u32, u32), reader_is_root: impl Fn() -> bool) -> bool {
     match mode & 0o077 {
         0 => true,
-        0o040 => owner == 0 && (mode & 0o200 == 0 || !reader_is_root()),
+        0o040 => owner == 0 && (mode & 0o200 == 0 || group != 0 || !reader_is_root()),
         _ => false,
     }
 }
@@ -62,7 +62,7 @@ pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), SecretError> {
     });
     // A leftover temporary file is harmless.
     let _ = fs::remove_file(&draft);
-    written.map_err(failed)
+    written.and_then(|()| rekindle_files::sync_parent(path)).map_err(failed)
 }
 
 fn write_draft(draft: &Path, text: &[u8]) -> io::Result<()> {
@@ -90,7 +90,9 @@ mod tests {
             (0o460, 0, 7, false),
             (0o444, 0, 7, false),
         ] {
-            assert_eq!(is_private(mode, owner, || reader == 0), expected, "{mode:o} of user {owner}, read by {reader}");
+            let found = is_private(mode, (owner, 0), || reader == 0);
+            assert_eq!(found, expected, "{mode:o} of user {owner}, read by {reader}");
         }
+        assert!(is_private(0o640, (0, 7), || true), "root reads the file of a service");
     }
 }

@@ -2,14 +2,11 @@
 //!
 //! A call carries all of them and is accepted if any one is known, so processes whose files share a secret can reach each other.
 
-use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use rekindle_files::AtomicFile;
+use rekindle_files::UserFile;
 
 use super::{ClusterSecret, SecretError, digits, file};
 
@@ -75,17 +72,9 @@ pub fn read_all(path: &Path) -> Result<Vec<ClusterSecret>, SecretError> {
 
 /// Atomically replaces the secrets in a file. It keeps its owner and mode, so that a service under another user can still read it.
 pub fn replace_all(path: &Path, secrets: &[ClusterSecret]) -> Result<(), SecretError> {
-    let replace = || -> io::Result<()> {
-        let target = fs::canonicalize(path)?;
-        let (metadata, mut draft) = (fs::metadata(&target)?, AtomicFile::begin(&target)?);
-        for secret in secrets {
-            draft.write_all(&[secret.digits(), b"\n"].concat())?;
-        }
-        chown(draft.path(), Some(metadata.uid()), Some(metadata.gid()))?;
-        fs::set_permissions(draft.path(), metadata.permissions())?;
-        draft.finish()
-    };
-    replace().map_err(|source| SecretError::Io { path: path.to_owned(), source })
+    let text: String = secrets.iter().map(|secret| format!("{}\n", String::from_utf8_lossy(secret.digits()))).collect();
+    rekindle_files::rewrite(path, &text, UserFile::Private)
+        .map_err(|source| SecretError::Io { path: path.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -1,0 +1,162 @@
+//! Writes the files that users name on the command line, and changes nothing but their content.
+//!
+//! Invariants
+//! * a file that is replaced keeps its owner and mode, and one that is edited also keeps its encoding and line endings;
+//! * the temporary file has a name that is not in use, so no neighbour is touched.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
+use std::time::SystemTime;
+
+use crate::text::in_style_of;
+use crate::{AtomicFile, Links, create_new, parent_of, read, sync_parent};
+
+/// A larger file is not examined for its encoding and line endings.
+const MAX_EDITED_BYTES: u64 = 64 << 20;
+
+/// How [`rewrite`] treats a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserFile {
+    /// A file that the command has read and edits, such as a key. A symlink is followed, and a new file is private.
+    Private,
+    /// Source code. A symlink is followed, and a new file has the usual mode. It is written in place if it cannot be replaced.
+    Source,
+    /// A result that may hold secrets. A symlink is replaced, and a new file is private.
+    Output,
+}
+
+/// Creates or replaces a user's text file. The file is durable when this returns.
+pub fn rewrite(path: &Path, text: &str, kind: UserFile) -> io::Result<()> {
+    if kind == UserFile::Output {
+        return complete(AtomicFile::begin_output(path)?, text.as_bytes());
+    }
+    let (target, existing) = match path.canonicalize() {
+        Ok(target) => (target, Some(fs::metadata(path)?)),
+        Err(error) if error.kind() == ErrorKind::NotFound => (path.to_owned(), None),
+        Err(error) => return Err(error),
+    };
+    let before = read(&target, MAX_EDITED_BYTES, Links::Refused).unwrap_or_default();
+    let bytes = in_style_of(&before, text);
+    if bytes == before && existing.is_some() {
+        // Tools that compare modification times have nothing to rebuild.
+        return Ok(());
+    }
+    let replace = || {
+        let draft = AtomicFile::beside(&target)?;
+        existing.iter().try_for_each(|existing| copy_access(existing, &draft.file))?;
+        complete(draft, &bytes)
+    };
+    if kind == UserFile::Private {
+        return replace();
+    }
+    // A replacement would separate the file from its other hard links.
+    if existing.as_ref().is_some_and(|it| it.is_file() && it.nlink() == 1) {
+        match replace() {
+            // The file is another user's, its directory is read-only, or it is a mount point.
+            Err(error) if is_irreplaceable(&error) => {}
+            outcome => return outcome,
+        }
+    }
+    let mut file = File::create(&target)?;
+    file.write_all(&bytes)?;
+    file.sync_all()?;
+    sync_parent(&target)
+}
+
+fn is_irreplaceable(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy)
+}
+
+fn complete(mut draft: AtomicFile, bytes: &[u8]) -> io::Result<()> {
+    draft.write_all(bytes)?;
+    draft.finish()
+}
+
+fn copy_access(from: &Metadata, to: &File) -> io::Result<()> {
+    let own = to.metadata()?;
+    if (own.uid(), own.gid()) != (from.uid(), from.gid()) {
+        fchown(to, Some(from.uid()), Some(from.gid()))
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot keep its owner and group: {error}")))?;
+    }
+    to.set_permissions(from.permissions())
+}
+
+impl AtomicFile {
+    /// Begins a [`UserFile::Output`] that is too large for [`rewrite`].
+    pub fn begin_output(target: &Path) -> io::Result<Self> {
+        let draft = AtomicFile::beside(target)?;
+        let is_public = fs::metadata(parent_of(target))?.mode() & 0o002 != 0;
+        // In a directory such as /tmp, another user may have created the file in order to read the output.
+        let is_trusted = |it: &Metadata| it.is_file() && (!is_public || it.uid() == rekindle_os::user_id());
+        if let Some(existing) = fs::symlink_metadata(target).ok().filter(is_trusted) {
+            // A user who cannot give the file away gets a private one.
+            drop(copy_access(&existing, &draft.file));
+        }
+        Ok(draft)
+    }
+
+    fn beside(target: &Path) -> io::Result<Self> {
+        let nanos = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos();
+        let path = target.with_added_extension(format!("{}-{nanos:x}.tmp", std::process::id()));
+        Ok(AtomicFile { file: create_new(&path)?, path, target: target.to_owned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{PermissionsExt, chown, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_file_keeps_its_owner_its_mode_and_its_neighbours() {
+        for kind in [UserFile::Private, UserFile::Source, UserFile::Output] {
+            let directory = tempfile::tempdir().expect("a directory");
+            let (file, neighbour) = (directory.path().join("key"), directory.path().join("key.new"));
+            fs::write(&file, "old\n").expect("writable");
+            fs::write(&neighbour, "precious").expect("writable");
+            fs::set_permissions(&file, Permissions::from_mode(0o440)).expect("a mode");
+            if rekindle_os::user_id() == 0 {
+                chown(&file, Some(7), Some(8)).expect("an owner");
+            }
+            let access = || fs::metadata(&file).map(|it| (it.uid(), it.gid(), it.mode())).expect("it is there");
+            let before = access();
+            rewrite(&file, "new\n", kind).expect("written");
+            assert_eq!((access(), fs::read(&file).expect("it is there")), (before, b"new\n".to_vec()), "{kind:?}");
+            assert_eq!(fs::read(&neighbour).expect("it is there"), b"precious");
+            assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 2);
+        }
+    }
+
+    #[test]
+    fn an_edit_keeps_links_and_an_output_follows_none() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [file, soft, hard] = ["file", "soft", "hard"].map(|name| directory.path().join(name));
+        fs::write(&file, "1").expect("writable");
+        symlink(&file, &soft).expect("a link");
+        rewrite(&soft, "2", UserFile::Private).expect("written");
+        assert_eq!(fs::read(&file).expect("it is there"), b"2");
+        fs::hard_link(&file, &hard).expect("a link");
+        rewrite(&soft, "3", UserFile::Source).expect("written");
+        rewrite(&soft, "4", UserFile::Output).expect("written");
+        assert_eq!([file, hard, soft].map(|path| fs::read_to_string(path).expect("it is there")), ["3", "3", "4"]);
+    }
+
+    #[test]
+    fn an_edit_keeps_line_endings_a_code_fence_and_the_encoding() {
+        for (before, text, after) in [
+            ("a\r\nb\nc\rd", "a\nB\nc\nd", "a\r\nB\nc\rd"),
+            ("a\r\n", "b\na\n", "b\r\na\r\n"),
+            ("\u{feff}a\r\n", "b\n", "\u{feff}b\r\n"),
+            ("```scr\r\na\r\n```\r\n", "\nb\n", "```scr\r\nb\r\n```\r\n"),
+            ("", "a\nb\n", "a\nb\n"),
+        ] {
+            assert_eq!(String::from_utf8(in_style_of(before.as_bytes(), text)).as_deref(), Ok(after));
+        }
+        assert_eq!(in_style_of(b"\xff\xfea\0\r\0\n\0", "b\n"), b"\xff\xfeb\0\r\0\n\0");
+        assert_eq!(in_style_of(b"\0a\0b", "c"), b"\0c");
+    }
+}
