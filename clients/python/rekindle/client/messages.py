@@ -15,6 +15,7 @@ from .. import codecs, flow, tracing, workflows
 from ..app import App
 from ..durations import Duration, milliseconds, seconds
 from ..errors import (
+    Forbidden,
     InvalidRequest,
     SessionCancelled,
     SessionError,
@@ -32,6 +33,7 @@ from . import rollbacks
 from .models import Question, Recovery, SessionInfo, Status, StepInfo
 
 _REFERENCE = "application/vnd.rekindle.blob"
+_HIDDEN = "application/vnd.rekindle.hidden"
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _ENDINGS: dict[Status, tuple[type[SessionError], str]] = {
     Status.FAILED: (SessionFailed, "failed"),
@@ -287,6 +289,8 @@ def value(payload: pb.Payload, annotation: Any) -> Any:
     """Decodes a payload."""
     if payload.content_type == _REFERENCE:
         raise Unavailable("the value is in the blob store, which no agent can read now")
+    if payload.content_type == _HIDDEN:
+        raise Forbidden("this token cannot read values: it was created with `--no-values`")
     return codecs.decode(payload.content_type, payload.data, annotation) if payload.content_type else None
 
 
@@ -301,7 +305,7 @@ def _displayed(payload: pb.Payload) -> Any:
         return value(payload, None)
     except Unavailable:
         return None
-    except ValueError:
+    except (ValueError, Forbidden):
         return payload.data
 
 

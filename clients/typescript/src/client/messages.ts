@@ -10,6 +10,7 @@ import type { Rollback } from "./rollbacks.js";
 import type { Decoded, Init } from "./schema.js";
 
 const SHOWN_ORPHANS = 5;
+const HIDDEN = "application/vnd.rekindle.hidden";
 const STATUSES = Object.keys(AppStatus) as Status[];
 
 const ENDINGS: Partial<Record<Status, [typeof errors.SessionError, string]>> = {
@@ -32,6 +33,8 @@ export function toPayload(value: unknown, what: string): Init<Decoded<"Payload">
 }
 
 export function fromPayload<T>(payload: Decoded<"Payload"> | undefined, parser?: Parser<T>): T {
+  if (payload?.contentType === HIDDEN)
+    throw new errors.Forbidden("this token cannot read values: it was created with `--no-values`");
   return decode({ contentType: payload?.contentType ?? "", body: payload?.data ?? Buffer.alloc(0) }, parser);
 }
 
