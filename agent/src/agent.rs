@@ -182,8 +182,8 @@ impl Agent {
         let (lock, records) = config.data_dir.as_deref().map(open_data_dir).transpose()?.unzip();
         let held = wait_for_leftovers(config.data_dir.as_deref()).await?;
         let blobs = config.blobs.as_deref().map(|url| open_blobs(url, config.data_dir.as_deref())).transpose()?;
-        apply_key(config.data_dir.as_deref(), blobs.as_ref()).await?;
         let (token, identity) = (token(config.data_dir.as_deref())?, identity(config.data_dir.as_deref())?);
+        apply_key(config.data_dir.as_deref(), blobs.as_ref(), identity.cluster()).await?;
         let connections = CancellationToken::new();
         let listener = listen(listener, config.connections, connections.clone()).map_err(StartError::Listen)?;
         let (keeper, keeper_thread) = open_keeper(config.keeper, held, config.defers_keeper)?;
@@ -218,7 +218,7 @@ impl Agent {
             store: store.clone(),
             blobs: blobs.clone(),
         });
-        remove_garbage(blobs.as_ref(), cluster.clone(), &tasks, &stop);
+        maintain_blobs(blobs.as_ref(), cluster.clone(), &tasks, &stop);
         let engines = Engines { apps: Arc::new(apps.with_blobs(blobs.clone())), deployment: Sessions::new(host) };
 
         let incoming = transport.secured(listener, config.connections.connections);
@@ -504,15 +504,15 @@ async fn serve(
     }
 }
 
-/// Checks the root key against the data directory, and completes a rotation there and in the blob store.
-async fn apply_key(data_dir: Option<&Path>, blobs: Option<&Blobs>) -> Result<(), StartError> {
+/// Checks the root key against the data directory, completes a rotation there, and begins it in the blob store.
+async fn apply_key(data_dir: Option<&Path>, blobs: Option<&Blobs>, cluster: &[u8]) -> Result<(), StartError> {
     let Some(folder) = data_dir else { return Ok(()) };
     let refused = |error: io::Error| StartError::Key { folder: folder.to_owned(), reason: error.to_string() };
     DataKey::of_file(&folder.join("messages.key")).map_err(refused)?;
-    if let Some(blobs) = blobs.filter(|_| encryption::is_enabled()) {
-        let rewrapped = tokio::time::timeout(REWRAP_TIMEOUT, blobs.rewrap_keys()).await;
+    if let Some(blobs) = blobs.filter(|_| encryption::is_enabled() && !cluster.is_empty()) {
+        let rewrapped = tokio::time::timeout(REWRAP_TIMEOUT, blobs.add_wrappings(cluster)).await;
         if let Err(error) = rewrapped.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            tracing::warn!(%error, "cannot rewrap the blob store's keys; keep the earlier root keys until a restart can");
+            tracing::warn!(%error, "cannot rewrap the blob store's keys; will retry");
         }
     }
     Ok(())
@@ -543,9 +543,10 @@ fn open_archive(data_dir: Option<&Path>, limits: &Limits) -> Result<(Archive, on
     opened.map_err(|source| StartError::DataDir { folder: folder.unwrap_or_default(), source })
 }
 
-/// Spawns the task that garbage-collects blobs until the agent stops.
-fn remove_garbage(blobs: Option<&Blobs>, cluster: Client, tasks: &TaskTracker, stop: &CancellationToken) {
+/// Spawns the tasks that rewrap the blob store's keys and garbage-collect its blobs until the agent stops.
+fn maintain_blobs(blobs: Option<&Blobs>, cluster: Client, tasks: &TaskTracker, stop: &CancellationToken) {
     if let Some(blobs) = blobs {
+        tasks.spawn(stop.clone().run_until_cancelled_owned(blobs.clone().follow_keys()));
         let (janitor, stop) = (Janitor::new(blobs.clone(), cluster), stop.clone());
         tasks.spawn(async move { stop.run_until_cancelled(janitor.run()).await });
     }

@@ -20,6 +20,7 @@ use rekindle_net::encryption::FileReader;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::command::Entry;
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{Generation, NodeId, SessionId};
 use rekindle_statemachine::saved::Blob;
 use serde::Serialize;
@@ -39,6 +40,11 @@ use crate::storage::{Disk, Durability, Op, data_dir};
 const INDEX_GAP: u64 = 1 << 35;
 /// The amount of history that is stored in one write.
 const BATCH_BYTES: usize = 4 << 20;
+
+/// For a cluster whose log has reached this index: the sessions below this generation are from the cluster of a backup.
+pub(crate) fn first_own_generation(index: u64) -> Generation {
+    Generation(index - index % INDEX_GAP)
+}
 
 /// A summary of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -65,6 +71,9 @@ pub struct Contents {
     /// The offset in the file after the state and its checksum.
     #[serde(skip)]
     pub state_end: u64,
+    /// The feature level of the state.
+    #[serde(skip)]
+    pub level: Level,
 }
 
 impl Contents {
@@ -315,6 +324,7 @@ fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
     Contents {
         blobs,
         state_end,
+        level: state.level(),
         cluster: header.cluster,
         identity: header.identity.map(|identity| identity.to_string()).unwrap_or_default(),
         index: header.index,

@@ -62,6 +62,7 @@ use crate::services::authorization::Admission;
 use crate::services::cluster::ClusterService;
 use crate::services::cluster::agents::AgentsService;
 use crate::services::cluster::identity::{self as introductions, IdentityService};
+use crate::services::cluster::keys;
 use crate::services::cluster::observer::{Observed, Observer};
 use crate::services::reflection;
 use crate::services::relay::Relay;
@@ -176,7 +177,7 @@ where
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
     check(&config)?;
-    let Storage { disk, free_space, limits, reserve, history_budget } = open_storage(&config, &environment)?;
+    let Storage { disk, free_space, limits, reserve, history_budget, was_plain } = open_storage(&config, &environment)?;
     let folder = environment.disk.is_none().then(|| config.data_dir.clone());
     let (space_tx, space) = watch::channel(Space::Enough);
     let recovery = |reason: String| StartError::Recovery { id: config.id, reason };
@@ -227,6 +228,9 @@ where
     let admission =
         Arc::new(Admission { guard, consensus: consensus.clone(), replica: Arc::clone(&replica), rate_limiter });
     let observed = Arc::new(Observed::new(consensus.clone(), replica, leases, history_budget, &config.data_dir));
+    if was_plain {
+        run(Box::pin(keys::warn_if_upgrading(Arc::clone(&observed))));
+    }
     let clients = services(&engine, &members, (hub, &observed, started_empty), &admission, &relay, &tasks, &stop);
     drop(members);
     let security = ServerSecurity { transport: config.transport.clone(), admission };
@@ -316,6 +320,8 @@ struct Storage {
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
     history_budget: HistoryBudget,
+    /// Whether this start has encrypted it.
+    was_plain: bool,
 }
 
 fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storage, StartError> {
@@ -327,6 +333,7 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
             limits,
             reserve: None,
             history_budget: HistoryBudget { configured: config.history_budget, disk_bytes: 0 },
+            was_plain: false,
         });
     }
     let folder = &config.data_dir;
@@ -339,7 +346,7 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
     if volume.free < limits.critical {
         reserve.release().map_err(io)?;
     }
-    data_dir::encrypt(folder, &config.cluster, config.id, limits)?;
+    let was_plain = data_dir::encrypt(folder, &config.cluster, config.id, limits)?;
     let disk = data_dir::open(folder, &config.cluster, config.id, limits)?;
     // From here on this node holds the directory's lock.
     if let Some(words) = reserve.take_exit_reason().map_err(io)? {
@@ -347,7 +354,14 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
     }
     exit::set_exit_reason_file(reserve.handle().map_err(io)?);
     let history_budget = HistoryBudget { configured: config.history_budget, disk_bytes: volume.total };
-    Ok(Storage { disk, free_space: Some(free_space), limits, reserve: Some(Arc::new(reserve)), history_budget })
+    Ok(Storage {
+        disk,
+        free_space: Some(free_space),
+        limits,
+        reserve: Some(Arc::new(reserve)),
+        history_budget,
+        was_plain,
+    })
 }
 
 /// The Raft service, which `gate` closes until this node belongs to a cluster.
@@ -432,6 +446,9 @@ fn services(
         let (consensus, applied) = (consensus.clone(), cluster.replica.applied());
         let indexes = move || (*applied.borrow(), consensus.progress().snapshot);
         tasks.spawn(stop.clone().run_until_cancelled_owned(memory::trim_at_rest(indexes)));
+        tasks.spawn(
+            stop.clone().run_until_cancelled_owned(keys::follow_peers(Arc::clone(observed), peer_client.clone())),
+        );
     }
     let routes = reflection::add(Routes::new(health_service.max_decoding_message_size(MAX_HEALTH_REQUEST_BYTES)));
     add_applications(routes, &cluster, relay, tasks)

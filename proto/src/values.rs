@@ -41,6 +41,16 @@ pub enum ToStore {
         request: u64,
         names: Vec<Name>,
     },
+    /// For agents of level 11: the answer's body has those of the paths that exist, one per line.
+    Find {
+        request: u64,
+        paths: Vec<String>,
+    },
+    /// For agents of level 11: copies a value of an earlier cluster to this cluster's directory.
+    Inherit {
+        request: u64,
+        reference: Reference,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

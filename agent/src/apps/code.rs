@@ -211,7 +211,7 @@ impl CodeDir {
         let blobs = self.store.blobs.get().cloned().ok_or_else(|| io::Error::other(no_store))?;
         self.log(&format!("fetching {} MiB of code from {}", reference.bytes >> 20, blobs.url()));
         let (sender, loaded) = std::sync::mpsc::channel();
-        self.runtime.spawn(async move { drop(sender.send(blobs.load_value(&reference).await)) });
+        self.runtime.spawn(async move { drop(sender.send(blobs.await_value(&reference).await)) });
         loaded.recv().map_err(io::Error::other)?.map(|bundle| bundle.data).map_err(io::Error::other)
     }
 

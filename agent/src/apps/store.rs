@@ -77,6 +77,13 @@ impl Store {
                 ToStore::Delete { request, names } => drop(jobs.spawn(async move {
                     answer(&outgoing, request, blobs.erase_values(&names).await.map(|()| Payload::default())).await;
                 })),
+                ToStore::Find { request, paths } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, find(&blobs, &paths).await).await;
+                })),
+                ToStore::Inherit { request, reference } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, blobs.inherit_value(&reference).await.map(|()| Payload::default()))
+                        .await;
+                })),
                 ToStore::Save { request, name, content_type } => drop(jobs.spawn(async move {
                     answer(&outgoing, request, blobs.save_value(name, &Payload { content_type, data }).await).await;
                 })),
@@ -125,6 +132,17 @@ async fn list_all(blobs: &Blobs) -> Result<Payload, String> {
     for directory in blobs.value_directories().await? {
         let names = blobs.values_in(&directory).await?;
         lines.extend(names.iter().map(|name| format!("{name}\n")));
+    }
+    Ok(Payload { content_type: "text/plain".to_owned(), data: lines.into() })
+}
+
+/// Those of the paths that exist, one per line.
+async fn find(blobs: &Blobs, paths: &[String]) -> Result<Payload, String> {
+    let mut lines = String::new();
+    for path in paths {
+        if blobs.has(path).await? {
+            lines.extend([path.as_str(), "\n"]);
+        }
     }
     Ok(Payload { content_type: "text/plain".to_owned(), data: lines.into() })
 }

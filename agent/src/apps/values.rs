@@ -192,10 +192,10 @@ fn large_values(report: &mut Report, has_store: bool) -> impl Iterator<Item = (&
 async fn load(store: &Store, budget: Arc<Semaphore>, reference: &Reference) -> Result<Payload, String> {
     let bytes = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(BLOB_BYTES);
     if !charges::applies_to(bytes) {
-        return store.blobs.load_value(reference).await;
+        return store.blobs.await_value(reference).await;
     }
     let permit = budget.acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX)).await;
-    let value = store.blobs.load_value(reference).await?;
+    let value = store.blobs.await_value(reference).await?;
     Ok(Payload { data: charges::charge(value.data, permit), ..value })
 }
 

@@ -209,6 +209,7 @@ impl Link {
             highest_level: Level::HIGHEST.0,
             load: self.measure_load(),
             blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
+            key: rekindle_net::encryption::fingerprint(),
             exiting: false,
             // A process that has held a lease has already had its disk checked.
             on_disk: if self.held.is_none() { self.uplink.store.reached().await } else { None },
@@ -343,6 +344,7 @@ impl Link {
                 number: self.lease.renew(Moment::now()),
                 kept,
                 load: self.measure_load(),
+                key_problem: self.blobs.as_ref().map(Blobs::key_problem).unwrap_or_default(),
             }))
         } else {
             self.uplink.pending.send_next(now.into_std()).map(AgentMessageKind::Command)
@@ -363,6 +365,12 @@ impl Link {
                 if !self.engines.deployment.mode().suspended {
                     self.extend_keeper_lease();
                 }
+                if let Some(blobs) = &self.blobs {
+                    if granted.number == 0 {
+                        blobs.set_cluster(&granted.cluster);
+                    }
+                    blobs.set_keys_in_use(granted.agent_keys);
+                }
                 if !granted.members.is_empty() {
                     self.endpoints.set_members(&granted.members);
                     self.client.learn_members(&granted.members);
@@ -378,9 +386,6 @@ impl Link {
                     }
                 } else {
                     self.identity.adopt(&granted.cluster).await;
-                    if let Some(blobs) = &self.blobs {
-                        blobs.set_cluster(&granted.cluster);
-                    }
                     self.initial_sync = Some(InitialSync {
                         missing: granted.outstanding,
                         active: HashMap::new(),

@@ -231,6 +231,7 @@ impl State {
                 forgotten: Vec::new(),
                 cluster: vec![1; 16],
                 members: Vec::new(),
+                agent_keys: Vec::new(),
             })
         };
         match message.kind.unwrap() {

@@ -101,7 +101,7 @@ fn text(status: &Status) -> String {
     ];
     let nodes = tabulate(&heads, status.nodes.iter().map(row));
     let verdict = status.verdict.as_ref().map(|verdict| verdict.text() + "\n\n").unwrap_or_default();
-    format!("{head}{verdict}{nodes}\n{}", agent::table(&status.agents))
+    format!("{head}{verdict}{nodes}\n{}{}", agent::table(&status.agents), keys::table(status))
 }
 
 /// A table row: the cluster's view of a node, then the node's own report.

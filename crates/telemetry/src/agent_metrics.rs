@@ -60,6 +60,9 @@ impl Default for Counters {
         registry.register("disagreements", help, inner.disagreements.clone());
         let help = "Steps that wait for a place in an attached worker";
         registry.register("steps_waiting", help, inner.steps_waiting.clone());
+        let key = Family::<[(&'static str, String); 1], Gauge>::default();
+        key.get_or_create(&[("fingerprint", rekindle_net::encryption::fingerprint())]).set(1);
+        registry.register("encryption_key", "1 for the key that it uses", key);
         Counters(Arc::new(inner))
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use rekindle_files::{Links, blocking, ignore_missing};
+use rekindle_files::{Links, blocking, ignore_missing, sync_parent};
 use rekindle_statemachine::ids::StoreId;
 
 use super::Reader;
@@ -133,6 +133,11 @@ impl Directory {
         Ok(Box::new(tokio::fs::File::from_std(file)))
     }
 
+    pub(super) async fn exists(&self, path: &str) -> io::Result<bool> {
+        let (store, path) = (self.clone(), self.root.join(path));
+        blocking(move || store.id().and_then(|_| path.try_exists())).await
+    }
+
     pub(super) async fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let path = self.root.join(path);
         blocking(move || {
@@ -145,9 +150,10 @@ impl Directory {
         .await
     }
 
+    /// The removal is durable when this returns.
     pub(super) async fn remove(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
-        blocking(move || ignore_missing(fs::remove_file(&path))).await
+        blocking(move || ignore_missing(fs::remove_file(&path).and_then(|()| sync_parent(&path)))).await
     }
 
     /// Removes a blob's parent directory if it is empty. A write that races with this fails, and is retried.
@@ -159,7 +165,7 @@ impl Directory {
     pub(super) async fn clear(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
         blocking(move || {
-            ignore_missing(fs::remove_dir_all(&path))?;
+            ignore_missing(fs::remove_dir_all(&path).and_then(|()| sync_parent(&path)))?;
             // Also remove the session's directory, if this was its only generation here.
             drop(path.parent().map(fs::remove_dir));
             Ok(())

@@ -9,9 +9,8 @@
 use std::io;
 use std::time::{Duration, SystemTime};
 
-use super::copy::CopyError;
+use super::Blobs;
 use super::errors::describe;
-use super::{Blobs, Reader};
 
 const HOLD_PREFIX: &str = "hold-";
 /// Far longer than both a backup's renewal interval and the clock skew between hosts.
@@ -21,11 +20,7 @@ impl Blobs {
     /// Places a hold and returns its name.
     pub(super) async fn hold(&self) -> io::Result<String> {
         let name = format!("{HOLD_PREFIX}{}-{:016x}", (now() + HOLD_TTL).as_secs(), rand::random::<u64>());
-        let mut empty: Reader = Box::new(tokio::io::empty());
-        match self.0.backend.write(&name, &mut empty, 0).await {
-            Err(CopyError::From(error) | CopyError::To(error)) => Err(error),
-            Ok(_) | Err(CopyError::TooLong) => Ok(name),
-        }
+        self.0.backend.write_text(&name, String::new()).await.map(|()| name)
     }
 
     /// Whether a backup may be in progress. Removes an expired hold.

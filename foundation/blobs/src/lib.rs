@@ -6,6 +6,7 @@
 //! * a blob is complete and synced before the cluster learns of it, unless a session starts from it;
 //! * data given to a worker has the hash that the cluster recorded;
 //! * names are never reused, so garbage stays garbage;
+//! * a cluster overwrites no blob, and deletes only in its own directories, so clusters can share a store;
 //! * a missing blob counts as lost only if this is the store that it was written to.
 
 mod copy;
@@ -14,6 +15,7 @@ mod encrypted;
 mod errors;
 mod hold;
 mod janitor;
+mod keys;
 mod portable;
 mod s3;
 mod s3_settings;
@@ -70,7 +72,7 @@ struct Shared {
     cluster: OnceLock<String>,
     cleanup: CleanupQueue,
     transfers: Semaphore,
-    keys: encrypted::Keys,
+    keys: keys::Keys,
 }
 
 #[derive(Debug)]
@@ -134,7 +136,7 @@ impl Blobs {
             cluster,
             cleanup,
             transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
-            keys: encrypted::Keys::default(),
+            keys: keys::Keys::default(),
         }))
     }
 
@@ -313,6 +315,21 @@ impl Backend {
 
     async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<ContentDigest, CopyError> {
         forward!(self, write(path, from, limit))
+    }
+
+    /// Writes a small object that is not encrypted.
+    async fn write_text(&self, path: &str, text: String) -> io::Result<()> {
+        let mut from: Reader = Box::new(io::Cursor::new(text.into_bytes()));
+        match self.write(path, &mut from, u64::MAX).await {
+            Ok(_) => Ok(()),
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(error),
+            Err(CopyError::TooLong) => Err(ErrorKind::FileTooLarge.into()),
+        }
+    }
+
+    /// Whether a blob or a directory has this path. Fails if the store itself is missing.
+    async fn exists(&self, path: &str) -> io::Result<bool> {
+        forward!(self, exists(path))
     }
 
     async fn read(&self, path: &str) -> io::Result<Reader> {

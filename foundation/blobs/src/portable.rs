@@ -16,7 +16,6 @@ use tokio_util::io::StreamReader;
 
 use super::copy::{ContentDigest, CopyError};
 use super::directory::Directory;
-use super::values::path_of;
 use super::{Backend, Blobs, FetchError, Reader, describe};
 
 /// A client's handle to the agents' blob store.
@@ -116,12 +115,23 @@ impl BlobStore {
     }
 
     /// Like [`BlobStore::put_from`], for a large value of an app.
-    pub async fn put_value(&self, reference: &Reference, file: FileReader) -> Result<(), BlobError> {
+    pub async fn put_value(&self, cluster: &[u8], reference: &Reference, file: FileReader) -> Result<(), BlobError> {
         self.id().await?;
-        self.put(&path_of(reference), ContentDigest { bytes: reference.bytes, hash: reference.hash }, file).await
+        self.blobs.set_cluster(cluster);
+        let expected = ContentDigest { bytes: reference.bytes, hash: reference.hash };
+        self.put(&self.blobs.own_path(reference.name), expected, file).await
     }
 
+    /// After [`BlobStore::put_value`]: also writes the value where agents of earlier releases look for it.
+    pub async fn put_original(&self, reference: &Reference, file: FileReader) -> Result<(), BlobError> {
+        self.put(&reference.path(), ContentDigest { bytes: reference.bytes, hash: reference.hash }, file).await
+    }
+
+    /// Leaves an existing blob as it is.
     async fn put(&self, path: &str, expected: ContentDigest, file: FileReader) -> Result<(), BlobError> {
+        if self.blobs.0.backend.exists(path).await.map_err(|error| self.failed(&error))? {
+            return Ok(());
+        }
         let chunks = stream::try_unfold(file.take(expected.bytes), |mut file| {
             blocking(move || {
                 let mut chunk = Vec::new();
@@ -161,8 +171,9 @@ impl BlobStore {
         Ok(data)
     }
 
-    /// Reads a large value of an app.
-    pub async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, BlobError> {
+    /// Reads a large value of an app of the cluster with this identity.
+    pub async fn read_value(&self, cluster: &[u8], reference: &Reference) -> Result<Vec<u8>, BlobError> {
+        self.blobs.set_cluster(cluster);
         Ok(self.blobs.read_value(reference).await?)
     }
 

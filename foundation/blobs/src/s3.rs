@@ -107,6 +107,18 @@ impl Bucket {
         Ok(Box::new(StreamReader::new(found.into_stream().map_err(io::Error::from))))
     }
 
+    pub(super) async fn exists(&self, path: &str) -> io::Result<bool> {
+        self.id().await?;
+        match self.store.head(&self.at(path)).await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => {
+                let mut below = self.store.list(Some(&self.at(path)));
+                Ok(below.try_next().await?.is_some())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
     pub(super) async fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let found = self.store.list_with_delimiter(Some(&self.at(path))).await?;
         let objects = found.objects.into_iter().map(|object| object.location);

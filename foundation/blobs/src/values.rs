@@ -1,35 +1,46 @@
 //! Large values of application sessions, as `CLUSTER-apps/NAME`. They are outside the cluster's own directory, in which the janitor
 //! deletes everything that belongs to no session of a deployment file.
+//!
+//! A restored cluster inherits references that name an earlier cluster. It keeps copies of those values in its own directory, under the
+//! same names, so each of the two clusters can delete its own.
 
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::encryption;
-use rekindle_statemachine::apps::blobs::{Name, Reference};
+use rekindle_statemachine::apps::blobs::{Name, Reference, value_directory};
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
+use tokio::time::{Instant, sleep};
 
 use super::copy::{ContentDigest, CopyError, copy};
+use super::keys::Locked;
 use super::{
     Backend, Blobs, FetchError, INITIAL_BACKOFF, MAX_ATTEMPTS, MAX_BACKOFF, Reader, UNNAMED_CLUSTER, describe,
 };
 
 /// Suffix of the file that an interrupted write leaves behind.
 const PARTIAL_SUFFIX: &str = ".part";
-
-fn root(cluster: &str) -> String {
-    format!("{cluster}-apps")
-}
-
-pub(super) fn path_of(reference: &Reference) -> String {
-    format!("{}/{}", root(&reference.cluster), reference.name)
-}
+/// An empty object that keeps a cluster's directory in a bucket after its last value is gone.
+const MARKER: &str = "used";
+/// How long a session waits for its agent to get a key. That outlasts a rolling restart of the agents.
+const KEY_TIMEOUT: Duration = Duration::from_mins(15);
+const KEY_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Blobs {
+    fn own_directory(&self) -> String {
+        value_directory(self.cluster_path())
+    }
+
+    pub(super) fn own_path(&self, name: Name) -> String {
+        format!("{}/{name}", self.own_directory())
+    }
+
     /// Stores a value durably and returns the reference to it. Retries for a few seconds.
     pub async fn save_value(&self, name: Name, value: &Payload) -> Result<Payload, String> {
-        let path = format!("{}/{name}", root(self.cluster_path()));
+        let path = self.own_path(name);
         let (mut backoff, mut attempts) = (Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), 1..MAX_ATTEMPTS);
         let _turn = self.0.transfers.acquire().await;
         loop {
@@ -39,7 +50,7 @@ impl Blobs {
                     return Ok(Reference { cluster, name, content_type, bytes, hash }.payload());
                 }
                 Err(CopyError::TooLong) => return Err(format!("a value has at most {BLOB_BYTES} bytes")),
-                Err(_) if attempts.next().is_some() => tokio::time::sleep(backoff.next_wait()).await,
+                Err(_) if attempts.next().is_some() => sleep(backoff.next_wait()).await,
                 Err(CopyError::From(error) | CopyError::To(error)) => {
                     return Err(format!("cannot write to the blob store {}: {}", self.url(), describe(&error)));
                 }
@@ -65,21 +76,77 @@ impl Blobs {
         loop {
             match self.read_value(reference).await {
                 Ok(data) => return Ok(Payload { content_type: reference.content_type.clone(), data: data.into() }),
-                Err(FetchError::Failed(_)) if attempts.next().is_some() => {
-                    tokio::time::sleep(backoff.next_wait()).await;
-                }
+                Err(FetchError::Failed(_)) if attempts.next().is_some() => sleep(backoff.next_wait()).await,
                 Err(FetchError::Failed(why) | FetchError::Lost(why) | FetchError::Elsewhere(why)) => return Err(why),
             }
         }
     }
 
+    /// Like [`Blobs::load_value`], but waits while this agent lacks the value's key: it may be about to restart with that key, or
+    /// another agent may wrap the data key for it.
+    pub async fn await_value(&self, reference: &Reference) -> Result<Payload, String> {
+        let why = match self.load_value(reference).await {
+            Err(why) if self.is_locked(reference).await => why,
+            outcome => return outcome,
+        };
+        tracing::warn!(why, "a session waits until this agent can decrypt a value");
+        let deadline = Instant::now() + KEY_TIMEOUT;
+        while Instant::now() < deadline && self.is_locked(reference).await {
+            sleep(KEY_POLL_INTERVAL).await;
+        }
+        self.load_value(reference).await
+    }
+
+    async fn is_locked(&self, reference: &Reference) -> bool {
+        let Ok(path) = self.locate(reference).await else { return false };
+        let error = self.read(&path).await.err();
+        error.as_ref().and_then(io::Error::get_ref).is_some_and(|cause| cause.downcast_ref::<Locked>().is_some())
+    }
+
+    /// The path of this cluster's copy, or else that of the original.
+    async fn locate(&self, reference: &Reference) -> io::Result<String> {
+        let (own, original) = (self.own_path(reference.name), reference.path());
+        Ok(if own == original || self.0.backend.exists(&own).await? { own } else { original })
+    }
+
+    /// Gives this cluster its own copy of an earlier cluster's value, unless it has one or the value is lost.
+    pub async fn inherit_value(&self, reference: &Reference) -> Result<(), String> {
+        if self.has(&self.own_path(reference.name)).await? {
+            return Ok(());
+        }
+        match self.read_value(reference).await {
+            Ok(data) => {
+                let value = Payload { content_type: reference.content_type.clone(), data: data.into() };
+                self.save_value(reference.name, &value).await.map(drop)
+            }
+            Err(FetchError::Lost(why)) => {
+                tracing::warn!(why, "cannot copy a value of the cluster from which this one was restored");
+                Ok(())
+            }
+            Err(FetchError::Failed(why) | FetchError::Elsewhere(why)) => Err(why),
+        }
+    }
+
+    /// Whether the store has a value, or a cluster's directory of values, at this path.
+    pub async fn has(&self, path: &str) -> Result<bool, String> {
+        if path.split('/').any(|part| matches!(part, "" | "..")) {
+            return Err(format!("`{path}` is not a path in the blob store"));
+        }
+        let exists = self.0.backend.exists(path).await;
+        exists.map_err(|error| format!("cannot read from the blob store {}: {}", self.url(), describe(&error)))
+    }
+
     pub(super) async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, FetchError> {
-        let (url, path) = (self.url(), path_of(reference));
+        let url = self.url();
+        let unreadable = |error: io::Error| {
+            FetchError::Failed(format!("cannot read from the blob store {url}: {}", describe(&error)))
+        };
+        let path = self.locate(reference).await.map_err(unreadable)?;
         let failed = |error: io::Error| match error.kind() {
             ErrorKind::NotFound => FetchError::Lost(format!(
                 "a large value is missing from the blob store: {url}/{path}\nhint: all agents need the same `--blobs`"
             )),
-            _ => FetchError::Failed(format!("cannot read from the blob store {url}: {}", describe(&error))),
+            _ => unreadable(error),
         };
         let length = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(BLOB_BYTES);
         let expected = ContentDigest { bytes: reference.bytes, hash: reference.hash };
@@ -106,12 +173,12 @@ impl Blobs {
         if self.cluster_path() == UNNAMED_CLUSTER {
             return Ok(Vec::new());
         }
-        self.0.backend.list(&root(self.cluster_path())).await.map_err(|error| describe(&error))
+        self.0.backend.list(&self.own_directory()).await.map_err(|error| describe(&error))
     }
 
     /// The values in one directory from [`Blobs::value_directories`], including partly written ones.
     pub async fn values_in(&self, directory: &str) -> Result<Vec<Name>, String> {
-        let files = match self.0.backend.list(&format!("{}/{directory}", root(self.cluster_path()))).await {
+        let files = match self.0.backend.list(&format!("{}/{directory}", self.own_directory())).await {
             Err(error) if error.kind() == ErrorKind::NotADirectory => Vec::new(),
             files => files.map_err(|error| describe(&error))?,
         };
@@ -138,8 +205,13 @@ impl Blobs {
     }
 
     async fn remove_values(&self, names: &[Name]) -> Result<(), String> {
+        if matches!(self.0.backend, Backend::Bucket(_)) && !names.is_empty() {
+            // An erasure recognises the cluster's store by that directory.
+            let marker = format!("{}/{MARKER}", self.own_directory());
+            self.0.backend.write_text(&marker, String::new()).await.map_err(|error| describe(&error))?;
+        }
         for name in names {
-            let path = format!("{}/{name}", root(self.cluster_path()));
+            let path = self.own_path(*name);
             self.0.backend.remove(&path).await.map_err(|error| describe(&error))?;
             if let Backend::Directory(folder) = &self.0.backend {
                 folder.remove(&format!("{path}{PARTIAL_SUFFIX}")).await.map_err(|error| describe(&error))?;

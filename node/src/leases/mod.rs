@@ -24,6 +24,8 @@ use crate::runtime::clock::millis;
 use crate::runtime::lock;
 
 const MAX_URL_BYTES: usize = 4 << 10;
+const MAX_FINGERPRINT_BYTES: usize = 64;
+const MAX_PROBLEM_BYTES: usize = 4 << 10;
 
 /// One run of an agent process.
 pub(crate) type Holder = (AgentId, AgentInstance);
@@ -43,11 +45,21 @@ struct Lease {
     load: Load,
     /// URL of its blob store.
     blobs: String,
+    key: AgentKey,
+}
+
+/// What an agent has reported about its encryption key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AgentKey {
+    /// Empty if it is unknown.
+    pub(crate) fingerprint: String,
+    /// Why the agent could not wrap the blob store's data keys with it.
+    pub(crate) problem: String,
 }
 
 impl Lease {
     fn new(end: Instant) -> Self {
-        Lease { end, revoked: false, load: Load::default(), blobs: String::new() }
+        Lease { end, revoked: false, load: Load::default(), blobs: String::new(), key: AgentKey::default() }
     }
 }
 
@@ -120,6 +132,23 @@ impl Leases {
     /// The URL of a holder's blob store; empty if none is known.
     pub(crate) fn blobs(&self, holder: &Holder) -> String {
         lock(&self.leases).get(holder).map(|lease| lease.blobs.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn note_key(&self, holder: &Holder, fingerprint: String) {
+        if let Some(lease) = lock(&self.leases).get_mut(holder).filter(|_| fingerprint.len() <= MAX_FINGERPRINT_BYTES) {
+            lease.key.fingerprint = fingerprint;
+        }
+    }
+
+    pub(crate) fn note_key_problem(&self, holder: &Holder, mut problem: String) {
+        problem.truncate(problem.floor_char_boundary(MAX_PROBLEM_BYTES));
+        if let Some(lease) = lock(&self.leases).get_mut(holder) {
+            lease.key.problem = problem;
+        }
+    }
+
+    pub(crate) fn key(&self, holder: &Holder) -> AgentKey {
+        lock(&self.leases).get(holder).map(|lease| lease.key.clone()).unwrap_or_default()
     }
 
     /// Refuses further renewals. The lease still runs to its end, because the holder may rely on it until then.

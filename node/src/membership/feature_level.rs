@@ -17,7 +17,7 @@ use futures::future::join_all;
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::Command;
-use rekindle_statemachine::features::Level;
+use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::time::{Instant, sleep};
 
@@ -85,6 +85,17 @@ impl Levels {
     /// The cluster's level, according to the entries applied on this node.
     pub(crate) fn in_force(&self) -> Level {
         self.replica.state().level()
+    }
+
+    /// Whether every agent with a lease can handle a feature's messages, even if the cluster's level is still lower.
+    pub(crate) fn agents_support(&self, feature: Feature) -> bool {
+        if self.in_force().has(feature) {
+            return true;
+        }
+        let view = self.replica.view();
+        let agents = lock(&self.agents);
+        let supports = |id: &AgentId| agents.said.get(id).is_some_and(|said| said.highest.has(feature));
+        view.agents().all(|agent| supports(&agent.id))
     }
 
     /// Descriptions of the obstacles to raising the level. Known only to the leader.

@@ -43,6 +43,8 @@ pub(crate) struct PeerInfo {
     pub(crate) wall_clock_ms: Option<u64>,
     /// The index of the last erasure whose values the node has removed from its files.
     pub(crate) scrubbed: u64,
+    /// The fingerprint of its encryption key; empty if the node did not report it.
+    pub(crate) key: String,
 }
 
 impl From<v1::Introduction> for PeerInfo {
@@ -63,6 +65,7 @@ impl From<v1::Introduction> for PeerInfo {
             release: wire.release,
             wall_clock_ms: wire.wall_clock_ms,
             scrubbed: wire.scrubbed,
+            key: wire.key,
         }
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod agents;
 pub(super) mod backup;
 pub(super) mod history;
 pub(crate) mod identity;
+pub(crate) mod keys;
 pub(crate) mod observer;
 pub(super) mod status;
 pub(super) mod tokens;

@@ -88,6 +88,7 @@ struct Gauges {
     can_work: Gauge,
     problems: Family<Labels, Gauge>,
     lease_age: Family<Labels, FloatGauge>,
+    keys: Family<[(&'static str, String); 3], Gauge>,
     queues: Family<Labels, Gauge>,
 }
 
@@ -105,6 +106,8 @@ pub(crate) struct GaugeValues {
     pub(crate) queues: [(&'static str, u64); 3],
     /// The time since each agent's last lease renewal. Known only to the leader.
     pub(crate) lease_ages: Vec<(String, Duration)>,
+    /// The kind, the name and the key's fingerprint of each process that this node knows.
+    pub(crate) keys: Vec<(&'static str, String, String)>,
 }
 
 pub(crate) struct AppFigures {
@@ -165,6 +168,7 @@ impl Metrics {
         r.register("leading", "1 on the node that leads with a quorum", gauges.leading.clone());
         r.register("cluster_can_work", "1 on the leader while sessions can start and run", gauges.can_work.clone());
         r.register("cluster_problem", "1 for each problem that this node sees", gauges.problems.clone());
+        r.register("encryption_key", "1 for the key of each process that this node knows", gauges.keys.clone());
         r.register("last_log_index", "Last log index on this node", gauges.last_log.clone());
         r.register("applied_index", "Last applied index on this node", gauges.applied.clone());
         r.register("snapshot_index", "Last index in this node's latest snapshot", gauges.snapshot.clone());
@@ -318,6 +322,13 @@ impl Metrics {
         gauges.takes_work.set(i64::from(values.takes_work));
         for (queue, length) in values.queues {
             gauges.queues.get_or_create(&[("queue", queue.to_owned())]).set(gauge(length));
+        }
+        gauges.keys.clear();
+        for (kind, name, fingerprint) in values.keys {
+            gauges
+                .keys
+                .get_or_create(&[("kind", kind.to_owned()), ("name", name), ("fingerprint", fingerprint)])
+                .set(1);
         }
         // Drop the series of agents that are gone.
         gauges.lease_age.clear();

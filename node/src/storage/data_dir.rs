@@ -92,17 +92,18 @@ fn create(folder: &Path, own: &str, limits: Limits) -> Result<Arc<dyn Disk>, Sta
 }
 
 /// Encrypts a directory that was used without a key, if this process has one. [`open`] then removes the plain database.
-pub(crate) fn encrypt(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> Result<(), StartError> {
+/// Returns whether it did.
+pub(crate) fn encrypt(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> Result<bool, StartError> {
     let io = |source| StartError::DataDir { path: folder.to_owned(), source };
     let own = text(cluster, id);
     if !encryption::is_enabled() || read(folder)?.as_ref() != Some(&own) {
-        return Ok(());
+        return Ok(false);
     }
     let key = DataKey::create().map_err(|error| key_error(folder, error))?;
     let plain = open(folder, cluster, id, limits)?;
     // Another process may have encrypted it before this one had the lock.
     if read(folder)?.as_ref() != Some(&own) {
-        return Ok(());
+        return Ok(false);
     }
     tracing::info!("encrypting the data directory");
     remove_database(folder, ENCRYPTED_DATABASE).map_err(io)?;
@@ -111,7 +112,7 @@ pub(crate) fn encrypt(folder: &Path, cluster: &str, id: NodeId, limits: Limits) 
         copy(plain.as_ref(), encrypted.as_ref(), table, (&b""[..], &[u8::MAX][..])).map_err(io)?;
     }
     encrypted.write(&[], Durability::Synced).map_err(io)?;
-    write_identity(folder, &own, key.as_ref()).map_err(io)
+    write_identity(folder, &own, key.as_ref()).map(|()| true).map_err(io)
 }
 
 fn open_database(

@@ -37,6 +37,7 @@ pub fn agent(agent: &Agent, roles: u64, live: bool, duty: Duty) -> v1::Agent {
         labels: agent.traits.labels.iter().cloned().collect(),
         capacity: agent.traits.capacity.unwrap_or(0),
         blobs: String::new(),
+        key_fingerprint: String::new(),
     }
 }
 

@@ -117,6 +117,10 @@ pub enum Feature {
     Erasure,
     /// A token can expire, or be unable to read values.
     RestrictedTokens,
+    /// A session records what has started it, and its ancestors.
+    Provenance,
+    /// Agents read a restored cluster's own copies of the large values that it has inherited.
+    InheritedValues,
 }
 
 impl Feature {
@@ -160,6 +164,7 @@ impl Feature {
             | Feature::ExactReplay
             | Feature::Moves
             | Feature::Repairs => Level(10),
+            Feature::Provenance | Feature::InheritedValues => Level(11),
         }
     }
 }

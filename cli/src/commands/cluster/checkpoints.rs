@@ -16,7 +16,8 @@ use futures::future::join_all;
 use rekindle_agent::{BlobError, BlobOwner, BlobStore};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_net::encryption::{self, FileReader};
-use rekindle_node::backup::{CHECKPOINTS, Contents, StoredBlob};
+use rekindle_node::backup::{CHECKPOINTS, Contents, Restored, StoredBlob};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, SessionId};
 
 /// How often to renew the hold that suspends deletion in a store. Much shorter than a hold's lifetime.
@@ -116,7 +117,7 @@ impl Stores {
                 StoredBlob::Checkpoint { session, role, blob } => {
                     store.export_blob(&owner(identity, session, *role), blob, to).await.map(|()| None)
                 }
-                StoredBlob::Value(reference) => store.read_value(reference).await.map(Some),
+                StoredBlob::Value(reference) => store.read_value(&decode_identity(identity), reference).await.map(Some),
             };
             let error = match copied {
                 Ok(data) => return Ok((url.as_str(), data)),
@@ -180,9 +181,9 @@ fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
     Ok(included)
 }
 
-/// Writes checkpoints for the cluster with this identity to the store at `url`.
-pub(super) async fn restore(path: &Path, included: &[&Included<'_>], identity: &str, url: &str) -> Result<()> {
-    let store = BlobStore::create(url)?;
+/// Writes a new cluster's copies of the checkpoints to the store at `url`.
+pub(super) async fn restore(path: &Path, included: &[&Included<'_>], new: &Restored, url: &str) -> Result<()> {
+    let (store, identity) = (BlobStore::create(url)?, &new.identity);
     let mut reader = FileReader::open(path)?;
     for Included { stored, offset, .. } in included {
         reader.skip_to(*offset)?;
@@ -191,16 +192,25 @@ pub(super) async fn restore(path: &Path, included: &[&Included<'_>], identity: &
             StoredBlob::Checkpoint { session, role, blob } => {
                 store.put_from(&owner(identity, session, *role), blob, file).await?;
             }
-            StoredBlob::Value(reference) => store.put_value(reference, file).await?,
+            StoredBlob::Value(reference) => {
+                store.put_value(&decode_identity(identity), reference, file).await?;
+                if !new.from.level.has(Feature::InheritedValues) {
+                    store.put_original(reference, reader.clone()).await?;
+                }
+            }
         }
     }
     Ok(())
 }
 
 /// `identity` is in hexadecimal digits.
-fn owner(identity: &str, session: &(SessionId, Generation), role: u16) -> BlobOwner {
+fn decode_identity(identity: &str) -> Vec<u8> {
     let byte = |at| u8::from_str_radix(identity.get(at..at + 2)?, 16).ok();
-    let cluster = (0..identity.len()).step_by(2).filter_map(byte).collect();
+    (0..identity.len()).step_by(2).filter_map(byte).collect()
+}
+
+fn owner(identity: &str, session: &(SessionId, Generation), role: u16) -> BlobOwner {
+    let cluster = decode_identity(identity);
     BlobOwner { cluster, session: session.clone(), role: rekindle_protocol::image::RoleId(role) }
 }
 

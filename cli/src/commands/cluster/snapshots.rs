@@ -136,7 +136,7 @@ async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Gl
 }
 
 fn begin(file: &Path) -> Result<FileWriter<AtomicFile>> {
-    AtomicFile::begin(file).and_then(FileWriter::new).with_context(|| write_error(file))
+    AtomicFile::begin_output(file).and_then(FileWriter::new).with_context(|| write_error(file))
 }
 
 async fn download(
@@ -171,7 +171,7 @@ pub(super) async fn restore_checkpoints(
     let urls: BTreeSet<&str> = included.iter().map(|checkpoint| blobs.unwrap_or(&checkpoint.url)).collect();
     for url in &urls {
         let theirs: Vec<_> = included.iter().filter(|checkpoint| blobs.is_some() || checkpoint.url == *url).collect();
-        checkpoints::restore(file, &theirs, &new.identity, url).await.with_context(|| {
+        checkpoints::restore(file, &theirs, new, url).await.with_context(|| {
             format!(
                 "cannot write the checkpoints to {url}\nhint: name the blob store of the new agents with --blobs URL"
             )
@@ -185,8 +185,10 @@ pub(super) fn about_checkpoints(restored: &Restored, stores: &[String], missing:
     for url in stores {
         let _ = writeln!(
             text,
-            "Large checkpoints were written to {url}: start the agents with --blobs {}",
-            shell_word(Path::new(url))
+            "Large checkpoints were written to {url}: start the agents with --blobs {}\n\
+             If you discard this cluster, delete the directories there whose names begin with {}",
+            shell_word(Path::new(url)),
+            restored.identity
         );
     }
     let value_directories: BTreeSet<_> = (restored.from.blobs.iter())
@@ -198,7 +200,7 @@ pub(super) fn about_checkpoints(restored: &Restored, stores: &[String], missing:
     if missing > 0 && !value_directories.is_empty() {
         let _ = writeln!(
             text,
-            "Large values or archived sessions of apps may be only in the old blob store: first copy {} to the new one, under the same name",
+            "Large values or archived sessions of apps may be only in the old blob store: first copy {} and any keys/ to the new one, under the same name",
             Vec::from_iter(value_directories).join(" and ")
         );
     }

@@ -18,6 +18,9 @@ pub struct Row {
     /// The maximum number of its roles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u32>,
+    /// Of its encryption key, or `none`. Absent if it is unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub key_fingerprint: String,
 }
 
 impl TryFrom<v1::Agent> for Row {
@@ -25,8 +28,8 @@ impl TryFrom<v1::Agent> for Row {
 
     fn try_from(agent: v1::Agent) -> Result<Self, EnumError> {
         let duty = Duty::from_wire(agent.duty)?.word();
-        let v1::Agent { id, address, live, roles, labels, capacity, .. } = agent;
+        let v1::Agent { id, address, live, roles, labels, capacity, key_fingerprint, .. } = agent;
         let capacity = Some(capacity).filter(|capacity| *capacity > 0);
-        Ok(Row { agent: id, address, live, roles, duty, labels, capacity })
+        Ok(Row { agent: id, address, live, roles, duty, labels, capacity, key_fingerprint })
     }
 }

@@ -68,6 +68,9 @@ pub struct NodeSelfReport {
     pub version: String,
     /// The highest feature level that it supports.
     pub highest_level: u32,
+    /// Of its encryption key, or `none`. Absent from an earlier release.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub key_fingerprint: String,
 }
 
 impl TryFrom<v1::Status> for NodeSelfReport {
@@ -84,6 +87,7 @@ impl TryFrom<v1::Status> for NodeSelfReport {
             up_ms: status.up_ms,
             version: status.version,
             highest_level: known_level(status.highest_level),
+            key_fingerprint: status.key_fingerprint,
         })
     }
 }

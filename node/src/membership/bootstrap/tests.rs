@@ -31,6 +31,7 @@ fn empty(node: u64) -> PeerInfo {
         release: String::new(),
         wall_clock_ms: None,
         scrubbed: 0,
+        key: String::new(),
     }
 }
 

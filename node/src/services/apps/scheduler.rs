@@ -77,6 +77,7 @@ impl Scheduler {
                 _ = leadership.wait_for(|now| !leads(now)) => {}
                 () = self.lead() => {}
                 () = archive::run(&cluster) => {}
+                () = super::inheritance::run(&cluster) => {}
                 () = promotion::run(&cluster) => {}
                 () = adoption::run(&cluster) => {}
                 () = runs::run(&cluster) => {}

@@ -35,6 +35,7 @@ use tokio_util::task::TaskTracker;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::attached::Attached;
+use super::keys;
 use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
 use crate::membership::participation::{ClusterIdentity, Participation};
@@ -151,6 +152,7 @@ impl AgentsService {
         }
         self.leases.note_load(&(agent.clone(), instance), Load(hello.load));
         self.leases.note_blobs(&(agent.clone(), instance), hello.blobs);
+        self.leases.note_key(&(agent.clone(), instance), hello.key);
         let Opened { sender, granted, outstanding, later } = self.open(&agent, instance)?;
         let (replica, orders_of) = (Arc::clone(&self.replica), agent.clone());
         let order_update = move |session: &SessionId| {
@@ -326,6 +328,7 @@ impl AgentsService {
             forgotten: Vec::new(),
             cluster: self.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default(),
             members: self.consensus.member_endpoints(),
+            agent_keys: keys::of_agents(&state, &self.leases, &(agent.clone(), instance)),
         };
         if state.duty(agent) == Duty::Draining {
             sender.assign(Duty::Draining);

@@ -88,6 +88,7 @@ impl IdentityService {
             highest_level: self.highest_level.0,
             wall_clock_ms: Some(self.replica.clock().now().0),
             scrubbed: self.consensus.scrubbed(),
+            key: rekindle_net::encryption::fingerprint(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
         })
     }

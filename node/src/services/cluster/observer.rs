@@ -16,6 +16,7 @@ use rekindle_statemachine::access::Access;
 use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 use tokio::time::Instant;
 
+use super::keys::{self, PeerKeys};
 use super::verdict::{self, CommitWatch};
 use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
@@ -39,6 +40,7 @@ pub(crate) struct Observed {
     pub(crate) history_budget: HistoryBudget,
     pub(super) data_dir: PathBuf,
     pub(super) commits: CommitWatch,
+    pub(super) peer_keys: PeerKeys,
 }
 
 /// A completed recovery, after which the session runs again.
@@ -67,7 +69,15 @@ impl Observed {
         data_dir: &Path,
     ) -> Self {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-        Observed { consensus, replica, leases, history_budget, data_dir, commits: CommitWatch::default() }
+        Observed {
+            consensus,
+            replica,
+            leases,
+            history_budget,
+            data_dir,
+            commits: CommitWatch::default(),
+            peer_keys: PeerKeys::default(),
+        }
     }
 
     fn recovered(&self, emitted: &EmittedEvent) -> Option<Recovered> {
@@ -133,6 +143,7 @@ impl Observer {
             takes_work,
             queues: consensus.queues(),
             lease_ages,
+            keys: keys::processes(&observed).into_iter().map(|it| (it.kind, it.name, it.fingerprint)).collect(),
         })
     }
 

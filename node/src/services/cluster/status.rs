@@ -75,6 +75,7 @@ pub(crate) fn status(service: &ClusterService, access: Access, digest: bool) -> 
         level: service.levels.in_force().0,
         highest_level: service.levels.highest().0,
         level_waits_for: if leads { service.levels.waits_for() } else { Vec::new() },
+        key_fingerprint: rekindle_net::encryption::fingerprint(),
         not_ready: consensus.ready().err().unwrap_or_default(),
     }
 }
@@ -114,5 +115,6 @@ fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) ->
     let holder = (agent.id.clone(), agent.instance);
     let live = !service.leases.is_over(&holder, now);
     let roles = state.load(&agent.id) + app_roles(service, state, agent).count() as u64;
-    v1::Agent { blobs: service.leases.blobs(&holder), ..view::agent(agent, roles, live, state.duty(&agent.id)) }
+    let (blobs, key_fingerprint) = (service.leases.blobs(&holder), service.leases.key(&holder).fingerprint);
+    v1::Agent { blobs, key_fingerprint, ..view::agent(agent, roles, live, state.duty(&agent.id)) }
 }

@@ -11,6 +11,7 @@ use rekindle_statemachine::access::Access;
 use rekindle_statemachine::command::Duty;
 use tokio::time::Instant;
 
+use super::keys;
 use super::observer::Observed;
 use crate::raft::consensus::Member;
 use crate::services::apps::workers::status::apps_without_workers;
@@ -22,8 +23,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// How many apps a problem names.
 const NAMED_APPS: usize = 5;
 /// The codes of all problems.
-pub(super) const CODES: [&str; 7] =
-    ["no_quorum", "disk", "commits_stalled", "history_full", "no_agent", "node_absent", "workers_absent"];
+pub(super) const CODES: [&str; 8] =
+    ["no_quorum", "disk", "commits_stalled", "history_full", "no_agent", "node_absent", "mixed_keys", "workers_absent"];
 
 /// Remembers when the first uncommitted entry was first seen.
 #[derive(Default)]
@@ -77,6 +78,7 @@ pub(super) fn verdict(node: &Observed, caller: Option<&Access>) -> v1::ClusterVe
             let hint = format!("start it, or run `rekindle cluster replace {}` if its disk is lost", member.id);
             warning("node_absent", format!("node {} at {} does not answer", member.id, member.endpoint), &hint)
         }));
+        problems.extend(keys::mismatch(&keys::processes(node)).map(|(text, hint)| warning("mixed_keys", text, hint)));
     }
     // Without a quorum, the leases of healthy agents expire too.
     if quorum.is_ok() {

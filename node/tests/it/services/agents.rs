@@ -440,7 +440,7 @@ async fn agents_are_asked_for_worker_logs_until_the_session_is_deleted() {
     let renew = |number| {
         // The agent also lists a session that this node has not applied yet.
         let kept = vec![kept(generation), kept(1 << 40)];
-        Say::Renew(v1::Renew { number, kept, load: 0 })
+        Say::Renew(v1::Renew { number, kept, ..v1::Renew::default() })
     };
     agent.say(renew(1)).await;
     assert_eq!(agent.granted().await.forgotten, []);

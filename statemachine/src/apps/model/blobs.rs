@@ -51,6 +51,16 @@ impl Reference {
     pub fn payload(&self) -> Payload {
         Payload { content_type: REFERENCE.to_owned(), data: bytes::versioned(VERSION, self).into() }
     }
+
+    /// The path in the blob store at which it was written.
+    pub fn path(&self) -> String {
+        format!("{}/{}", value_directory(&self.cluster), self.name)
+    }
+}
+
+/// The directory of the blob store in which a cluster keeps its values.
+pub fn value_directory(cluster: &str) -> String {
+    format!("{cluster}-apps")
 }
 
 impl Payload {

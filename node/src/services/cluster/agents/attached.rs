@@ -163,13 +163,17 @@ impl Attached {
     }
 
     /// Renews the lease. Sends no grant if this node's leadership is unconfirmed, or the lease has ended.
-    async fn renew(&self, v1::Renew { number, kept, load }: v1::Renew) -> bool {
+    async fn renew(&self, v1::Renew { number, kept, load, key_problem }: v1::Renew) -> bool {
         let service = &self.service;
-        service.leases.note_load(&(self.agent.clone(), self.instance), Load(load));
+        let holder = (self.agent.clone(), self.instance);
+        service.leases.note_load(&holder, Load(load));
+        service.leases.note_key_problem(&holder, key_problem);
         if service.consensus.is_confirmed().await
             && service.holds_lease(&self.agent, self.instance)
             && service.leases.renew((self.agent.clone(), self.instance), Instant::now())
         {
+            let agent_keys =
+                crate::services::cluster::keys::of_agents(&service.replica.state(), &service.leases, &holder);
             self.sender.grant(v1::Granted {
                 number,
                 ttl_ms: millis(service.leases.ttl()),
@@ -179,6 +183,7 @@ impl Attached {
                 forgotten: service.forgotten(kept),
                 cluster: Vec::new(),
                 members: service.consensus.member_endpoints(),
+                agent_keys,
             });
         }
         true
