@@ -19,11 +19,11 @@ pub(crate) mod state;
 pub(crate) mod views;
 
 pub use self::model::interactions::{expectations, grants, inbox, outgoing_signals, resolutions};
+pub use self::model::provenance::RESTORED_LABEL;
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
-pub use self::model::{blobs, limits, payload};
+pub use self::model::{blobs, limits, payload, provenance};
 pub use self::rules::lifecycle::{moves, reshaping};
-pub use self::rules::operations::RESTORED_LABEL;
 pub use self::state::index::AppIndex;
 pub use self::state::{Apps, SessionRef};
 pub use self::views::attachment;

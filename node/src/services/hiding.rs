@@ -12,9 +12,8 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost_types::field_descriptor_proto::Type;
 use rekindle_proto::status::{RequestError, without_values};
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::RESTORED_LABEL;
-use rekindle_statemachine::apps::history::ERASED_LABEL;
 use rekindle_statemachine::apps::payload::{HIDDEN, HIDDEN_TEXT};
+use rekindle_statemachine::apps::provenance::CLUSTER_LABELS;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
@@ -30,11 +29,11 @@ const METHODS: &str = "
 /// A message and its visible fields on each line.
 const FIELDS: &str = "
     Status node_id leader_id term last_log_index applied_index snapshot_index nodes agents version cluster role up_ms right sessions
-    Status level highest_level level_waits_for not_ready verdict
+    Status level highest_level level_waits_for not_ready verdict key_fingerprint
     ClusterVerdict problems
     ClusterProblem code outage text hint
     Node id endpoint role matched_index heard_ms_ago
-    Agent id address live roles duty labels capacity blobs
+    Agent id address live roles duty labels capacity blobs key_fingerprint
     AgentDetails agent roles
     AgentRole session role incarnation
     GetMetricsReply text
@@ -70,7 +69,9 @@ const FIELDS: &str = "
     AppListReply sessions next_page_token
     AppSession id app revision status started_ms finished_ms labels agent priority roles steps recoveries branches rollbacks
     AppSession orphaned_steps orphaned_step_count resolved_steps workflow wakes_ms held_by stranded retrying version outdated
-    AppSession patches_off
+    AppSession patches_off generation provenance cluster_labels
+    AppProvenance ancestors is_fork schedule
+    AppAncestor id generation
     AppSession.LabelsEntry key
     AppRetry role step attempts since_ms
     AppRole name external outputs question agents waits
@@ -99,8 +100,6 @@ const FIELDS: &str = "
     AppStreamEvent cursor role index retracted
     AppLogLine number time_ms role level";
 
-/// The labels that the engine sets. They hold ids, names and times.
-const VISIBLE_LABELS: [&str; 5] = ["parent", "forked_from", "schedule", RESTORED_LABEL, ERASED_LABEL];
 const PACKAGE: &str = ".rekindle.v1.";
 
 static VISIBLE: LazyLock<HashSet<(&'static str, &'static str)>> = LazyLock::new(|| {
@@ -119,7 +118,7 @@ pub(super) fn allows(path: &str) -> bool {
 
 /// Refuses a search by a hidden label, with which a caller could test guesses.
 pub(super) fn check_search(labels: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), RequestError> {
-    if labels.into_iter().all(|name| VISIBLE_LABELS.contains(&name.as_ref())) {
+    if labels.into_iter().all(|name| CLUSTER_LABELS.contains(&name.as_ref())) {
         return Ok(());
     }
     Err(RequestError::Forbidden { message: "this token cannot read values, and may not search by label".to_owned() })
@@ -156,9 +155,8 @@ fn filter_replies(path: &str, mut chunk: &[u8]) -> Option<Vec<u8>> {
 
 fn filter(type_name: &str, mut data: &[u8]) -> Option<Vec<u8>> {
     let (fields, name) = (&SCHEMA.messages.get(type_name)?.field, type_name.strip_prefix(PACKAGE)?);
-    if name == "AppSession.LabelsEntry" && VISIBLE_LABELS.iter().any(|label| has_key(data, label)) {
-        return Some(data.to_vec());
-    }
+    let shown_labels =
+        if name == "AppSession" { v1::AppSession::decode(data).ok()?.cluster_labels } else { Vec::new() };
     let visible: &HashSet<(&str, &str)> = &VISIBLE;
     let mut filtered = Vec::new();
     while !data.is_empty() {
@@ -173,6 +171,9 @@ fn filter(type_name: &str, mut data: &[u8]) -> Option<Vec<u8>> {
         }
         let field = fields.iter().find(|field| field.number().cast_unsigned() == number)?;
         let replacement: Vec<u8> = match (visible.contains(&(name, field.name())), field.r#type()) {
+            (true, Type::Message) if field.name() == "labels" && shown_labels.iter().any(|it| has_key(value, it)) => {
+                value.to_vec()
+            }
             (true, Type::Message) => filter(field.type_name(), value)?,
             (true, _) => {
                 filtered.extend_from_slice(&whole[..whole.len() - data.len()]);

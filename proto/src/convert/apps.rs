@@ -6,6 +6,7 @@ use rekindle_statemachine::apps::events::{AppEvent, Kind};
 use rekindle_statemachine::apps::inbox::Wait;
 use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::provenance::{Provenance, Starter, is_cluster_label};
 use rekindle_statemachine::apps::resolutions::open_steps;
 use rekindle_statemachine::apps::rollback::AffectedStep;
 use rekindle_statemachine::apps::summary::{BranchSummary, Details, RoleDetails, Status, StepSummary, Summary};
@@ -100,8 +101,26 @@ pub fn event(event: &AppEvent) -> v1::AppEvent {
     }
 }
 
+fn provenance(recorded: Provenance) -> Option<v1::AppProvenance> {
+    let (is_fork, schedule) = match recorded.starter {
+        Starter::Unrecorded => return None,
+        Starter::Client | Starter::Parent => (false, String::new()),
+        Starter::Fork => (true, String::new()),
+        Starter::Schedule(name) => (false, name),
+    };
+    let ancestors =
+        recorded.ancestors.into_iter().map(|it| v1::AppAncestor { id: it.id.0, generation: it.generation.0 });
+    Some(v1::AppProvenance { ancestors: ancestors.collect(), is_fork, schedule })
+}
+
 pub fn summary(summary: Summary) -> v1::AppSession {
+    let labels = summary.labels.iter();
+    let own = labels.filter(|(name, value)| is_cluster_label(&summary.id, summary.provenance.as_deref(), name, value));
+    let cluster_labels = own.map(|(name, _)| name.clone()).collect();
     v1::AppSession {
+        cluster_labels,
+        generation: summary.generation.0,
+        provenance: summary.provenance.and_then(|recorded| provenance(*recorded)),
         id: summary.id.0,
         app: summary.app,
         workflow: summary.workflow,

@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use self::archive::{Draft, Page, Segment};
-pub use self::erasure::ERASED_LABEL;
 pub use self::lookups::{Lookups, Query, Store};
 use self::memory_index::MemoryIndex;
 use self::records::{EXPIRY_BATCH_SIZE, archived_details, encode, expiry_key, id_key};
@@ -28,6 +27,7 @@ pub(crate) use self::records::{Key, app_hash, delete_details, spill};
 pub(crate) use self::stored_index::StoredIndex;
 use self::summary::{Details, Summary};
 use crate::apps::model::blobs::id_hash;
+pub use crate::apps::model::provenance::ERASED_LABEL;
 use crate::apps::model::revision::workflows::qualified;
 use crate::apps::model::{AppEffect, Archive, HistoryWrite, IdHash, Name, Payload, Reference, Saved};
 use crate::ids::{EntryTime, Generation, SessionId};

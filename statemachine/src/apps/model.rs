@@ -9,6 +9,7 @@ pub(crate) mod journal;
 pub mod limits;
 pub(crate) mod lineage;
 pub mod payload;
+pub mod provenance;
 pub(crate) mod report;
 pub mod revision;
 pub(crate) mod rollback;

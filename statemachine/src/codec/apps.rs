@@ -61,12 +61,13 @@ layout! {
 layout! {
     Saved: app, network, seed, input, started, roles, timers, signals, signalled, steps, past_steps, version, external;
     extension: stable_keys, rollbacks, workflow, inbox, flow, apps, earlier if is_set, keeps_blobs if is_set,
-        starts_fork if is_set, sessions if is_set;
+        starts_fork if is_set, provenance if is_set, sessions if is_set;
 }
 
 layout! {
     Summary: id, generation, app, revision, status, reason, started, finished, labels, agent;
-    extension: workflow, flow if is_set, orphans if is_set, resolutions if is_set;
+    extension: workflow, flow if is_set, orphans if is_set, resolutions if is_set, provenance if is_set,
+        erased_blobs if is_set;
 }
 
 layout! {
@@ -81,11 +82,11 @@ layout! {
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
-        deaths if is_set, grants if is_set, posts if is_set;
+        deaths if is_set, grants if is_set, posts if is_set, provenance if is_set;
     unstored: dropped_children;
     shape: {
-        id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
-        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding,
+        id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, provenance, apps, roles,
+        steps, rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding,
         outgoing_signals: posts,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
@@ -146,9 +147,13 @@ impl<'de> Deserialize<'de> for Workflow {
 type Uses = fn(&AppCommand) -> bool;
 
 /// The features of level 11 that a command can need. They are tested before those of lower levels.
-const LEVEL_11: &[(Feature, Uses)] = &[];
+const LEVEL_11: &[(Feature, Uses)] = &[(Feature::Provenance, AppCommand::uses_provenance)];
 
 impl AppCommand {
+    fn uses_provenance(&self) -> bool {
+        matches!(self, AppCommand::Restore(restore) if restore.saved.provenance.is_some())
+    }
+
     fn uses_bindings(&self) -> bool {
         match self {
             AppCommand::Deploy(spec) => spec.is_from_run() || spec.borrows_workflows(),

@@ -707,7 +707,7 @@ class AppCallError(_message.Message):
     def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "resolved_steps", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "retrying", "version", "outdated", "patches_off")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "resolved_steps", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "retrying", "version", "outdated", "patches_off", "generation", "provenance", "cluster_labels")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -745,6 +745,9 @@ class AppSession(_message.Message):
     VERSION_FIELD_NUMBER: _ClassVar[int]
     OUTDATED_FIELD_NUMBER: _ClassVar[int]
     PATCHES_OFF_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    PROVENANCE_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_LABELS_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
     revision: int
@@ -775,7 +778,28 @@ class AppSession(_message.Message):
     version: str
     outdated: bool
     patches_off: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., resolved_steps: _Optional[_Iterable[_Union[AppResolution, _Mapping]]] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ..., patches_off: _Optional[_Iterable[str]] = ...) -> None: ...
+    generation: int
+    provenance: AppProvenance
+    cluster_labels: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., resolved_steps: _Optional[_Iterable[_Union[AppResolution, _Mapping]]] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ..., patches_off: _Optional[_Iterable[str]] = ..., generation: _Optional[int] = ..., provenance: _Optional[_Union[AppProvenance, _Mapping]] = ..., cluster_labels: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class AppProvenance(_message.Message):
+    __slots__ = ("ancestors", "is_fork", "schedule")
+    ANCESTORS_FIELD_NUMBER: _ClassVar[int]
+    IS_FORK_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    ancestors: _containers.RepeatedCompositeFieldContainer[AppAncestor]
+    is_fork: bool
+    schedule: str
+    def __init__(self, ancestors: _Optional[_Iterable[_Union[AppAncestor, _Mapping]]] = ..., is_fork: _Optional[bool] = ..., schedule: _Optional[str] = ...) -> None: ...
+
+class AppAncestor(_message.Message):
+    __slots__ = ("id", "generation")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    generation: int
+    def __init__(self, id: _Optional[str] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class AppRetry(_message.Message):
     __slots__ = ("role", "step", "attempts", "error", "since_ms")

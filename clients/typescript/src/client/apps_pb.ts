@@ -103,6 +103,9 @@ export const MESSAGES = {
     version: [231, "string"],
     outdated: [232, "bool"],
     patchesOff: [240, "string", "repeated"],
+    generation: [310, "uint64"],
+    provenance: [311, "AppProvenance", "optional"],
+    clusterLabels: [312, "string", "repeated"],
   },
   AppWaitRequest: {
     id: [1, "string"],
@@ -340,6 +343,11 @@ export const MESSAGES = {
     error: [4, "string"],
     sinceMs: [5, "uint64"],
   },
+  AppProvenance: {
+    ancestors: [1, "AppAncestor", "repeated"],
+    isFork: [2, "bool"],
+    schedule: [3, "string"],
+  },
   DeployRequest: {
     manifest: [1, "string"],
     sources: [2, "string", "map"],
@@ -377,5 +385,9 @@ export const MESSAGES = {
     sentPosition: [4, "uint64", "optional"],
     receivedPosition: [5, "uint64", "optional"],
     undone: [6, "bool"],
+  },
+  AppAncestor: {
+    id: [1, "string"],
+    generation: [2, "uint64"],
   },
 } as const;

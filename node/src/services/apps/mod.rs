@@ -5,6 +5,7 @@ mod batch;
 pub(crate) mod directives;
 pub(crate) mod erasure;
 pub(crate) mod hosts;
+mod inheritance;
 pub(crate) mod revisions;
 mod schedule_control;
 pub(crate) mod scheduler;
@@ -246,6 +247,9 @@ impl v1::applications_server::Applications for AppsService {
             pin: binding.pin,
             sessions: session_prefix(&self.cluster, &caller)?,
         };
+        if let Some(reply) = erasure::intercept_upload(&self.cluster, &start, &input).await? {
+            return Ok(Response::new(started(reply)));
+        }
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
         if let AppReply::Late { session, signal } = reply {
@@ -304,6 +308,7 @@ impl v1::applications_server::Applications for AppsService {
         let (request_id, payload) = (request::request_id(&request.request_id)?, convert::payload(request.payload));
         let question = Some(request.question).filter(|number| *number > 0);
         let id = SessionId(request.id);
+        erasure::intercept_signal(&self.cluster, &id).await?;
         let signal =
             |payload| SignalRequest { id: id.clone(), role: request.role, label: request.label, payload, question };
         let commit = |payload| self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal(payload))));

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use rekindle_proto::v1::BatchPiece;
 use rekindle_proto::values::{self, FromStore, ToStore};
+use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::blobs::Name;
 use rekindle_statemachine::apps::payload::Payload;
 use tokio::sync::mpsc;
@@ -80,10 +81,20 @@ impl StoreStream {
 }
 
 /// The blobs in `found` that no entry refers to or will refer to. `None` if this node does not lead.
-pub(super) async fn garbage(consensus: &Consensus, replica: &Replica, mut found: Vec<Name>) -> Option<Vec<Name>> {
+async fn garbage(consensus: &Consensus, replica: &Replica, found: Vec<Name>) -> Option<Vec<Name>> {
+    let (apps, found) = candidates(consensus, replica, found).await?;
+    let history = consensus.history().clone();
+    offload(move || apps.garbage(found, |key| history.get(key))).await.ok()
+}
+
+/// The blobs in `found` that are not being uploaded, and a state that is recent enough to judge them.
+pub(super) async fn candidates(
+    consensus: &Consensus,
+    replica: &Replica,
+    mut found: Vec<Name>,
+) -> Option<(Apps, Vec<Name>)> {
     // Check the protection before reading the state: once an upload's protection ends, its reference is in the state.
     found.retain(|name| !replica.apps().stores.is_protected(name));
     consensus.read_barrier().await.ok()?;
-    let (apps, history) = (replica.state().apps().clone(), consensus.history().clone());
-    offload(move || apps.garbage(found, |key| history.get(key))).await.ok()
+    Some((replica.state().apps().clone(), found))
 }

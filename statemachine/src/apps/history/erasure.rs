@@ -5,14 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use super::History;
 use super::records::{Finished, Kind, decode, encode, id_key, summary_key};
 use super::summary::Summary;
+use super::{ERASED_LABEL, History};
 use crate::apps::model::{AppEffect, Erasure, Flow, HistoryWrite, IdHash, Tombstone};
 use crate::reply::Refusal;
-
-/// The only label of a tombstone.
-pub const ERASED_LABEL: &str = "erased";
 
 impl Summary {
     /// What remains of this finished session.
@@ -32,6 +29,8 @@ impl Summary {
             flow: Flow::default(),
             orphans: 0,
             resolutions: Vec::new(),
+            provenance: self.provenance.clone(),
+            erased_blobs: self.erased_blobs.clone(),
         };
         Tombstone { hash: finished.hash, generation: finished.generation, summary: encode(&summary) }
     }
@@ -43,10 +42,13 @@ impl History {
         self.stored.as_ref().map_or(0, |index| index.last_erasure)
     }
 
-    /// Whether the id with this hash belongs to a tombstone. `get` reads the store.
-    pub(crate) fn is_erased<V: AsRef<[u8]>>(&self, hash: &IdHash, get: impl FnOnce(&[u8]) -> Option<V>) -> bool {
-        let finished = self.by_hash(hash).or_else(|| decode::<Finished>(get(&id_key(hash))?.as_ref()).ok());
-        finished.is_some_and(|finished| finished.kind.is_erased())
+    /// The session or tombstone whose id has this hash. `get` reads the store.
+    pub(crate) fn holder<V: AsRef<[u8]>>(
+        &self,
+        hash: &IdHash,
+        get: impl FnOnce(&[u8]) -> Option<V>,
+    ) -> Option<Finished> {
+        self.by_hash(hash).or_else(|| decode::<Finished>(get(&id_key(hash))?.as_ref()).ok())
     }
 
     /// Skips the sessions that have gone since the leader read them.

@@ -7,6 +7,7 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use crate::apps::model::interactions::ledger::split_id;
+use crate::apps::model::provenance::Provenance;
 use crate::apps::model::revision::resources::demand;
 use crate::apps::model::session::placement::seats;
 use crate::apps::model::{
@@ -35,6 +36,10 @@ pub struct Summary {
     pub orphans: u64,
     /// They are here, and not in the details, because the history can rewrite a summary after it has archived those.
     pub resolutions: Vec<Resolution>,
+    pub provenance: Option<Box<Provenance>>,
+    /// In a tombstone: the paths of the session's blobs in the directories of earlier clusters, and the cluster's own directory if it
+    /// had any blob. The leader writes it at any feature level, because earlier releases skip it.
+    pub erased_blobs: Vec<String>,
 }
 
 impl Summary {
@@ -90,6 +95,8 @@ impl Summary {
             flow: session.flow.options(),
             orphans: session.open_step_count(),
             resolutions: ledger.map(|it| it.resolutions.clone()).unwrap_or_default(),
+            provenance: session.provenance.clone(),
+            erased_blobs: Vec::new(),
         }
     }
 }

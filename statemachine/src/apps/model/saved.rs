@@ -5,6 +5,7 @@
 
 use rekindle_protocol::network::Network;
 
+use super::provenance::Provenance;
 use super::revision::workflows::qualified;
 use super::{
     AppSession, EarlierCopy, Event, Flow, Inbox, Journal, Payload, Question, RevisionSpec, Rollbacks, Signal,
@@ -50,6 +51,8 @@ pub struct Saved {
     pub(crate) keeps_blobs: bool,
     /// It is the initial state of a fork, and its last rollback is the fork's.
     pub(crate) starts_fork: bool,
+    /// That of the fork which it starts.
+    pub provenance: Option<Box<Provenance>>,
 }
 
 impl Saved {
@@ -97,6 +100,7 @@ impl Saved {
             earlier: Vec::new(),
             keeps_blobs: false,
             starts_fork: false,
+            provenance: None,
         }
     }
 

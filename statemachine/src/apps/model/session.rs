@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use self::packing::PackedRollbacks;
 use self::placement::seats;
+use super::provenance::Provenance;
 use super::{
     Activity, AppEffect, Binding, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine,
     OutgoingSignals, Payload, Phase, Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow,
@@ -54,6 +55,7 @@ pub struct AppSession {
     pub stable_keys: bool,
     pub(crate) input: Payload,
     pub labels: BTreeMap<String, String>,
+    pub provenance: Option<Box<Provenance>>,
     /// The prefix of the apps that it and its descendants may start as children.
     pub apps: String,
     pub lifecycle: Lifecycle,

@@ -15,6 +15,7 @@ use super::context::ApplyContext;
 use super::lifecycle::{scheduling, starting};
 use crate::apps::model::interactions::children::ChildStage;
 use crate::apps::model::interactions::ledger::{LeftoverId, STARTED_KEY};
+use crate::apps::model::provenance::{Ancestor, PARENT_LABEL, Provenance, Starter};
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{
     AppEffect, AppSession, Change, Child, ChildOutcome, ChildRequest, Decision, FiredTimer, Parent, Payload, Record,
@@ -24,9 +25,6 @@ use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
 use crate::shared::{Listing, Place, Shared};
-
-/// The label of a child that names its parent.
-const PARENT_LABEL: &str = "parent";
 
 pub(crate) fn request_child(session: &mut AppSession, role: RoleId, request: &ChildRequest) {
     if !session.knows_child(role, request) {
@@ -157,7 +155,9 @@ fn start_child(
     } else if depth > limits::CHILD_DEPTH {
         Err(Refusal::Limit(format!("child sessions nest at most {} deep", limits::CHILD_DEPTH)))
     } else {
-        network.and_then(|_| starting::start(context, &start)).and_then(|reply| match reply {
+        let source = Ancestor { id: parent.id.clone(), generation };
+        let provenance = Provenance::below(Starter::Parent, source, parent.provenance.as_deref());
+        network.and_then(|_| starting::start_as(context, &start, provenance)).and_then(|reply| match reply {
             AppReply::Started { created: true } => Ok(Generation(context.entry)),
             _ => Err(Refusal::Invalid(format!("a session `{}` already exists", start.id))),
         })

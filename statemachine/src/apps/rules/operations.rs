@@ -6,6 +6,7 @@ use rekindle_protocol::image::RoleId;
 
 use super::context::ApplyContext;
 use super::timeline::note_entry;
+use crate::apps::model::provenance::RESTORED_LABEL;
 use crate::apps::model::session::timeline::{Kind, Operation, cut};
 use crate::apps::model::{Timeline, limits};
 use crate::apps::state::Apps;
@@ -13,9 +14,6 @@ use crate::apps::state::index::AppIndex;
 use crate::cluster::features::{Feature, Level};
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
-
-/// The label of a session that a cluster's restore has continued. Its value is the time of the restored state.
-pub const RESTORED_LABEL: &str = "restored_from";
 
 /// Applies `rule`, and records the operation unless the rule refuses it.
 pub(super) fn record(
@@ -55,6 +53,9 @@ pub(crate) fn mark_restored(apps: &mut Apps, index: &mut AppIndex, (level, now):
         let Some(session) = apps.sessions.get_mut(key) else { continue };
         let session = session.to_mut();
         session.labels.insert(RESTORED_LABEL.to_owned(), saved_at.to_owned());
+        if level.has(Feature::Provenance) {
+            session.provenance.get_or_insert_default().restored_from = Some(saved_at.to_owned());
+        }
         session.log_line(RoleId(0), "warning", reason.clone(), now);
         if level.has(Feature::Operations) {
             let operation =

@@ -27,10 +27,22 @@ impl Apps {
 
     /// The blobs in `found` that no entry refers to or will refer to. The state must be at least as recent as the listing of the store, and
     /// the caller must exclude uploads that it has yet to propose. `get` reads the history store; an unreadable record keeps its blobs.
+    ///
+    /// An upload stays for as long as the history has a session with its id.
     pub fn garbage<V: AsRef<[u8]>, E>(
+        &self,
+        found: Vec<Name>,
+        get: impl Fn(&[u8]) -> Result<Option<V>, E>,
+    ) -> Vec<Name> {
+        self.exact_garbage(found, get, |_, _| true)
+    }
+
+    /// Like [`Apps::garbage`], but includes the uploads of an id's other runs. `refers` tells whether a finished session refers to a blob.
+    pub fn exact_garbage<V: AsRef<[u8]>, E>(
         &self,
         mut found: Vec<Name>,
         get: impl Fn(&[u8]) -> Result<Option<V>, E>,
+        mut refers: impl FnMut(Generation, &Name) -> bool,
     ) -> Vec<Name> {
         let is_stored = |key: &[u8]| !matches!(get(key), Ok(None));
         let needed_by = |generation: Generation| -> Option<BTreeSet<Name>> {
@@ -56,8 +68,9 @@ impl Apps {
         found.sort_unstable();
         found.retain(|name| match *name {
             Name::Uploaded { id, .. } => {
+                let holder = || self.history.holder(&id, |key| get(key).ok().flatten());
                 let is_kept = self.history.has_hash(&id, is_stored)
-                    && !self.history.is_erased(&id, |key| get(key).ok().flatten());
+                    && holder().is_none_or(|it| !it.kind.is_erased() && refers(it.generation, name));
                 !is_kept && !is_code(name) && !is_used(name)
             }
             Name::Archived { expires_second, .. } => !self.history.may_have_until(expires_second),

@@ -7,6 +7,7 @@ use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::Client;
+use rekindle_statemachine::apps::provenance::PARENT_LABEL;
 use serde::Serialize;
 use serde_json::json;
 
@@ -14,8 +15,6 @@ use super::{control_request, list};
 use crate::args::apps::SessionFilter;
 use crate::commands::apps::text;
 
-/// The label of a child that names its parent.
-const PARENT_LABEL: &str = "parent";
 /// For more parents than this, one listing of all later sessions replaces a listing for each.
 const MAX_LISTINGS: usize = 32;
 /// The sessions that a message names.
@@ -86,7 +85,12 @@ async fn children(client: &Client, parents: &[v1::AppSession]) -> Result<Vec<v1:
     let labels = if parents.len() > MAX_LISTINGS { vec![Vec::new()] } else { parents.iter().map(label).collect() };
     let by_id: BTreeMap<&String, _> = parents.iter().map(|parent| (&parent.id, parent)).collect();
     // An earlier or later session may have had the parent's id.
+    let generations: BTreeSet<u64> = parents.iter().map(|parent| parent.generation).collect();
     let is_child = |child: &v1::AppSession| {
+        if let Some(provenance) = &child.provenance {
+            let parent = provenance.ancestors.first().filter(|_| !provenance.is_fork);
+            return parent.is_some_and(|parent| generations.contains(&parent.generation));
+        }
         child.labels.get(PARENT_LABEL).and_then(|id| by_id.get(id)).is_some_and(|parent| {
             parent.started_ms <= child.started_ms && (parent.finished_ms == 0 || child.started_ms <= parent.finished_ms)
         })

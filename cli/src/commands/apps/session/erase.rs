@@ -12,6 +12,7 @@ use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
+use rekindle_statemachine::apps::provenance::SCHEDULE_LABEL;
 use serde::{Deserialize, Serialize};
 
 use self::family::Family;
@@ -24,9 +25,9 @@ const SESSIONS_PER_REQUEST: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_RECEIPT_BYTES: u64 = 1 << 30;
 const ALWAYS_OUT_OF_REACH: [&str; 7] = [
-    "backups, session snapshots and exports, and sessions that were started from those",
+    "backups, session snapshots and exports, and the clusters and sessions that were started from those",
     "other sessions' copies of the signals that they exchanged with these",
-    "relatives whose only link is a deleted fork, a deleted session with these labels, or an id of over 220 bytes",
+    "relatives whose only link is a deleted session with these labels, and those from before feature level 11 that have no link",
     "runs that were archived and then deleted or replaced, which stay in the blob store until their `keep` ends",
     "traces, the reasons in the audit log, the output of workers, and the sessions' ids",
     "the disks of removed nodes, snapshots of disks, and the blob store's older versions and directories of earlier clusters",
@@ -58,10 +59,14 @@ pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> R
     let mut receipt =
         Receipt { dry_run: args.dry_run, confirmed: false, confirmed_at: None, ..earlier.unwrap_or_default() };
     let earlier = receipt.sessions.clone();
-    let Family { levels, copies, .. } = select(client, args, &receipt).await?;
+    let Family { levels, copies, unproven, .. } = select(client, args, &receipt).await?;
     let sessions: Vec<_> = levels.values().flatten().cloned().collect();
     refuse_unfinished(&sessions, args.from.is_some())?;
     deletion::warn_of_orphans(sessions.iter());
+    if !unproven.is_empty() {
+        let ids: Vec<&str> = unproven.keys().map(String::as_str).collect();
+        say(&format!("warning: not included, because only a label links them to these: {}", deletion::counted(&ids)));
+    }
     receipt.add(&sessions, copies);
     if !args.dry_run {
         // A tombstone has lost its labels, so a repeated command could not list it.
@@ -74,8 +79,9 @@ pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> R
             let batch = batch.iter().map(|it| v1::ErasedSession { id: it.id.clone(), started_ms: it.started_ms });
             foreign.extend(client.erase_sessions(batch.collect()).await?.foreign_blobs);
         }
-        let left =
-            foreign.iter().map(|path| format!("the earlier cluster's blob {path}, which you must delete yourself"));
+        let left = foreign
+            .iter()
+            .map(|path| format!("the earlier cluster's blob {path}: erase the session there too, or delete the blob"));
         receipt.out_of_reach.extend(left.clone());
         receipt.unconfirmed = await_confirmation(client, args.wait).await?.into_iter().chain(left).collect();
         receipt.confirmed = receipt.unconfirmed.is_empty();
@@ -103,8 +109,11 @@ async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Resul
     for id in &args.sessions {
         let is_named =
             |its: &str| its.strip_prefix(id.as_str()).is_some_and(|it| it.is_empty() || it.starts_with([':', '@']));
-        let is_its = |it: &v1::AppSession| is_named(&it.id) || family::source(it).is_some_and(is_named);
-        if !family.levels.values().flatten().any(is_its) {
+        let is_its = |it: &v1::AppSession| {
+            let ancestors = it.provenance.iter().flat_map(|it| &it.ancestors).map(|ancestor| ancestor.id.as_str());
+            is_named(&it.id) || ancestors.chain(family::source(it)).any(is_named)
+        };
+        if !family.levels.values().flatten().any(is_its) && !family.unproven.values().any(|source| is_named(source)) {
             bail!(
                 "nothing was erased, because no app has a session `{}` or a relative of it\n\
                  hint: if it was deleted, any erasure, also by a --label that matches nothing, removes its values from the nodes",
@@ -158,7 +167,7 @@ impl Receipt {
 
     fn write(&self, file: Option<&Path>) -> Result<()> {
         let Some(file) = file else { return Ok(()) };
-        rekindle_files::replace(file, &serde_json::to_vec_pretty(self)?)
+        rekindle_files::rewrite(file, &serde_json::to_string_pretty(self)?, rekindle_files::UserFile::Private)
             .with_context(|| format!("cannot write {}", file.display()))
     }
 
@@ -175,7 +184,10 @@ impl Receipt {
         self.copies.extend(copies);
         for session in sessions {
             self.copies.remove(&session.id);
-            let schedule = session.labels.get("schedule");
+            let schedule = match &session.provenance {
+                Some(provenance) => Some(&provenance.schedule).filter(|name| !name.is_empty()),
+                None => session.labels.get(SCHEDULE_LABEL),
+            };
             self.out_of_reach
                 .extend(schedule.map(|name| format!("the input of schedule {name} of app {}", session.app)));
         }

@@ -7,11 +7,13 @@ use rekindle_proto::convert::{request, rollbacks as convert};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
-use rekindle_statemachine::apps::RESTORED_LABEL;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::forks::Fork;
 use rekindle_statemachine::apps::limits::{PREVIEW_BYTES, SAVED_BYTES, SUPPLIED_BYTES};
+use rekindle_statemachine::apps::provenance::{
+    Ancestor, ORIGINAL_LABEL, PARENT_LABEL, Provenance, RESTORED_LABEL, SCHEDULE_LABEL, Starter,
+};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::Rollback;
 use rekindle_statemachine::apps::rollback::rewind::{RepairOptions, Rewind, RewindOptions, RewindRequest, Target};
@@ -32,9 +34,6 @@ use crate::services::apps::revisions::{compatibility, sizes};
 use crate::services::apps::{AppsService, session_prefix};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
-
-/// The label of a fork that names its original.
-const ORIGINAL_LABEL: &str = "forked_from";
 
 /// The revision on which the session or its fork continues.
 struct Continuation {
@@ -274,8 +273,12 @@ async fn fork(
     let mut reply =
         v1::AppRewindReply { plan: Some(convert::fork(&plan, &borrowed, &roles(&saved, &spec))), ..Default::default() };
     if !request.dry_run {
-        labels.retain(|key, _| !["parent", "schedule", RESTORED_LABEL].contains(&key.as_str()));
+        labels.retain(|key, _| ![PARENT_LABEL, SCHEDULE_LABEL, RESTORED_LABEL].contains(&key.as_str()));
         labels.insert(ORIGINAL_LABEL.to_owned(), request.id.clone());
+        let source = Ancestor { id: original.id, generation: original.generation };
+        let inherited = original.provenance.as_deref();
+        saved.provenance =
+            level.has(Feature::Provenance).then(|| Box::new(Provenance::below(Starter::Fork, source, inherited)));
         let restore = Restore { id, revision, timeout_ms: None, labels, saved };
         reply.created = start(service, caller, restore).await? == AppReply::Started { created: true };
     }

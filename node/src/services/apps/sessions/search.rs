@@ -9,6 +9,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
+use rekindle_statemachine::apps::provenance::{Provenance, is_cluster_label};
 use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::apps::{Apps, Retrying};
 use rekindle_statemachine::ids::{Generation, SessionId};
@@ -131,13 +132,15 @@ impl Search {
         id: &SessionId,
         (app, workflow): (&str, &str),
         status: Status,
-        labels: &BTreeMap<String, String>,
+        (labels, provenance): (&BTreeMap<String, String>, Option<&Provenance>),
     ) -> bool {
         let request = &self.request;
+        let is_visible =
+            |key: &str, value: &str| !self.access.hides_values || is_cluster_label(id, provenance, key, value);
         (request.status.is_empty() || request.status.contains(&convert::status(status).into()))
             && (request.app.is_empty() || request.app == app)
             && (self.workflow.is_empty() || self.workflow == workflow)
-            && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+            && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value) && is_visible(key, value))
             && (request.search.is_empty() || id.0.to_ascii_lowercase().contains(&request.search))
             && self.access.covers_app_session((app, workflow), &id.0)
     }
@@ -160,7 +163,7 @@ impl Search {
                     &session.id,
                     (&revision.spec.app, &session.workflow),
                     Status::of(&session.lifecycle.phase),
-                    &session.labels,
+                    (&session.labels, session.provenance.as_deref()),
                 )
                 && (!self.request.orphaned || session.open_step_count() > 0)
                 && (!self.request.retrying || Retrying::of(session).is_some())
@@ -223,7 +226,12 @@ impl Search {
         // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
         if self.request.is_early_enough(summary.started.0)
             && (!self.request.orphaned || summary.orphans > 0)
-            && self.matches(&summary.id, (&summary.app, &summary.workflow), summary.status, &summary.labels)
+            && self.matches(
+                &summary.id,
+                (&summary.app, &summary.workflow),
+                summary.status,
+                (&summary.labels, summary.provenance.as_deref()),
+            )
             && self.apps.session(summary.generation).is_none()
             && store.find(&self.apps, &summary.id)?.is_some_and(|known| known.generation == summary.generation)
         {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::callbacks::inline;
 use super::follow::Follower;
 use super::lookup::{self, Found};
-use crate::services::apps::{AppsService, values};
+use crate::services::apps::{AppsService, erasure, values};
 use crate::services::authorization::Caller;
 
 const MAX_QUERY_WAIT: Duration = Duration::from_mins(1);
@@ -50,6 +50,7 @@ async fn commit(
 ) -> Result<AppReply, RequestError> {
     let v1::AppSendRequest { id, role, name, payload, question, .. } = request;
     let (id, question) = (SessionId(id), Some(question).filter(|number| *number > 0));
+    erasure::intercept_signal(&service.cluster, &id).await?;
     let commit = |payload| {
         let delivery = Box::new(Delivery { role, name, payload, question, request: key });
         service.commit(caller, request_id, AppCommand::Send { id: id.clone(), delivery })

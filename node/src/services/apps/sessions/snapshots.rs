@@ -4,6 +4,7 @@ use rekindle_proto::payload::Format;
 use rekindle_proto::status::{RequestError, VALUE_UNAVAILABLE};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::blobs::{REFERENCE, Reference};
+use rekindle_statemachine::apps::command::AppReply;
 use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::apps::limits::{BLOB_BYTES, INLINE_BYTES, SAVED_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::Payload;
@@ -14,6 +15,7 @@ use rekindle_statemachine::ids::SessionId;
 use super::exports::EXPORT;
 use super::lookup;
 use crate::runtime::threads::run_blocking;
+use crate::services::apps::erasure;
 use crate::services::apps::revisions::sizes;
 use crate::services::apps::values::{self, Uploads};
 use crate::services::cluster::ClusterService;
@@ -122,11 +124,11 @@ pub(super) async fn load_blobs(
     Ok(())
 }
 
-pub(crate) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
+pub(crate) async fn restore<F: Future<Output = Result<AppReply, RequestError>>>(
     cluster: &ClusterService,
     request: v1::AppRestoreRequest,
     commit: impl FnOnce(Restore) -> F,
-) -> Result<T, RequestError> {
+) -> Result<AppReply, RequestError> {
     cluster.consensus.read_barrier().await?;
     let level = cluster.replica.state().level();
     let (id, mut saved) = (SessionId(request.id), run_blocking(|| decode(&request.state, level))?);
@@ -142,17 +144,20 @@ pub(crate) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
             "the latest revision of app `{app}` has another protocol than the snapshot\nhint: deploy the protocol that the session had"
         )));
     };
-    saved.network = network;
+    (saved.network, saved.provenance) = (network, None);
     let (timeout_ms, labels) = (Some(request.timeout_ms).filter(|ms| *ms > 0), request.labels.into_iter().collect());
     commit_with_values(cluster, Restore { id, revision, timeout_ms, labels, saved }, commit).await
 }
 
 /// Uploads the large values of a saved session to the blob store, and commits the start of a session from it.
-pub(crate) async fn commit_with_values<T, F: Future<Output = Result<T, RequestError>>>(
+pub(crate) async fn commit_with_values<F: Future<Output = Result<AppReply, RequestError>>>(
     cluster: &ClusterService,
     mut restore: Restore,
     commit: impl FnOnce(Restore) -> F,
-) -> Result<T, RequestError> {
+) -> Result<AppReply, RequestError> {
+    if let Some(reply) = erasure::intercept_start(cluster, &restore.id, &restore.saved.name()).await? {
+        return Ok(reply);
+    }
     // Upload only if the session does not fit in the log, so that small ones work without a blob store.
     let fits = run_blocking(|| STATE.encode(&restore.saved).len()) <= SAVED_BYTES;
     let large = large(&mut restore.saved);

@@ -36,6 +36,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         stable_keys: _,
         input: _,
         labels: _,
+        provenance: _,
         apps: _,
         lifecycle: _,
         roles: _,

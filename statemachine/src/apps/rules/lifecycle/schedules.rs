@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::starting;
+use crate::apps::model::provenance::{Provenance, SCHEDULE_LABEL, Starter};
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::revision::workflows::qualified;
 use crate::apps::model::{PAUSED, RevisionSpec, Schedule, ScheduleAction, ScheduleControl, Start, Tick};
 use crate::apps::rules::context::ApplyContext;
 use crate::ids::{Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
-
-/// The label of a session that a schedule started.
-const SCHEDULE_LABEL: &str = "schedule";
 
 pub(crate) fn control(context: &mut ApplyContext<'_>, control: &ScheduleControl) -> Result<AppReply, Refusal> {
     let (_, revision) = context.state.latest(&control.app).ok_or_else(|| unknown_app(&control.app))?;
@@ -20,7 +18,7 @@ pub(crate) fn control(context: &mut ApplyContext<'_>, control: &ScheduleControl)
     if let ScheduleAction::Start { id, seed, apps } = &control.action {
         let mut start = scheduled_start(&revision.spec, schedule, id, *seed);
         start.apps.clone_from(apps);
-        reply = starting::start(context, &start)?;
+        reply = starting::start_as(context, &start, provenance(schedule))?;
     }
     let app = context.state.apps.get_mut(&control.app);
     let last = app.and_then(|app| app.ticks.get_mut(&name)).ok_or(Refusal::Stale)?;
@@ -48,7 +46,7 @@ pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
         Ok(AppReply::Started { created: false })
     } else {
         let request = scheduled_start(&revision.spec, schedule, &tick.id, tick.seed);
-        starting::start(context, &request)
+        starting::start_as(context, &request, provenance(schedule))
     };
     // A rejected tick is consumed too; otherwise the leader would propose it forever.
     let created = outcome == Ok(AppReply::Started { created: true });
@@ -57,6 +55,10 @@ pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
         last.session = if created { Some(Generation(context.entry)) } else { last.session };
     }
     outcome
+}
+
+fn provenance(schedule: &Schedule) -> Provenance {
+    Provenance::by(Starter::Schedule(schedule.name.clone()))
 }
 
 fn scheduled_start(spec: &RevisionSpec, schedule: &Schedule, id: &SessionId, seed: [u8; 16]) -> Start {

@@ -10,6 +10,7 @@ use rekindle_protocol::mutants::Mutant;
 use super::scheduling::wake;
 use super::{moves, validation};
 use crate::apps::history::{Kind, app_hash};
+use crate::apps::model::provenance::{CLUSTER_LABELS, Provenance, Starter};
 use crate::apps::model::{
     AppSession, Journal, Lifecycle, Outputs, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved, Start,
     effect, limits,
@@ -89,7 +90,16 @@ impl Saved {
 }
 
 pub(crate) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
-    start_from(context, start, None, None)
+    start_from(context, start, (None, None), None)
+}
+
+/// Starts a session for a parent or a schedule.
+pub(crate) fn start_as(
+    context: &mut ApplyContext<'_>,
+    start: &Start,
+    provenance: Provenance,
+) -> Result<AppReply, Refusal> {
+    start_from(context, start, (None, Some(Box::new(provenance))), None)
 }
 
 /// A revision, and the spec of one of its workflows.
@@ -97,13 +107,13 @@ pub(super) type Target = (RevisionId, Arc<RevisionSpec>);
 
 /// Applies a start that was accepted earlier, so neither a full queue nor a later deploy refuses it.
 pub(super) fn repeat(context: &mut ApplyContext<'_>, start: &Start, target: &Target) -> Result<AppReply, Refusal> {
-    start_from(context, start, None, Some(target))
+    start_from(context, start, (None, None), Some(target))
 }
 
 fn start_from(
     context: &mut ApplyContext<'_>,
     start: &Start,
-    saved: Option<&Saved>,
+    (saved, provenance): (Option<&Saved>, Option<Box<Provenance>>),
     accepted_for: Option<&Target>,
 ) -> Result<AppReply, Refusal> {
     check(start)?;
@@ -153,6 +163,10 @@ fn start_from(
         check_capacity(context, &session, spec)?;
     } else if context.level.has(Feature::Moves) {
         moves::drop_absent_roles(&mut session, spec)?;
+    }
+    if context.level.has(Feature::Provenance) {
+        let is_ambiguous = CLUSTER_LABELS.iter().any(|label| start.labels.contains_key(*label));
+        session.provenance = provenance.or_else(|| is_ambiguous.then(|| Box::new(Provenance::by(Starter::Client))));
     }
     session.apps.clone_from(&start.apps);
     if !start.sessions.is_empty() {
@@ -294,7 +308,7 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         sessions: saved.sessions.clone(),
         ..Start::default()
     };
-    let reply = start_from(context, &start, Some(saved), None)?;
+    let reply = start_from(context, &start, (Some(saved), saved.provenance.clone()), None)?;
     if saved.starts_fork {
         revocations::register(context, Generation(context.entry));
     }

@@ -1,20 +1,22 @@
 //! Finds the sessions that an erasure includes, and the related ones that it leaves.
 //!
-//! A child or a fork names its source in a label. If that source was deleted, its id still names its ancestors, because a child's id is
-//! `PARENT:ROLE:NAME`. A run that has left its id to a successor is called `ID@GENERATION`.
+//! A child or a fork records its ancestors, so it is found although some of them were deleted. A session from before feature level 11 names
+//! its source only in a label, which a user may have set: it is included if its parent's timeline has it, and is otherwise only named. A run
+//! that has left its id to a successor is called `ID@GENERATION`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use anyhow::Result;
-use rekindle_proto::v1::AppSession;
 use rekindle_proto::v1::found_session::Kind;
+use rekindle_proto::v1::{AppAncestor, AppSession, AppTimelineEntry, AppTimelineKind};
 use rekindle_rpc::{Client, ClientError};
+use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, PARENT_LABEL};
 
 use crate::args::apps::SessionFilter;
 use crate::commands::apps::session::list;
 
-const SOURCE_LABELS: [&str; 2] = ["parent", "forked_from"];
+const SOURCE_LABELS: [&str; 2] = [PARENT_LABEL, ORIGINAL_LABEL];
 const PAGE_SIZE: u32 = 1_000;
 
 /// The times at which an id meant one session, and that session's level if it is erased.
@@ -26,8 +28,14 @@ pub(super) struct Family {
     pub(super) levels: BTreeMap<usize, Vec<AppSession>>,
     /// The related sessions that may stay, each with the values that it has.
     pub(super) copies: BTreeMap<String, String>,
+    /// The sessions that stay because only a label links them, or an ancestor of theirs, to an erased session. By id, with that source.
+    pub(super) unproven: BTreeMap<String, String>,
     /// By id. A later run overrides an earlier one.
     runs: BTreeMap<String, Vec<Run>>,
+    /// The level of each erased session, by its generation.
+    generations: BTreeMap<u64, usize>,
+    /// The children in the timelines that have been read, by the parent's id.
+    timelines: BTreeMap<String, Vec<AppTimelineEntry>>,
 }
 
 impl Family {
@@ -39,14 +47,14 @@ impl Family {
         labels: &[(String, String)],
     ) -> Result<Self> {
         // A label does not select the children of a deleted earlier run, which may have been another customer's.
-        let named = ids.iter().filter(|_| labels.is_empty());
-        let runs = named.map(|id| (id.clone(), vec![(0..=u64::MAX, Some(0))])).collect();
+        let named: BTreeSet<&str> = ids.iter().filter(|_| labels.is_empty()).map(String::as_str).collect();
+        let runs = named.iter().map(|id| ((*id).to_owned(), vec![(0..=u64::MAX, Some(0))])).collect();
         let mut family = Family { runs, ..Family::default() };
         let sessions =
             oldest_first(client, |it| is_root(it) || source(it).is_some() || unnumbered(it).is_some()).await?;
         for session in &sessions {
             let (id, started) = (&session.id, session.started_ms);
-            let inherited = family.level_of_source(client, session).await?.map(|level| level + 1);
+            let inherited = family.level_of_ancestors(client, session, &named, &sessions).await?.map(|level| level + 1);
             let mut level = inherited.or(is_root(session).then_some(0));
             if let Some((former, generation)) = unnumbered(session)
                 && (level.is_some() || ids.contains(former))
@@ -66,24 +74,72 @@ impl Family {
                 family.copies.insert(id.clone(), format!("values of a deleted run of {former}, whose labels are lost"));
             }
             let Some(level) = level else { continue };
+            family.unproven.remove(id);
             if let Some(source) = source(session).filter(|_| inherited.is_none()) {
-                let was_source = |it: &&AppSession| {
-                    unnumbered(it).is_some_and(|(former, _)| former == source)
-                        && (it.started_ms..=it.finished_ms).contains(&started)
-                };
-                let holder = sessions.iter().find(was_source).map_or(source, |it| it.id.as_str());
+                let holder = holder(&sessions, source, started);
                 if existed(client, holder, started).await? {
                     family.copies.insert(holder.to_owned(), format!("the input and other values of {id}"));
                 }
             }
             family.runs.entry(id.clone()).or_default().push((started..=u64::MAX, Some(level)));
+            family.generations.insert(session.generation, level);
             family.levels.entry(level).or_default().push(session.clone());
+        }
+        for (id, source) in &family.unproven {
+            let values = format!(
+                "values of {source} if it descends from that, which only a label says: check it, and erase it by its id"
+            );
+            family.copies.entry(id.clone()).or_insert(values);
         }
         Ok(family)
     }
 
-    /// The level of the session's nearest ancestor that has not been deleted, if that is erased.
-    async fn level_of_source(&self, client: &Client, session: &AppSession) -> Result<Option<usize>> {
+    /// The highest level of the session's erased ancestors. All runs of the `named` ids count as erased, also those that were deleted.
+    async fn level_of_ancestors(
+        &mut self,
+        client: &Client,
+        session: &AppSession,
+        named: &BTreeSet<&str>,
+        all: &[AppSession],
+    ) -> Result<Option<usize>> {
+        let level_of = |it: &AppAncestor| {
+            self.generations.get(&it.generation).copied().or(named.contains(it.id.as_str()).then_some(0))
+        };
+        let recorded = session.provenance.iter().flat_map(|it| &it.ancestors).filter_map(level_of).max();
+        let Some(source) = source(session).filter(|_| recorded.is_none()) else { return Ok(recorded) };
+        let labelled = if session.provenance.is_none() { self.level_of_label(client, session).await? } else { None };
+        if labelled.is_some() && self.has_started(client, holder(all, source, session.started_ms), session).await? {
+            return Ok(labelled);
+        }
+        if labelled.is_some() || self.unproven.contains_key(source) {
+            self.unproven.insert(session.id.clone(), source.to_owned());
+        }
+        Ok(None)
+    }
+
+    /// Whether the timeline of `parent` has this child.
+    async fn has_started(&mut self, client: &Client, parent: &str, child: &AppSession) -> Result<bool> {
+        if !self.timelines.contains_key(parent) {
+            let mut entries = match client.app_session_timeline(parent).await {
+                Err(ClientError::Refused { reason, .. })
+                    if reason == "UNKNOWN_SESSION" || reason == "SESSION_ERASED" =>
+                {
+                    Vec::new()
+                }
+                timeline => timeline?.entries,
+            };
+            entries.retain(|entry| entry.kind() == AppTimelineKind::Child);
+            self.timelines.insert(parent.to_owned(), entries);
+        }
+        let ids = [Some(child.id.as_str()), unnumbered(child).map(|(requested, _)| requested)];
+        let is_its =
+            |entry: &AppTimelineEntry| ids.contains(&Some(entry.session.as_str())) && entry.time_ms <= child.started_ms;
+        Ok(self.timelines.get(parent).is_some_and(|entries| entries.iter().any(is_its)))
+    }
+
+    /// The level of the nearest ancestor that the session's label suggests and that has not been deleted, if that is erased. The id of a
+    /// deleted child still names its ancestors, because it is `PARENT:ROLE:NAME`.
+    async fn level_of_label(&self, client: &Client, session: &AppSession) -> Result<Option<usize>> {
         let Some(source) = source(session) else { return Ok(None) };
         let prefixes = source.rmatch_indices(':').skip(1).map(|(end, _)| &source[..end]);
         let ancestors: Vec<&str> = [source].into_iter().chain(prefixes).collect();
@@ -99,8 +155,20 @@ impl Family {
     }
 }
 
+/// The id of the session's parent or original. It is only a label's claim if the session has no provenance.
 pub(super) fn source(session: &AppSession) -> Option<&str> {
-    SOURCE_LABELS.iter().find_map(|label| session.labels.get(*label)).map(String::as_str)
+    match &session.provenance {
+        Some(provenance) => provenance.ancestors.first().map(|source| source.id.as_str()),
+        None => SOURCE_LABELS.iter().find_map(|label| session.labels.get(*label)).map(String::as_str),
+    }
+}
+
+/// The present id of the session that had the id `source` at that time.
+fn holder<'a>(all: &'a [AppSession], source: &'a str, at_ms: u64) -> &'a str {
+    let was_source = |it: &&AppSession| {
+        unnumbered(it).is_some_and(|(former, _)| former == source) && (it.started_ms..=it.finished_ms).contains(&at_ms)
+    };
+    all.iter().find(was_source).map_or(source, |it| it.id.as_str())
 }
 
 /// Splits an id that looks like that of an earlier run.

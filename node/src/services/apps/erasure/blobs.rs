@@ -1,0 +1,155 @@
+//! The part of an erasure that concerns the blob store: deletes the cluster's unused blobs, and finds those that it cannot reach.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use bytes::Bytes;
+use rekindle_proto::status::{NO_BLOB_STORE, RequestError};
+use rekindle_proto::values::{MAX_NAMES_PER_MESSAGE, ToStore};
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::blobs::{Name, Reference, value_directory};
+use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::history::{self, Page, SUMMARIES_END};
+use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::Generation;
+
+use super::commit;
+use crate::raft::history::HistoryStore;
+use crate::runtime::threads::run_blocking;
+use crate::services::apps::{stores, values};
+use crate::services::cluster::history::unreadable;
+use crate::services::cluster::{ClusterService, stopping};
+
+/// Keeps a request within the size of one message.
+const MAX_PATHS_PER_MESSAGE: usize = 1_024;
+
+/// The directory of the blob store in which this cluster keeps its values; `None` if it has no identity.
+pub(super) fn own_directory(cluster: &ClusterService) -> Option<String> {
+    cluster.members.participation.affiliation().identity().map(|identity| value_directory(&identity.to_string()))
+}
+
+/// The blobs to which a finished session refers, and whether all of its records could be decoded.
+pub(super) fn references(store: &HistoryStore, session: Generation) -> io::Result<(Vec<Reference>, bool)> {
+    let (mut found, mut is_complete) = (Vec::new(), true);
+    let range = (history::details_key(session), history::details_key(Generation(session.0.saturating_add(1))));
+    for_each_record(store, range, |key, value| match history::values(key, value) {
+        Some((_, values)) => found.extend(values.iter().filter_map(Reference::of)),
+        None => is_complete = false,
+    })?;
+    Ok((found, is_complete))
+}
+
+/// The [`Summary::erased_blobs`] of all tombstones.
+pub(super) fn of_tombstones(store: &HistoryStore) -> io::Result<BTreeSet<String>> {
+    let mut paths = BTreeSet::new();
+    for_each_record(store, (history::summary_key(Generation(u64::MAX)), SUMMARIES_END.to_vec()), |_, value| {
+        paths.extend(history::decode::<Summary>(value).into_iter().flat_map(|summary| summary.erased_blobs));
+    })?;
+    Ok(paths)
+}
+
+/// Those of the paths that exist in the store of any agent.
+pub(super) async fn find(cluster: &ClusterService, paths: &[String]) -> Result<BTreeSet<String>, RequestError> {
+    let mut found = BTreeSet::new();
+    for link in values::links_with(cluster, Feature::InheritedValues).await? {
+        let link = [link];
+        for paths in paths.chunks(MAX_PATHS_PER_MESSAGE) {
+            let find = |request| ToStore::Find { request, paths: paths.to_vec() };
+            let answer = values::transfer(cluster, &link, find, &Bytes::new()).await?;
+            found.extend(String::from_utf8_lossy(&answer.data).lines().map(str::to_owned));
+        }
+    }
+    Ok(found)
+}
+
+/// Fails if erased sessions had blobs, and no connected agent has the store to which they were written.
+async fn check_store(cluster: &ClusterService) -> Result<(), RequestError> {
+    let has_store = !values::lacks_store(cluster);
+    if has_store {
+        // An agent of an earlier release can only list its store.
+        let can_tell = cluster.levels.agents_support(Feature::InheritedValues);
+        let Some(own) = own_directory(cluster).filter(|_| can_tell) else { return Ok(()) };
+        if !find(cluster, &[own]).await?.is_empty() {
+            return Ok(());
+        }
+    }
+    let paths = run_blocking(|| of_tombstones(cluster.consensus.history())).map_err(unreadable)?;
+    let directories: BTreeSet<_> = paths.iter().filter_map(|path| path.split('/').next()).map(str::to_owned).collect();
+    let directories = Vec::from_iter(directories);
+    if directories.is_empty() || (has_store && !find(cluster, &directories).await?.is_empty()) {
+        return Ok(());
+    }
+    let message = format!(
+        "erased sessions had large values in {}/, and no connected agent has a blob store with that directory\n\
+         hint: start an agent with the `--blobs URL` that the cluster had",
+        directories.join("/ or ")
+    );
+    Err(RequestError::Unfit { reason: NO_BLOB_STORE, message })
+}
+
+/// Deletes every blob and segment to which nothing refers, through each agent, because their stores may differ.
+pub(super) async fn sweep(cluster: &ClusterService, term: u64) -> Result<(), RequestError> {
+    check_store(cluster).await?;
+    if values::lacks_store(cluster) {
+        return Ok(());
+    }
+    let _archiving = cluster.replica.apps().stores.archiving.lock().await;
+    let store = cluster.consensus.history();
+    for link in values::links(cluster).await? {
+        let link = [link];
+        let listing = values::transfer(cluster, &link, |request| ToStore::List { request }, &Bytes::new()).await?;
+        let listing = String::from_utf8_lossy(&listing.data).into_owned();
+        let (mut segments, blobs): (Vec<Name>, Vec<Name>) = listing
+            .lines()
+            .filter_map(|line| line.parse::<Name>().ok())
+            .partition(|name| matches!(name, Name::Archived { .. }));
+        // No upload is in progress, so after this entry no other can refer to a listed segment for the first time.
+        commit(cluster, term, AppCommand::Expire).await?;
+        if !segments.is_empty() {
+            let used = run_blocking(|| used_segments(store)).map_err(unreadable)?;
+            segments.retain(|name| !used.contains(name));
+        }
+        let (apps, blobs) =
+            stores::candidates(&cluster.consensus, &cluster.replica, blobs).await.ok_or_else(stopping)?;
+        let mut garbage = run_blocking(|| unused_blobs(&apps, store, blobs));
+        garbage.append(&mut segments);
+        for names in garbage.chunks(MAX_NAMES_PER_MESSAGE) {
+            let delete = |request| ToStore::Delete { request, names: names.to_vec() };
+            values::transfer(cluster, &link, delete, &Bytes::new()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A session whose records cannot be read keeps the uploads of its id.
+fn unused_blobs(apps: &Apps, store: &HistoryStore, found: Vec<Name>) -> Vec<Name> {
+    let refers = |session, name: &Name| match references(store, session) {
+        Ok((references, true)) => references.iter().any(|reference| reference.name == *name),
+        Ok((_, false)) | Err(_) => true,
+    };
+    apps.exact_garbage(found, |key| store.get(key), refers)
+}
+
+fn used_segments(store: &HistoryStore) -> io::Result<BTreeSet<Name>> {
+    let mut used = BTreeSet::new();
+    for_each_record(store, Page::keys(Generation(0)), |_, value| {
+        used.extend(history::segment_of(value).map(|segment| segment.name));
+    })?;
+    Ok(used)
+}
+
+fn for_each_record(
+    store: &HistoryStore,
+    (mut from, to): (Vec<u8>, Vec<u8>),
+    mut visit: impl FnMut(&[u8], &[u8]),
+) -> io::Result<()> {
+    loop {
+        let records = store.scan(&from, &to, usize::MAX)?;
+        let Some((last, _)) = records.last() else { return Ok(()) };
+        from = [&last[..], &[0][..]].concat();
+        for (key, value) in &records {
+            visit(key, value);
+        }
+    }
+}

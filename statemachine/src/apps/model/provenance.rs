@@ -1,0 +1,79 @@
+//! What the cluster has recorded about the start of a session.
+//!
+//! The labels `parent`, `forked_from`, `schedule` and `restored_from` show the same facts, but users can set and change those too.
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::CHILD_DEPTH;
+use crate::encoding::is_default;
+use crate::ids::{Generation, SessionId};
+
+/// The label of a child that names its parent.
+pub const PARENT_LABEL: &str = "parent";
+/// The label of a fork that names its original.
+pub const ORIGINAL_LABEL: &str = "forked_from";
+/// The label of a session that names the schedule which has started it.
+pub const SCHEDULE_LABEL: &str = "schedule";
+/// The label of a session that a cluster's restore has continued. Its value is the time of the restored state.
+pub const RESTORED_LABEL: &str = "restored_from";
+/// The only label of a tombstone.
+pub const ERASED_LABEL: &str = "erased";
+/// The labels that the cluster sets. Its own values are ids, names and times.
+pub const CLUSTER_LABELS: [&str; 5] = [PARENT_LABEL, ORIGINAL_LABEL, SCHEDULE_LABEL, RESTORED_LABEL, ERASED_LABEL];
+
+/// A session has one from feature level 11 on, unless a client has started it without any of the [`CLUSTER_LABELS`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Provenance {
+    pub starter: Starter,
+    /// The parent or original, then its parent or original, and so on. They link the session to its family after some are deleted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ancestors: Vec<Ancestor>,
+    /// The time of the last backup from which it was continued.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) restored_from: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Starter {
+    #[default]
+    Unrecorded,
+    Client,
+    Parent,
+    Fork,
+    Schedule(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestor {
+    /// The id that it had when its descendant started.
+    pub id: SessionId,
+    pub generation: Generation,
+}
+
+impl Provenance {
+    pub(crate) fn by(starter: Starter) -> Self {
+        Provenance { starter, ..Provenance::default() }
+    }
+
+    /// For a child or a fork of `source`, whose own provenance is `inherited`.
+    pub fn below(starter: Starter, source: Ancestor, inherited: Option<&Provenance>) -> Self {
+        let earlier = inherited.into_iter().flat_map(|it| it.ancestors.iter().cloned());
+        let ancestors = std::iter::once(source).chain(earlier).take(CHILD_DEPTH.into()).collect();
+        Provenance { starter, ancestors, restored_from: None }
+    }
+}
+
+/// Whether a session's label holds nothing but what the cluster has put there.
+pub fn is_cluster_label(id: &SessionId, provenance: Option<&Provenance>, name: &str, value: &str) -> bool {
+    let source = || provenance?.ancestors.first().map(|source| source.id.0.as_str());
+    match (name, provenance.map(|it| &it.starter)) {
+        (ERASED_LABEL, _) => value == "true",
+        (RESTORED_LABEL, _) => provenance.and_then(|it| it.restored_from.as_deref()) == Some(value),
+        (PARENT_LABEL, Some(Starter::Parent)) | (ORIGINAL_LABEL, Some(Starter::Fork)) => source() == Some(value),
+        (SCHEDULE_LABEL, Some(Starter::Schedule(schedule))) => schedule == value,
+        // The label's origin is unknown, but it only repeats a part of the id.
+        (PARENT_LABEL | SCHEDULE_LABEL, None | Some(Starter::Unrecorded)) => id.0.contains(value),
+        _ => false,
+    }
+}
