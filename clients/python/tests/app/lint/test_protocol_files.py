@@ -43,6 +43,12 @@ def test_one_fix_makes_the_protocol_run(protocol):
     assert cli("protocol", "check", protocol, status=1).stdout.endswith("but Rekindle runs it; use `rekindle check`\n")
 
 
+def test_a_fix_keeps_the_line_endings_and_the_byte_order_mark(protocol):
+    protocol.write_text(UNTOLD, "utf-8-sig", newline="\r\n")
+    cli("check", protocol, "--fix")
+    assert protocol.read_bytes() == FIXED.replace("\n", "\r\n").encode("utf-8-sig")
+
+
 def test_the_protocol_of_an_app_is_fixed(protocol):
     roles = "".join(
         f"@app.role('{role}')\nasync def {role}(ctx):\n    await play(ctx)\n" for role in ("author", "editor", "bank")

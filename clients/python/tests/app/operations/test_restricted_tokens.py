@@ -202,6 +202,13 @@ def test_a_token_without_values_operates_a_session(guarded):
         answer(handle, "bob")
         full.session("first").result(TIMEOUT)
         with pytest.raises(rekindle.Forbidden):
+            handle.result(TIMEOUT)
+        assert [child.labels for child in blind.list(labels={"parent": "first"})] == [{"parent": "first"}]
+        labels = dict.fromkeys(("parent", "forked_from", "schedule", "restored_from", "erased"), "<label of bob>")
+        full.start("vault", "child", id="labelled", labels=labels)
+        assert blind.session("labelled").status().labels == dict.fromkeys(labels, "[hidden]")
+        assert not list(blind.list(labels={"parent": "<label of bob>"}))
+        with pytest.raises(rekindle.Forbidden):
             list(blind.list(labels={"person": "<label of bob>"}))
     shown = guarded.cli("session", "show", "first", "--steps", "--token-file", "blind").stdout
     assert "[hidden]" in shown and "inflate" in shown and not kinds(shown.encode(), "bob")

@@ -11,6 +11,7 @@ import botocore.exceptions
 import pytest
 from helpers import APPS, forensics
 from helpers.markers import APP, DIARY, KINDS, finish, found, kinds, make_cluster, start
+from helpers.sites import wrapping_keys
 
 import rekindle
 from tools.cluster import TIMEOUT, cli, until
@@ -124,11 +125,10 @@ def test_an_erasure_rewrites_an_archive_and_is_repeated_after_a_restore(tmp_path
     with make_cluster(tmp_path / "restored", key, snapshot=backup) as restored, restored.client() as client:
         assert client.session("first").result(TIMEOUT) == ["<INPUT OF ADA>", "first"]
         assert not found(restored, "ada")
-        outcome = restored.json("session", "erase", "--from", receipt, status=1)
+        assert restored.json("session", "erase", "--from", receipt)["confirmed"]
         assert is_erased(client.session("first"))
         assert client.session("second").result(TIMEOUT) == ["<INPUT OF BOB>", "second"]
-        for files in found(restored, "ada", key).values():
-            assert all(any(file.removeprefix("blobs/") in line for line in outcome["unconfirmed"]) for file in files)
+        assert not found(restored, "ada", key)
 
 
 @pytest.mark.slow
@@ -184,6 +184,7 @@ def test_a_rotation_completes_from_whatever_a_kill_leaves(tmp_path, key):
         def run_and_kill(fork):
             restart(cluster)
             client.session("first").fork(fork, step="inflate").result(TIMEOUT)
+            until(lambda: wrapping_keys(cluster.blobs) == {new_id.decode()})
             cluster.kill(1, "agent")
             return wrapped_keys()
 

@@ -340,6 +340,13 @@ def test_a_copy_runs_beside_its_original(project):
     assert finish(project.python("app.py", "three", REKINDLE_DIR=directory))[0] == "first three\n"
 
 
+def test_the_key_command_runs_in_the_directory_of_the_program(project):
+    project.write(RUN)
+    project.cli("cluster", "key", "create", "key")
+    assert finish(project.python(REKINDLE_KEY_COMMAND="cat key"))[0] == "abc\n"
+    assert list(project.cwd.glob(".rekindle/**/encrypted-db"))
+
+
 @pytest.mark.slow
 def test_an_option_without_effect_gives_a_warning(project):
     project.write('@app.workflow(stall_timeout=5)\nasync def idle(ctx): pass\napp.run(idle)')
