@@ -38,10 +38,11 @@ def fits(method: str, request: Any) -> bool:
 
 
 class Batcher:
-    """Decides when a connection has a stream. `connect` starts the RPC."""
+    """Decides when a connection has a stream. `connect` starts the RPC. `refused_at` is that of an earlier connection."""
 
-    def __init__(self, connect: Callable[..., Any]) -> None:
+    def __init__(self, connect: Callable[..., Any], refused_at: float = -math.inf) -> None:
         self._connect = connect
+        self._earlier_refusal = refused_at
         self._loop = asyncio.get_running_loop()
         self._stream: _Stream | None = None
         self._interval_end = -math.inf
@@ -56,6 +57,11 @@ class Batcher:
             self._stream = contextvars.Context().run(lambda: _Stream(self._connect(metadata=metadata)))
         return await self._stream.call(_FIELDS[method], request, timeout)
 
+    @property
+    def refused_at(self) -> float:
+        """When a stream was last refused, or has stopped answering."""
+        return self._earlier_refusal if self._stream is None else self._stream.refused_at
+
     def initial_metadata(self) -> tuple[Any, ...]:
         """The metadata with which the node confirmed the stream."""
         return () if self._stream is None else self._stream.initial_metadata
@@ -67,7 +73,7 @@ class Batcher:
 
     def _should_open(self) -> bool:
         now = self._loop.time()
-        if self._stream is not None and now < self._stream.refused_at + _REFUSED_SECONDS:
+        if now < self.refused_at + _REFUSED_SECONDS:
             return False
         if now > self._interval_end:
             self._interval_end = now + _INTERVAL_SECONDS

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
+import math
 import random
 import threading
 import time
@@ -45,8 +47,9 @@ _OPTIONS = [
 
 
 class _Channel:
-    def __init__(self, channel: Any) -> None:
+    def __init__(self, channel: Any, batch_refused_at: float) -> None:
         self.channel = channel
+        self._batch_refused_at = batch_refused_at
         self.calls = {False: 0, True: 0}
         """By whether they are batched."""
         self.batcher: Batcher | None = None
@@ -54,12 +57,18 @@ class _Channel:
 
     def method(self, name: str) -> Any:
         if name == "Batch":
-            self.batcher = self.batcher or Batcher(_bind(self.channel.stream_stream, name))
+            self.batcher = self.batcher or Batcher(_bind(self.channel.stream_stream, name), self._batch_refused_at)
             return self.batcher
         if name not in self._methods:
             bind = self.channel.unary_stream if name in _STREAMING else self.channel.unary_unary
             self._methods[name] = _bind(bind, name)
         return self._methods[name]
+
+    async def close_async(self) -> None:
+        """Closes a channel of `grpc.aio`."""
+        if self.batcher is not None:
+            await self.batcher.close()
+        await self.channel.close()
 
 
 def _bind(bind: Callable[..., Any], name: str) -> Any:
@@ -76,6 +85,11 @@ class Router:
         self.endpoint = settings.endpoints[0]
         self._api = api
         self._channels: dict[str, list[_Channel]] = {}
+        self._retired: list[_Channel] = []
+        """They take no further calls, and are closed after their last one."""
+        self._closing: dict[asyncio.Task[None], _Channel] = {}
+        self._batch_refused_at = -math.inf
+        """A new connection would otherwise try the stream again for each retry."""
         self._next = 0
         self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
@@ -89,7 +103,7 @@ class Router:
                 raise UsageError("the client is closed")
             # An asyncio channel belongs to one event loop, and a client may outlive a call of `asyncio.run`.
             if self._api is grpc.aio and self._loop is not (loop := asyncio.get_running_loop()):
-                self._loop, self._channels = loop, {}
+                self._loop, self._channels, self._retired, self._closing = loop, {}, [], {}
             channels = self._channels.setdefault(endpoint, [])
             for channel in channels:
                 if channel.calls[is_batched] < (_BATCHED_CALLS_PER_CHANNEL if is_batched else _STREAMS_PER_CHANNEL):
@@ -98,12 +112,23 @@ class Router:
                 channel = self._connect(endpoint)
                 channels.append(channel)
             channel.calls[is_batched] += 1
+        if self._retired:
+            self._close_retired()
         return channel
 
     def release(self, channel: _Channel, is_batched: bool) -> None:
         """Frees what `reserve` has taken."""
         with self._lock:
             channel.calls[is_batched] -= 1
+
+    def retire(self, endpoint: str, channel: _Channel) -> None:
+        """Makes later calls use another connection, which a load balancer may give to another node."""
+        with self._lock:
+            if channel in (channels := self._channels.get(endpoint, [])):
+                channels.remove(channel)
+                self._retired.append(channel)
+            if channel.batcher is not None:
+                self._batch_refused_at = max(self._batch_refused_at, channel.batcher.refused_at)
 
     def leave(self, endpoint: str, leader: str | None) -> None:
         """Moves away from a node that failed a call, unless another call has done so."""
@@ -131,18 +156,32 @@ class Router:
         with self._lock:
             self._closed = True
             channels, self._channels = self._channels, {}
+            retired, self._retired = [*self._retired, *self._closing.values()], []
         if self._loop is not None and self._loop.is_closed():
             return []
-        connected = [channel for group in channels.values() for channel in group]
+        connected = [channel for group in (*channels.values(), retired) for channel in group]
         batchers = [channel.batcher for channel in connected if channel.batcher]
         return [*batchers, *(channel.channel for channel in connected)]
+
+    def _close_retired(self) -> None:
+        """`release` cannot do this: the garbage collector may call it on the thread of gRPC for which closing waits."""
+        with self._lock:
+            unused = [channel for channel in self._retired if not any(channel.calls.values())]
+            self._retired = [channel for channel in self._retired if channel not in unused]
+        for channel in unused:
+            if self._loop is None:
+                channel.channel.close()
+            else:
+                task = contextvars.Context().run(self._loop.create_task, channel.close_async())
+                self._closing[task] = channel
+                task.add_done_callback(self._closing.pop)
 
     def _connect(self, endpoint: str) -> _Channel:
         if self._api is grpc:
             greenlets.adapt_grpc()
         if self.settings.tls is None:
-            return _Channel(self._api.insecure_channel(endpoint, _OPTIONS))
-        return _Channel(self._api.secure_channel(endpoint, self.settings.tls, _OPTIONS))
+            return _Channel(self._api.insecure_channel(endpoint, _OPTIONS), self._batch_refused_at)
+        return _Channel(self._api.secure_channel(endpoint, self.settings.tls, _OPTIONS), self._batch_refused_at)
 
 
 class _Attempt:
@@ -154,6 +193,10 @@ class _Attempt:
         self._name = name
         self._timeout = timeout
         self._place = place
+
+    def retire_channel(self) -> None:
+        """Gives up the connection that this attempt has used."""
+        self._router.retire(self._endpoint, self._channel)
 
     def __enter__(self) -> tuple[Any, dict[str, Any]]:
         self._channel = self._router.reserve(self._endpoint, self._name == "Batch")
@@ -185,9 +228,13 @@ class Attempts:
         self._deadline = self._started + (router.settings.timeout if timeout is None else timeout)
         self._failures = 0
         self._endpoint = router.endpoint
+        self._attempt: _Attempt | None = None
+        self._blames_channel = False
 
     def next(self, name: str, request: Any = None) -> _Attempt:
         """Returns the next attempt."""
+        if self._blames_channel:
+            self._retire_channel()
         self._endpoint, self._started = self.router.endpoint, time.monotonic()
         remaining = max(self._deadline - self._started, 0.001)
         limit: float | None = remaining
@@ -195,7 +242,14 @@ class Attempts:
             limit = None
         elif not self._waits and not _may_be_large(name, request):
             limit = min(remaining, _ATTEMPT_TIMEOUT)
-        return _Attempt(self.router, self._endpoint, name, limit, self._place)
+        self._attempt = _Attempt(self.router, self._endpoint, name, limit, self._place)
+        return self._attempt
+
+    def _retire_channel(self) -> None:
+        """Follows the backoff, so that many failing calls do not open a connection each."""
+        if self._attempt is not None:
+            self._attempt.retire_channel()
+        self._blames_channel = False
 
     def progressed(self) -> None:
         """Notes that the cluster was reachable just now."""
@@ -221,9 +275,11 @@ class Attempts:
             raise Timeout(f"the session did not finish within {self._timeout:g} s{cause}") from None
         if not rejection.throttled:
             self.router.leave(self._endpoint, rejection.leader)
+            self._blames_channel = True
         if remaining <= 0:
             if rejection.throttled:
                 raise rejection.error() from None
+            self._retire_channel()
             settings = self.router.settings
             raise Unavailable(
                 f"no leader answered at {', '.join(settings.endpoints)} within {settings.timeout:g} s: "

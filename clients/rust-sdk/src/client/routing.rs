@@ -1,7 +1,7 @@
 //! Chooses the node and the connection for each attempt of a call, and decides whether to retry.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -69,6 +69,13 @@ impl Router {
         match &self.settings.tls {
             Some(tls) => tls.connect(&endpoint),
             None => endpoint.connect_lazy(),
+        }
+    }
+
+    /// Makes later calls use another connection, which a load balancer may give to another node. Running calls keep theirs.
+    fn retire(&self, address: &str, failed: &Weak<Channel>) {
+        if let Some(channels) = self.routes().channels.get_mut(address) {
+            channels.retain(|channel| Arc::as_ptr(channel) != failed.as_ptr());
         }
     }
 
@@ -172,7 +179,9 @@ impl Attempts {
         if !throttled && !matches!(error.code(), "NOT_LEADER" | "OUTCOME_UNKNOWN" | "UNAVAILABLE") {
             return Err(error);
         }
-        let Some((mut started, address, _)) = self.current.take() else { return Err(error) };
+        let current =
+            self.current.take().map(|(started, address, channel)| (started, address, Arc::downgrade(&channel)));
+        let Some((mut started, address, channel)) = current else { return Err(error) };
         // Only a wait that has reached a node outlasts the time to connect.
         if self.waits && started.elapsed() > CONNECT_TIMEOUT * 2 {
             self.progressed();
@@ -188,6 +197,10 @@ impl Attempts {
         let backoff =
             Duration::from_millis((5 << self.failures.min(10)).min(500)).mul_f64(rand::random_range(0.5..1.0));
         sleep(backoff.max(error.retry_after().unwrap_or_default()).min(self.remaining())).await;
+        // This follows the backoff, so that many failing calls do not open a connection each.
+        if !throttled {
+            self.router.retire(&address, &channel);
+        }
         if !self.remaining().is_zero() {
             return Ok(());
         }

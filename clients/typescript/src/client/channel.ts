@@ -22,7 +22,7 @@ export class Channel {
   readonly #session: ClientHttp2Session;
   #calls = 0;
   #maxStreams: number | undefined;
-  /** It has run out of stream ids, and ends with its last call. */
+  /** It has failed a call or run out of stream ids, and ends with its last call. */
   #isSpent = false;
 
   constructor(
@@ -86,6 +86,12 @@ export class Channel {
       signal.onabort = () => resolve();
       void this.#opening.then(resolve);
     });
+  }
+
+  /** Makes later calls use another connection, which a load balancer may give to another node. */
+  retire(): void {
+    this.#isSpent = true;
+    if (this.#calls === 0) this.close();
   }
 
   close(): void {

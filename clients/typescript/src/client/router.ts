@@ -92,10 +92,11 @@ export class Router {
       const remainingMs = reachedAt + timeoutMs - performance.now();
       const backoffMs = Math.min(5 * 2 ** failures, MAX_BACKOFF_MS) * (0.5 + Math.random() / 2);
       const waitMs = Math.max(backoffMs, rejection.retryAfterMs ?? 0);
-      if (waitMs < remainingMs) {
-        await sleep(waitMs, undefined, { signal }).catch(() => undefined);
-        continue;
-      }
+      const isRetried = waitMs < remainingMs;
+      if (isRetried) await sleep(waitMs, undefined, { signal }).catch(() => undefined);
+      // This follows the backoff, so that many failing calls do not open a connection each.
+      if (!rejection.isThrottled) channel.retire();
+      if (isRetried) continue;
       if (rejection.isThrottled) throw rejection.toError();
       throw new Unavailable(
         `no leader answered at ${endpoints.join(", ")} within ${timeoutMs / 1000} s: ${rejection.message}; ` +

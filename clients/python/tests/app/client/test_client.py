@@ -6,6 +6,7 @@ import runpy
 import socket
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
@@ -118,6 +119,49 @@ def test_a_call_finds_the_leader_and_repeats_the_same_request(serve, dead, monke
     with rekindle.Client() as client:
         client.session("s").signal("manager", "approve", {"by": "ann"})
     assert requests[0] == requests[1] and len(requests[0].request_id) == 16
+
+
+@pytest.mark.parametrize(("reason", "connections"), [("NOT_LEADER", 3), ("OUTCOME_UNKNOWN", 3), ("OVERLOADED", 1)])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_retry_has_a_new_connection_unless_the_node_is_only_busy(serve, reason, connections, is_async):
+    peers = []
+
+    def start(_request, context):
+        peers.append(context.peer())
+        return reject(context, reason) if len(peers) < 3 else pb.AppStartReply(created=True)
+
+    async def start_twice():
+        async with rekindle.AsyncClient(endpoint) as client:
+            return [await client.start("app"), await client.start("app")]
+
+    endpoint = serve(Start=start)
+    if is_async:
+        asyncio.run(start_twice())
+    else:
+        with rekindle.Client(endpoint) as client:
+            client.start("app")
+            client.start("app")
+    assert len(peers) == 4 and len(set(peers)) == connections and peers[3] == peers[2]
+
+
+def test_a_connection_that_has_failed_a_call_still_carries_its_other_calls(serve):
+    waits, rejections, is_waiting, may_finish = [], ["NOT_LEADER"], threading.Event(), threading.Event()
+
+    def wait(request, _context):
+        waits.append(request.id)
+        is_waiting.set()
+        may_finish.wait()
+        return pb.AppSession(id=request.id, status=pb.APP_STATUS_COMPLETED, result=payload("7"))
+
+    def start(_request, context):
+        return reject(context, rejections.pop()) if rejections else pb.AppStartReply(created=True)
+
+    with rekindle.Client(serve(Start=start, Wait=wait)) as client, ThreadPoolExecutor(1) as threads:
+        result = threads.submit(client.session("s").result)
+        is_waiting.wait()
+        client.start("app")
+        may_finish.set()
+        assert (result.result(), waits) == (7, ["s"])
 
 
 def test_calls_skip_the_relay_once_the_leader_is_known(serve):
