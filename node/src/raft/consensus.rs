@@ -67,6 +67,7 @@ pub(crate) struct Consensus {
     reads: Reads,
     groups: GroupCommitter,
     leadership: watch::Receiver<Leadership>,
+    isolated: watch::Receiver<bool>,
     /// Whether the disk is stalled.
     hangs: watch::Receiver<bool>,
     scrubbed: watch::Receiver<u64>,
@@ -218,6 +219,11 @@ impl Consensus {
     /// Subscribes to changes of leadership.
     pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
+    }
+
+    /// Subscribes to whether this node leads without a quorum.
+    pub(crate) fn isolation(&self) -> watch::Receiver<bool> {
+        self.isolated.clone()
     }
 
     /// The current term if this node leads; otherwise an error.

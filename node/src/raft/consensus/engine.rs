@@ -16,12 +16,12 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 
+use super::Consensus;
 use super::entries::EntryEncoder;
 use super::group_commit::GroupCommitter;
 use super::reads::Reads;
 use super::settings::settings;
-use super::status::follow_leadership;
-use super::{Consensus, Leadership};
+use super::status;
 use crate::admission::fair_queue::FairQueue;
 use crate::config::{Environment, NodeConfig, Timings};
 use crate::error::FailureCause;
@@ -119,8 +119,7 @@ pub(crate) async fn start(
         stop,
     }
     .server(target_check);
-    let (leadership_tx, leadership) = watch::channel(Leadership::Unknown);
-    let follow = tokio::spawn(follow_leadership(raft.clone(), leadership_tx));
+    let (follow, leadership, isolated) = status::follow(&raft);
     let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings));
     let (hang_tx, hangs) = watch::channel(false);
     let election_timer = tokio::spawn(run_election_timer(
@@ -162,6 +161,7 @@ pub(crate) async fn start(
         reads,
         groups,
         leadership,
+        isolated,
         hangs,
         scrubbed: last_scrub,
     };

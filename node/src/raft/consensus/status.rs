@@ -2,17 +2,31 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::join;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, Instant as _, ServerState};
 use rekindle_proto::status::LeaderHint;
 use rekindle_statemachine::ids::NodeId;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use crate::raft::types::{Raft, TypeConfig};
 use crate::state::leadership::{Leadership, Member, Progress};
 
-pub(super) async fn follow_leadership(raft: Raft, leadership_tx: watch::Sender<Leadership>) {
+const ISOLATION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the task that publishes the leader, and whether this node leads without a quorum.
+pub(super) fn follow(raft: &Raft) -> (JoinHandle<()>, watch::Receiver<Leadership>, watch::Receiver<bool>) {
+    let (leadership_tx, leadership) = watch::channel(Leadership::Unknown);
+    let (isolated_tx, isolated) = watch::channel(false);
+    let leader = follow_leadership(raft.clone(), leadership_tx);
+    let isolation = follow_isolation(raft.clone(), leadership.clone(), isolated_tx);
+    (tokio::spawn(join(leader, isolation).map(drop)), leadership, isolated)
+}
+
+async fn follow_leadership(raft: Raft, leadership_tx: watch::Sender<Leadership>) {
     let mut metrics = raft.server_metrics();
     loop {
         let now = leadership(&metrics.borrow_watched());
@@ -40,6 +54,16 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
     match leader.zip(node) {
         Some((id, node)) => Leadership::Following(LeaderHint { id: NodeId(id), endpoint: node.addr.clone() }),
         None => Leadership::Unknown,
+    }
+}
+
+/// A leader without a quorum does not step down, because no node can tell it of a successor.
+async fn follow_isolation(raft: Raft, mut leadership: watch::Receiver<Leadership>, isolated_tx: watch::Sender<bool>) {
+    let leads = |now: &Leadership| matches!(now, Leadership::Leading { .. });
+    while leadership.wait_for(leads).await.is_ok() {
+        tokio::time::sleep(ISOLATION_INTERVAL).await;
+        let is_isolated = leads(&leadership.borrow()) && !has_quorum(&raft);
+        isolated_tx.send_if_modified(|known| std::mem::replace(known, is_isolated) != is_isolated);
     }
 }
 

@@ -2,6 +2,7 @@
 //! session, and reads from the state when the client is ready, so a slow client blocks nothing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -14,6 +15,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::session::{Outputs, Phase};
 use rekindle_statemachine::ids::{Generation, SessionId};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::lookup::{self, Found};
@@ -25,6 +27,10 @@ use crate::services::authorization::Caller;
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
 use crate::state::app_hub::{Interest, Subscription};
+
+/// How long a leader without a quorum holds a wait. Clients take a wait of this length as a sign that the cluster is reachable, so they
+/// try another node without giving up.
+const ISOLATED_WAIT: Duration = Duration::from_secs(7);
 
 pub(crate) struct Follower {
     cluster: Arc<ClusterService>,
@@ -78,13 +84,14 @@ impl Follower {
         lookup::generation(&self.cluster, &self.id, Some(self.generation)).map(|_| finished)
     }
 
-    /// Waits for the session to change. Fails if this node loses leadership: it may be partitioned, so the client must find the new leader.
+    /// Waits for the session to change. Fails if this node loses its leadership or its quorum, so that the client finds the new leader.
     pub(crate) async fn changed(&mut self) -> Result<(), RequestError> {
         let deposed = async { drop(self.leadership.wait_for(|now| !matches!(now, Leadership::Leading { .. })).await) };
         tokio::select! {
             biased;
             () = self.changes.changed() => Ok(()),
             () = deposed => Err(self.cluster.consensus.not_leading()),
+            () = stays_isolated(self.cluster.consensus.isolation()) => Err(self.cluster.consensus.not_leading()),
             () = self.cluster.stop.cancelled() => Err(stopping()),
         }
     }
@@ -111,6 +118,14 @@ impl Follower {
                 }
             });
         batches.try_flatten().boxed()
+    }
+}
+
+async fn stays_isolated(mut isolation: watch::Receiver<bool>) {
+    while isolation.wait_for(|is_isolated| *is_isolated).await.is_ok() {
+        if timeout(ISOLATED_WAIT, isolation.wait_for(|is_isolated| !is_isolated)).await.is_err() {
+            return;
+        }
     }
 }
 
