@@ -142,7 +142,7 @@ impl Shared {
         let (id, seen) = (instance.port.instance, 1 + u64::from(past.checkpoint.is_some()) + past.adopted.len() as u64);
         let Start { session, workflow, role, trace, .. } = &*instance.start;
         let code = self.program.roles.get(&role_key(workflow, family_of(role))).cloned();
-        let mut attempts = Attempts::new(self.attachment.clone());
+        let mut attempts = Attempts::new(self.attachment.clone(), &instance.start);
         let mut is_abandoned = false;
         // Only a destructor of the role can panic here, when `abort` drops it.
         let drive = async {

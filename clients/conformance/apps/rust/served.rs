@@ -6,6 +6,9 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use rekindle_sdk::client::StartOptions;
 use rekindle_sdk::{App, CommandFailed, Context, Result, Retry, ServeOptions, Workflow};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
@@ -14,6 +17,7 @@ use crate::edition::Tested;
 use crate::{capacity, outages, patches};
 
 const GREET: Workflow<Person, String> = Workflow::new("rust.greet");
+const STRIKE: Workflow<(), String> = Workflow::new("rust.strike");
 const PAY: Workflow<u64, String> = Workflow::new("rust.pay");
 
 #[derive(Default, Serialize, Deserialize)]
@@ -36,6 +40,7 @@ pub(crate) fn main() -> Result<ExitCode> {
         .takeover(Duration::from_secs(600))
         .register(GREET, greet)
         .register(PAY, pay)
+        .register(STRIKE, strike)
         .workflow("command", command)
         .workflow("hold", hold);
     runtime.enable_all().build()?.block_on(async {
@@ -44,6 +49,11 @@ pub(crate) fn main() -> Result<ExitCode> {
             "outages" => return Ok(outages::app()?.run().await),
             "patches" => return Ok(patches::app().run().await),
             "run_session" => writeln!(std::io::stdout(), "{}", app.run_session(GREET, &Person::default()).await?)?,
+            "strike" => {
+                let options = ServeOptions::default().grace(Duration::from_hours(1));
+                let result = app.run_session_with(STRIKE, &(), StartOptions::default(), options).await?;
+                writeln!(std::io::stdout(), "{result}")?;
+            }
             "drop" => {
                 let _serving = app.serve(ServeOptions::default().grace(Duration::MAX)).await?;
                 wait_for("return").await;
@@ -87,6 +97,22 @@ async fn pay(ctx: Context, cents: u64) -> Result<String> {
     ctx.step("notify", notify).idempotent().await?;
     tracing::info!("after the notice");
     Ok(GREET.call(&ctx, &Person { name: format!(" {cents}") }).await?)
+}
+
+/// Its idempotent step kills the process that the file `server` names.
+async fn strike(ctx: Context, (): ()) -> Result<String> {
+    let prepare = || async {
+        wait_for("ready").await;
+        Ok(())
+    };
+    let strike = || async {
+        if std::fs::rename("server", "killed").is_ok() {
+            kill(Pid::from_raw(std::fs::read_to_string("killed")?.parse()?), Signal::SIGKILL)?;
+        }
+        Ok("done".to_owned())
+    };
+    ctx.step("prepare", prepare).await?;
+    Ok(ctx.step("strike", strike).idempotent().await?)
 }
 
 async fn hold(ctx: Context) -> Result {

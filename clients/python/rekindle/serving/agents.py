@@ -134,6 +134,7 @@ class AgentLink:
             self._keep(connection)
             farewell = connection.farewell or {"message": "the lease has expired"}
             lease.end()
+            self._roles.attempts.note_disconnection()
             self._unconfirmed[id] = lease
             if now() >= self._stop_at:
                 self._roles.attempts.give_up()

@@ -6,6 +6,7 @@ import secrets
 import weakref
 
 from ..worker.instance import Instance
+from ..worker.transport import Header
 from ..worker.transport.grant import Grant
 from ..worker.transport.lease import Lease, now
 
@@ -18,7 +19,7 @@ Entry = tuple[Grant, weakref.ref[Instance]]
 
 
 class AttemptTable:
-    """Only the roles' loop changes it."""
+    """Only the roles' loop changes its entries."""
 
     def __init__(self) -> None:
         self.process = secrets.token_hex(16)
@@ -28,6 +29,8 @@ class AttemptTable:
         """A grant without an entry has either been recorded or never run."""
         self.is_draining = False
         self._sweep_at = 0.0
+        self.disconnected: dict[tuple[str, str], list[Grant]] = {}
+        """The attempts that have lost their connection, by session and role."""
 
     def add(self, id: str, grant: Grant, instance: Instance) -> None:
         """Must precede the attempt's code."""
@@ -35,6 +38,19 @@ class AttemptTable:
         if now() > self._sweep_at:
             self._sweep_at = now() + _SWEEP_INTERVAL
             self._sweep()
+
+    def note_disconnection(self) -> None:
+        """Must follow the end of a lease."""
+        disconnected: dict[tuple[str, str], list[Grant]] = {}
+        for grant, _ in self.entries.copy().values():
+            if grant.lease.has_ended and _is_wanted(grant):
+                disconnected.setdefault(grant.role, []).append(grant)
+        self.disconnected = disconnected
+
+    def note_start(self, start: Header) -> None:
+        """An agent reclaims what it knows of a role before it starts the role again, so it has no use for the other attempts."""
+        for grant in self.disconnected.pop((start["session"], start["role"]), ()):
+            grant.is_answered |= grant.lease.has_ended
 
     def awaits_agent(self) -> bool:
         """Whether leaving now would lose an attempt whose connection has ended."""

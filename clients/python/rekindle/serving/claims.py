@@ -34,6 +34,7 @@ class Claims:
         instance = self._host.instances[id]
         # The grant joins the lease before the check, so a lease that is settled stays so.
         grant = Grant(run, self._lease, instance.link.write)
+        grant.role = instance.run.start["session"], instance.run.start["role"]
         if (loop := self._lease.loop) is not None and loop.is_closed():
             self._lease.end()
         if not self._lease.is_valid():
@@ -45,6 +46,8 @@ class Claims:
     def receive(self, id: int, header: Header, body: Body) -> None:
         """Handles a frame from the agent."""
         if id and id not in self._claimed:
+            if self._table.disconnected and header["type"] == "start":
+                self._table.note_start(header)
             self._host.receive(id, header, body)
         elif (kind := header["type"]) == "recorded":
             for grant in header["grants"]:

@@ -241,6 +241,11 @@ impl Grant {
         self.state.send_modify(|state| state.is_dismissed |= state.outcome.is_none());
     }
 
+    /// Stops waiting for an agent, unless one has reclaimed the attempt.
+    pub(super) fn supersede(&self) {
+        self.state.send_modify(|state| state.is_dismissed |= !state.lease.is_valid());
+    }
+
     /// Cancels the code, and stops waiting for an agent.
     pub(super) fn revoke(&self) {
         self.state.send_modify(|state| state.is_revoked = true);

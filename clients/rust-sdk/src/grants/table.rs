@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
@@ -18,6 +18,9 @@ const STALE_AFTER: Duration = Duration::from_secs(60);
 const STALE_BYTES: usize = 64 << 20;
 const STALE_ENTRIES: usize = 100_000;
 
+/// A session's id, and one of its roles.
+pub(crate) type RoleName = Arc<(String, String)>;
+
 #[derive(Default)]
 pub(crate) struct Table {
     pub(crate) connections: Arc<Connections>,
@@ -28,12 +31,15 @@ pub(crate) struct Table {
 #[derive(Default)]
 struct State {
     entries: HashMap<String, Entry>,
+    /// The attempts that have lost their connection.
+    disconnected: HashMap<RoleName, Vec<Weak<Grant>>>,
     /// A grant without an entry may have run, and not have been recorded.
     has_gaps: bool,
 }
 
 struct Entry {
     grant: Arc<Grant>,
+    role: RoleName,
     /// When it last ran or waited for an agent.
     needed: Instant,
 }
@@ -43,6 +49,7 @@ impl Table {
     pub(crate) fn begin(
         &self,
         run: Run,
+        role: RoleName,
         lease: &Arc<Lease>,
         port: Port,
         instance: watch::Sender<Directive>,
@@ -50,7 +57,7 @@ impl Table {
     ) -> Arc<Running> {
         let grant = Arc::new(Grant::new(&run, lease, port, instance, Arc::clone(&self.connections)));
         if let Some(id) = run.grant.filter(|_| lease.is_valid()) {
-            self.state().entries.insert(id, Entry { grant: Arc::clone(&grant), needed: Instant::now() });
+            self.state().entries.insert(id, Entry { grant: Arc::clone(&grant), role, needed: Instant::now() });
         }
         Arc::new(Running { grant, place, is_draining: self.is_draining.subscribe() })
     }
@@ -76,6 +83,23 @@ impl Table {
         let mut state = self.state();
         for grant in grants {
             state.entries.remove(grant);
+        }
+    }
+
+    /// Must follow the end of a lease.
+    pub(crate) fn note_disconnection(&self) {
+        let State { entries, disconnected, .. } = &mut *self.state();
+        disconnected.clear();
+        for Entry { grant, role, .. } in entries.values().filter(|entry| entry.grant.awaits_agent()) {
+            disconnected.entry(Arc::clone(role)).or_default().push(Arc::downgrade(grant));
+        }
+    }
+
+    /// An agent reclaims what it knows of a role before it starts the role again, so it has no use for the other attempts.
+    pub(crate) fn note_start(&self, role: &RoleName) {
+        let mut state = self.state();
+        for grant in state.disconnected.remove(role).iter().flatten().filter_map(Weak::upgrade) {
+            grant.supersede();
         }
     }
 

@@ -7,11 +7,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
-use crate::frames::Run;
+use crate::frames::{Run, Start};
 use crate::grants::grant::{Directive, Grant};
 use crate::grants::lease::Lease;
 use crate::grants::places::Place;
-use crate::grants::table::Table;
+use crate::grants::table::{RoleName, Table};
 use crate::instance::Instance;
 use crate::instance::attempt::Attempt;
 use crate::instance::cancellation::Stage;
@@ -27,19 +27,24 @@ pub(super) struct Attempts {
     pub(super) tasks: JoinSet<()>,
     pub(super) directive: watch::Sender<Directive>,
     attachment: Option<Attachment>,
+    role: RoleName,
     /// Includes all that are open.
     grants: Vec<Arc<Grant>>,
 }
 
 impl Attempts {
-    pub(super) fn new(attachment: Option<Attachment>) -> Self {
+    pub(super) fn new(attachment: Option<Attachment>, start: &Start) -> Self {
+        let role = Arc::new((start.session.clone(), start.role.clone()));
+        if let Some(Attachment { table, .. }) = &attachment {
+            table.note_start(&role);
+        }
         let directive = watch::Sender::new(Directive::Continue);
-        Attempts { tasks: JoinSet::new(), directive, attachment, grants: Vec::new() }
+        Attempts { tasks: JoinSet::new(), directive, attachment, role, grants: Vec::new() }
     }
 
     pub(super) fn begin(&mut self, attempt: Attempt, run: Run, place: Option<Place>) {
         let running = self.attachment.as_ref().map(|Attachment { lease, table }| {
-            table.begin(run, lease, attempt.port.clone(), self.directive.clone(), place)
+            table.begin(run, Arc::clone(&self.role), lease, attempt.port.clone(), self.directive.clone(), place)
         });
         if self.grants.len() > 2 * self.tasks.len() {
             self.grants.retain(|grant| grant.is_open());

@@ -136,6 +136,7 @@ impl Link {
             () = self.keep(&connection) => Close::lost("the lease has expired"),
         };
         lease.end();
+        worker.table.note_disconnection();
         if close.code == CloseCode::Drained {
             worker.table.revoke(Some(&lease));
         }

@@ -135,6 +135,7 @@ export class Attachment implements Owner {
     this.#stop();
     if (reason.code === "drained") this.attempts.giveUp((owner) => owner === this);
     else this.attempts.expire(this);
+    this.attempts.noteDisconnection();
     this.#channel.port1.close();
     this.accepted.resolve(undefined);
     this.closed.resolve(reason);

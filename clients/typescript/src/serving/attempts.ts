@@ -11,8 +11,11 @@ const MAX_STALE_BYTES = 64 << 20;
 const MAX_STALE_ENTRIES = 100_000;
 const SWEEP_INTERVAL_MS = 5000;
 
+type RoleName = Readonly<{ session: string; role: string }>;
+
 export interface Entry {
   readonly grant: Grant;
+  readonly role: RoleName;
   /** The instance that began the attempt, until the code has ended. */
   instance?: Instance;
 }
@@ -28,6 +31,8 @@ export class AttemptTable {
   isDraining = false;
   readonly #running = new Set<Grant>();
   readonly #expiries = new Map<Grant, () => void>();
+  /** The attempts that have lost their connection, by `keyOf` their role. */
+  readonly #disconnected = new Map<string, Grant[]>();
   #sweepAtMs = 0;
 
   /** Whether leaving now would lose an attempt whose connection has ended. */
@@ -46,6 +51,20 @@ export class AttemptTable {
       this.#clearExpiry(grant);
     });
     if (performance.now() > this.#sweepAtMs) this.#sweep();
+  }
+
+  /** Must follow the end of a connection. */
+  noteDisconnection(): void {
+    this.#disconnected.clear();
+    for (const { grant, role } of this.entries.values()) {
+      if (grant.owner.isOver && isWanted(grant)) this.#disconnected.set(keyOf(role), [...(this.#disconnected.get(keyOf(role)) ?? []), grant]);
+    }
+  }
+
+  /** An agent reclaims what it knows of a role before it starts the role again, so it has no use for the other attempts. */
+  noteStart(role: RoleName): void {
+    for (const grant of this.#disconnected.get(keyOf(role)) ?? []) grant.isAnswered ||= grant.owner.isOver;
+    this.#disconnected.delete(keyOf(role));
   }
 
   /** Cancels each attempt of a lost connection before its takeover, unless an agent reclaims it. */
@@ -86,6 +105,10 @@ export class AttemptTable {
       if (keptBytes > MAX_STALE_BYTES) grant.dropOutcome();
     }
   }
+}
+
+function keyOf({ session, role }: RoleName): string {
+  return `${role} ${session}`;
 }
 
 function isWanted(grant: Grant): boolean {

@@ -24,7 +24,8 @@ export class Claims {
     const instance = this.host.instance(id);
     if (instance === undefined || run.grant === undefined || this.owner.isOver) return undefined;
     const grant = new Grant(run, this.owner, instance.link.write.bind(instance.link));
-    this.table.add(run.grant, { grant, instance });
+    const { session, role } = instance.start;
+    this.table.add(run.grant, { grant, role: { session, role }, instance });
     return grant;
   }
 
@@ -38,6 +39,7 @@ export class Claims {
     } else if (header.type === "abort" && this.#claimed.has(id)) {
       this.#abort(id, header);
     } else {
+      if (header.type === "start") this.table.noteStart(header);
       this.host.receive(id, header, payload);
     }
   }

@@ -49,6 +49,8 @@ class Grant(Fence):
     def __init__(self, run: Header, lease: Lease, send: Send) -> None:
         Fence.__init__(self, lease.loop)
         self.request: int = run["request"]
+        self.role = ("", "")
+        """The session and the role whose attempt it is."""
         self.lease = lease
         """Of the connection that owns the attempt."""
         self._send = send

@@ -1,0 +1,115 @@
+"""Programs that run their own session, while their cluster fails or stands behind a load balancer."""
+
+import contextlib
+import itertools
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from suites import APPS, BINARY, LANGUAGES
+
+from tools.cluster import TIMEOUT, Cluster, environment, until
+from tools.cluster.forwarding import Forwarder
+
+pytestmark = pytest.mark.slow
+
+# With the file `server`, the idempotent step kills the process that it names. No test outlasts the grace period.
+PYTHON = """
+import os, pathlib, time, rekindle
+app = rekindle.App("python", edition=3)
+@rekindle.step
+def prepare():
+    while not os.path.exists("ready"): time.sleep(0.01)
+@rekindle.step(idempotent=True)
+def strike():
+    if (server := pathlib.Path("server")).exists():
+        os.kill(int(server.rename("killed").read_text()), 9)
+    return "done"
+@app.workflow
+async def work(ctx):
+    await prepare()
+    return await strike()
+print(app.run(work, grace="1h"))
+"""
+NODE = """
+const fs = require("node:fs");
+const app = new (require("rekindle").App)("node", { edition: 3 });
+async function prepare() {
+  while (!fs.existsSync("ready")) await require("node:timers/promises").setTimeout(10);
+}
+function strike() {
+  if (!fs.existsSync("server")) return "done";
+  fs.renameSync("server", "killed");
+  process.kill(Number(fs.readFileSync("killed", "utf8")), "SIGKILL");
+  return "done";
+}
+const work = app.workflow("work", async (ctx) => {
+  await ctx.step("prepare", prepare);
+  return ctx.step("strike", strike, { idempotent: true });
+});
+app.run(work, undefined, { grace: "1h" }).then(console.log);
+"""
+PROGRAMS = {
+    "python": [sys.executable, "-c", PYTHON],
+    "typescript": ["node", "-e", NODE],
+    "rust": ["env", "SERVED=strike", LANGUAGES["rust"].format("served")],
+}
+
+
+@pytest.fixture(autouse=True)
+def node_package(request, language, tmp_path):
+    if language == "typescript":
+        # This installs the package beside the conformance apps.
+        request.getfixturevalue("cluster").deploy(LANGUAGES[language].format("workflows"))
+        (tmp_path / "node_modules").symlink_to(APPS / "node_modules")
+
+
+@contextlib.contextmanager
+def running(language, directory, **variables):
+    variables = environment(REKINDLE=str(BINARY), **variables)
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+    with subprocess.Popen(PROGRAMS[language], cwd=directory, env=variables, **pipes) as program:
+        try:
+            yield program
+        finally:
+            program.kill()
+
+
+def assert_finishes(program):
+    output, log = program.communicate(timeout=TIMEOUT)
+    assert (program.returncode, output) == (0, "done\n"), log
+
+
+def embedded_server(directory):
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if (process / "cwd").readlink().is_relative_to(directory) and "--server" in (process / "cmdline").read_text():
+                return process.name
+    return None
+
+
+def test_a_program_exits_although_its_cluster_has_lost_the_grant_of_a_step(language, tmp_path):
+    with running(language, tmp_path) as program:
+        (tmp_path / "server").write_text(until(lambda: embedded_server(tmp_path)))
+        (tmp_path / "ready").touch()
+        assert_finishes(program)
+    assert (tmp_path / "killed").exists()
+
+
+def test_a_retry_leaves_the_node_without_peers_to_which_a_load_balancer_has_connected_it(language, tmp_path):
+    (tmp_path / "ready").touch()
+    (tmp_path / "lonely").mkdir()
+    with Cluster(tmp_path, nodes=1) as healthy, contextlib.closing(Cluster(tmp_path / "lonely", agents=())) as broken:
+        broken.start_node(1)
+        broken.metrics(1)
+        healthy.wait_for_agent()
+        backends = itertools.cycle([healthy.endpoints[0], broken.endpoints[0]])
+
+        def rotate(_client):
+            balancer.target = next(backends)
+            return lambda _count: None
+
+        balancer = Forwarder(healthy.ports.reserve(), broken.endpoints[0], rotate)
+        with contextlib.closing(balancer), running(language, tmp_path, REKINDLE_ENDPOINTS=balancer.address) as program:
+            assert_finishes(program)
