@@ -76,7 +76,9 @@ pub trait Encode: Send + Sync + 'static {
 
 impl<T: Message + 'static> Encode for T {
     fn write(&self, buffer: &mut EncodeBuf<'_>) {
-        self.encode(buffer).expect("the buffer grows");
+        // A buffer that grew by itself would double for the fields that follow a large value.
+        buffer.reserve(self.encoded_len());
+        self.encode_raw(buffer);
     }
 }
 

@@ -1,5 +1,6 @@
 //! The HTTP API for applications, under `/api/v1`. `api/openapi.json` describes it.
 
+mod body;
 mod callbacks;
 mod error;
 mod events;

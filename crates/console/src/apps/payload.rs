@@ -3,6 +3,7 @@
 
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::payload::{HIDDEN, HIDDEN_TEXT, JSON};
 use rekindle_statemachine::printable::printable;
@@ -47,11 +48,24 @@ impl Value {
 
 /// The reverse of [`Value::of`].
 pub fn from_json(json: Option<&RawValue>, content_type: Option<String>) -> Result<Option<v1::Payload>> {
+    from_json_with(json, content_type, |text| text.to_owned().into())
+}
+
+/// Like [`from_json`], but `keep` provides the bytes of a JSON payload, and need not copy them.
+pub fn from_json_with(
+    json: Option<&RawValue>,
+    content_type: Option<String>,
+    keep: impl FnOnce(&str) -> Bytes,
+) -> Result<Option<v1::Payload>> {
     let json = json.map(RawValue::get).filter(|json| *json != "null");
     let Some(content_type) = content_type.filter(|kind| !kind.is_empty() && kind != JSON) else {
-        return Ok(json.map(|json| v1::Payload { content_type: JSON.to_owned(), data: json.to_owned().into() }));
+        return Ok(json.map(|json| v1::Payload { content_type: JSON.to_owned(), data: keep(json) }));
     };
-    let data = json.and_then(|json| BASE64_STANDARD.decode(serde_json::from_str::<String>(json).ok()?).ok());
+    let data = json.and_then(|json| match serde_json::from_str::<&str>(json) {
+        Ok(text) => BASE64_STANDARD.decode(text).ok(),
+        // Only a string with escapes is copied.
+        Err(_) => BASE64_STANDARD.decode(serde_json::from_str::<String>(json).ok()?).ok(),
+    });
     let data = data.context("a value with a content type other than JSON must be a base64 string")?;
     Ok(Some(v1::Payload { content_type, data: data.into() }))
 }

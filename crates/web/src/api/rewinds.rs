@@ -9,8 +9,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::body::Body;
 use super::error::{ApiError, Reply};
-use super::extract::{Body, Caller, Segments};
+use super::extract::{Caller, Segments};
 use super::sessions::{request_id, with_findings};
 
 #[derive(Deserialize)]

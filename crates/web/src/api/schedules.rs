@@ -7,8 +7,9 @@ use rekindle_proto::v1::{self, ScheduleAction};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::body::Body;
 use super::error::{ApiError, Reply};
-use super::extract::{Body, Caller, Segments};
+use super::extract::{Caller, Segments};
 use super::sessions::request_id;
 
 #[derive(Deserialize)]

@@ -7,25 +7,27 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
-use rekindle_console::apps::{payload, random_id, timeline, views};
+use rekindle_console::apps::{random_id, timeline, views};
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::Client;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::body::{Body, PayloadBody};
 use super::error::{ApiError, Reply};
 use super::events;
-use super::extract::{Body, Caller, Parameters, Segments};
+use super::extract::{Caller, Parameters, Segments};
 
 pub(super) const DEFAULT_WAIT_MS: u64 = 30_000;
 pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Start {
+struct Start<'a> {
     id: Option<String>,
-    input: Option<Box<RawValue>>,
+    #[serde(borrow)]
+    input: Option<&'a RawValue>,
     input_content_type: Option<String>,
     timeout_ms: Option<u64>,
     delay_ms: Option<u64>,
@@ -34,15 +36,17 @@ pub(super) struct Start {
     debounce_ms: Option<u64>,
     labels: Option<BTreeMap<String, String>>,
     sizes: Option<BTreeMap<String, u32>>,
-    signal: Option<StartSignal>,
+    #[serde(borrow)]
+    signal: Option<StartSignal<'a>>,
     reuse: Option<Reuse>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct StartSignal {
+struct StartSignal<'a> {
     name: String,
-    payload: Option<Box<RawValue>>,
+    #[serde(borrow)]
+    payload: Option<&'a RawValue>,
     payload_content_type: Option<String>,
 }
 
@@ -79,16 +83,12 @@ fn wait_status(session: &v1::AppSession) -> StatusCode {
     if session.finished_ms > 0 { StatusCode::OK } else { StatusCode::ACCEPTED }
 }
 
-pub(super) fn decode(json: Option<&RawValue>, content_type: Option<String>) -> Result<Option<v1::Payload>, ApiError> {
-    payload::from_json(json, content_type).map_err(|error| ApiError::invalid(&error.to_string()))
-}
-
 pub(super) async fn start(
     Caller(client): Caller,
     Segments(app): Segments<String>,
     Parameters(wait): Parameters<Wait>,
     headers: HeaderMap,
-    Body(start): Body<Start>,
+    body: PayloadBody,
 ) -> Reply {
     #[derive(Serialize)]
     struct Started<'a> {
@@ -96,10 +96,11 @@ pub(super) async fn start(
         #[serde(flatten)]
         session: views::Session<'a>,
     }
+    let start: Start<'_> = body.parse()?;
     let id = start.id.unwrap_or_else(random_id);
     let (signal, signal_payload) = match start.signal {
         Some(it) if it.name.is_empty() => return Err(ApiError::invalid("the signal needs a name")),
-        Some(it) => (it.name, decode(it.payload.as_deref(), it.payload_content_type)?),
+        Some(it) => (it.name, body.payload(it.payload, it.payload_content_type)?),
         None => (String::new(), None),
     };
     let request = v1::AppStartRequest {
@@ -109,7 +110,7 @@ pub(super) async fn start(
         request_id: request_id(&headers, "start", &id),
         app: app.clone(),
         id: id.clone(),
-        input: decode(start.input.as_deref(), start.input_content_type)?,
+        input: body.payload(start.input, start.input_content_type)?,
         timeout_ms: start.timeout_ms.unwrap_or(0),
         delay_ms: start.delay_ms.unwrap_or(0),
         sizes: start.sizes.into_iter().flatten().collect(),
@@ -121,6 +122,7 @@ pub(super) async fn start(
         labels: start.labels.into_iter().flatten().collect(),
         ..v1::AppStartRequest::default()
     };
+    drop(body);
     let v1::AppStartReply { created, debounced_id, .. } = client.start_app_session(request).await?;
     let id = if debounced_id.is_empty() { id } else { debounced_id };
     if wait.wait || wait.wait_ms.is_some() {
@@ -195,10 +197,11 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Signal {
+struct Signal<'a> {
     role: String,
     label: String,
-    payload: Option<Box<RawValue>>,
+    #[serde(borrow)]
+    payload: Option<&'a RawValue>,
     payload_content_type: Option<String>,
     question: Option<u64>,
 }
@@ -207,8 +210,9 @@ pub(super) async fn signal(
     Caller(client): Caller,
     Segments(id): Segments<String>,
     headers: HeaderMap,
-    Body(signal): Body<Signal>,
+    body: PayloadBody,
 ) -> Reply {
+    let signal: Signal<'_> = body.parse()?;
     // The cluster caches rejections by request id too. Look the session up first and include its start time in the id, so that a key is not
     // used up by a session that has yet to start, or by an earlier one with the same id.
     let mut started_ms = 0;
@@ -220,7 +224,7 @@ pub(super) async fn signal(
         id,
         role: signal.role,
         label: signal.label,
-        payload: decode(signal.payload.as_deref(), signal.payload_content_type)?,
+        payload: body.payload(signal.payload, signal.payload_content_type)?,
         question: signal.question.unwrap_or(0),
     };
     client.signal_app_session(request).await?;

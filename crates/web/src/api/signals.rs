@@ -11,36 +11,37 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::body::PayloadBody;
 use super::error::{ApiError, Reply};
-use super::extract::{Body, Caller, Parameters, Segments};
-use super::sessions::{DEFAULT_WAIT_MS, IDEMPOTENCY_KEY, decode};
+use super::extract::{Caller, Parameters, Segments};
+use super::sessions::{DEFAULT_WAIT_MS, IDEMPOTENCY_KEY};
 
 const DEFAULT_QUERY_WAIT_MS: u64 = 5_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Signal {
+struct Signal<'a> {
     name: String,
-    payload: Option<Box<RawValue>>,
+    #[serde(borrow)]
+    payload: Option<&'a RawValue>,
     payload_content_type: Option<String>,
     question: Option<u64>,
     role: Option<String>,
 }
 
-impl Signal {
-    fn into_request(self, id: String, headers: &HeaderMap) -> Result<v1::AppSendRequest, ApiError> {
-        let key = headers.get(IDEMPOTENCY_KEY).map(|key| str::from_utf8(key.as_bytes())).transpose();
-        let key = key.map_err(|_| ApiError::invalid("the Idempotency-Key header must be UTF-8"))?;
-        Ok(v1::AppSendRequest {
-            request_id: Vec::new(),
-            id,
-            name: self.name,
-            payload: decode(self.payload.as_deref(), self.payload_content_type)?,
-            question: self.question.unwrap_or(0),
-            role: self.role.unwrap_or_default(),
-            idempotency_key: key.unwrap_or_default().to_owned(),
-        })
-    }
+fn send_request(body: &PayloadBody, id: String, headers: &HeaderMap) -> Result<v1::AppSendRequest, ApiError> {
+    let signal: Signal<'_> = body.parse()?;
+    let key = headers.get(IDEMPOTENCY_KEY).map(|key| str::from_utf8(key.as_bytes())).transpose();
+    let key = key.map_err(|_| ApiError::invalid("the Idempotency-Key header must be UTF-8"))?;
+    Ok(v1::AppSendRequest {
+        request_id: Vec::new(),
+        id,
+        name: signal.name,
+        payload: body.payload(signal.payload, signal.payload_content_type)?,
+        question: signal.question.unwrap_or(0),
+        role: signal.role.unwrap_or_default(),
+        idempotency_key: key.unwrap_or_default().to_owned(),
+    })
 }
 
 #[derive(Deserialize)]
@@ -60,9 +61,9 @@ pub(super) async fn send(
     Caller(client): Caller,
     Segments(id): Segments<String>,
     headers: HeaderMap,
-    Body(signal): Body<Signal>,
+    body: PayloadBody,
 ) -> Reply {
-    let reply = client.send_to_app_session(signal.into_request(id, &headers)?).await?;
+    let reply = client.send_to_app_session(send_request(&body, id, &headers)?).await?;
     Ok(Json(json!({"buffered": reply.buffered})).into_response())
 }
 
@@ -71,9 +72,9 @@ pub(super) async fn request(
     Segments(id): Segments<String>,
     Parameters(wait): Parameters<Wait>,
     headers: HeaderMap,
-    Body(signal): Body<Signal>,
+    body: PayloadBody,
 ) -> Reply {
-    let mut request = signal.into_request(id, &headers)?;
+    let mut request = send_request(&body, id, &headers)?;
     if request.idempotency_key.is_empty() {
         request.idempotency_key = random_id();
     }

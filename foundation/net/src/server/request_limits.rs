@@ -8,6 +8,7 @@
 //!   callers whose token is well-formed but invalid;
 //! * the messages in flight stay within the budgets; when a budget is exhausted, the call waits and is not read from;
 //! * a message holds its share for a limited time, after which its call ends;
+//! * a message for which the process lacks the memory ends its call;
 //! * large messages never block small ones, and clients' messages never block those of nodes or agents.
 
 use std::pin::Pin;
@@ -36,6 +37,8 @@ const PREFIX_BYTES: usize = 5;
 const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// A message's deadline grows by one timeout for each this many bytes, so that large uploads need only about 1 MiB/s.
 const BYTES_PER_EXTENSION: usize = 32 << 20;
+/// Only the calls that carry a blob have larger messages.
+const HUGE_MESSAGE_BYTES: usize = 32 << 20;
 /// Calls between nodes have separate budgets.
 const NODE_SERVICE: &str = "/rekindle.v1.Raft/";
 /// The streams of agents have separate budgets too.
@@ -74,6 +77,9 @@ pub struct RequestLimitLayer {
     agents: Budget,
     nodes: Budget,
 }
+
+/// Resolves when a message may be read.
+type Share = BoxFuture<'static, Result<Option<OwnedSemaphorePermit>, Status>>;
 
 #[derive(Clone, Debug)]
 struct Budget {
@@ -131,15 +137,22 @@ impl Budget {
         Budget { limits, small, large: Arc::new(Semaphore::new(limits.large)) }
     }
 
-    fn take(&self, length: usize) -> BoxFuture<'static, Option<OwnedSemaphorePermit>> {
+    fn take(&self, length: usize) -> Share {
         let (pool, most) = if length <= SMALL_MESSAGE_BYTES {
             (Arc::clone(&self.small), self.limits.small)
         } else {
             (Arc::clone(&self.large), self.limits.large)
         };
         let share = u32::try_from(length.min(most)).unwrap_or(u32::MAX);
-        // The pools are never closed.
-        Box::pin(async move { pool.acquire_many_owned(share).await.ok() })
+        Box::pin(async move {
+            // The pools are never closed.
+            let permit = pool.acquire_many_owned(share).await.ok();
+            // Decoding copies the message's strings.
+            if length > HUGE_MESSAGE_BYTES && !rekindle_os::heap::can_allocate(length.saturating_mul(2)) {
+                return Err(Status::out_of_range(format!("the server has no memory for a message of {length} bytes")));
+            }
+            Ok(permit)
+        })
     }
 }
 
@@ -181,7 +194,7 @@ struct BudgetedBody {
     share: Option<OwnedSemaphorePermit>,
     deadline: Option<Pin<Box<Sleep>>>,
     /// A frame that is held back until its message's share of the budget is granted.
-    waiting: Option<(Frame<Bytes>, BoxFuture<'static, Option<OwnedSemaphorePermit>>)>,
+    waiting: Option<(Frame<Bytes>, Share)>,
 }
 
 impl BudgetedBody {
@@ -224,8 +237,9 @@ impl http_body::Body for BudgetedBody {
                 return Poll::Ready(Some(Err(Status::deadline_exceeded("a message did not arrive in time"))));
             }
             if let Some((_, share)) = &mut self.waiting {
-                self.share = ready!(share.as_mut().poll(cx));
+                let share = ready!(share.as_mut().poll(cx));
                 let frame = self.waiting.take().map(|(frame, _)| Ok(frame));
+                self.share = share?;
                 return Poll::Ready(frame);
             }
             match ready!(Pin::new(&mut self.inner).poll_frame(cx)) {
