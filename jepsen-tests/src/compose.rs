@@ -20,7 +20,7 @@ use crate::netns::cuts::{self, Hosts};
 use crate::netns::enter::is_there;
 use crate::netns::net::{self, Host, LOSS_PERCENT};
 use crate::netns::process::{describe_exit, done, output};
-use crate::run::{self, ClusterAccess, FaultOutcome, Options, Testbed};
+use crate::run::{self, ClusterAccess, Entrance, FaultOutcome, Options, Testbed};
 use crate::schedule::{PlannedFault, SeededRng};
 use crate::verdict::Verdict;
 
@@ -104,8 +104,10 @@ impl Project {
         self.down()?;
         self.compose(&["up", "-d", "--no-build"])?;
         let id = |service: &&str| Ok(self.compose(&["ps", "-q", service])?.trim().to_owned());
+        let endpoints: Vec<_> = (1..=NODES).map(|node| format!("127.0.0.1:710{node}")).collect();
         let contact = ClusterAccess {
-            endpoints: (1..=NODES).map(|node| format!("127.0.0.1:710{node}")).collect(),
+            entrance: Entrance::direct(&endpoints),
+            endpoints,
             agents: SERVICES[NODES..].iter().map(ToString::to_string).collect(),
             // This cluster requires no secret.
             secret: ClusterSecret::generate(),

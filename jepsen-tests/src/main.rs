@@ -162,6 +162,9 @@ struct Netns {
     /// Number of attached Python workers, and of their concurrent sessions; by default 2, if Python has grpcio
     #[arg(long, value_parser = clap::value_parser!(u8).range(..=20))]
     attached: Option<u8>,
+    /// Let clients and attached workers reach the cluster only through one TCP load balancer
+    #[arg(long)]
+    proxy: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
@@ -385,16 +388,23 @@ fn layout(cluster: ClusterArgs, nodes: usize) -> Result<Layout> {
     ensure!((1..=20).contains(&cluster.agents), "--agents must be 1 to 20");
     let beside = std::env::current_exe()?.with_file_name("rekindle");
     let rekindle = program(&cluster.rekindle.unwrap_or(beside))?;
-    Ok(Layout { nodes, agents: cluster.agents, rekindle, node_args: cluster.node_arg, upgrade: None })
+    Ok(Layout {
+        nodes,
+        agents: cluster.agents,
+        rekindle,
+        node_args: cluster.node_arg,
+        is_proxied: false,
+        upgrade: None,
+    })
 }
 
 fn program(path: &Path) -> Result<PathBuf> {
     path.canonicalize().with_context(|| format!("no binary at {}: build it with `cargo build --bins`", path.display()))
 }
 
-fn options_of_netns(Netns { what, nodes, attached, cluster, load }: Netns) -> Result<(Options, Layout)> {
+fn options_of_netns(Netns { what, nodes, attached, proxy, cluster, load }: Netns) -> Result<(Options, Layout)> {
     let mut faults = known(&what, nodes)?;
-    let layout = layout(cluster, nodes)?;
+    let layout = Layout { is_proxied: proxy, ..layout(cluster, nodes)? };
     let attached = attached_workers(attached)?;
     if attached == 0 && what.faults == "all" {
         faults.retain(|fault| !fault.hits_attached());

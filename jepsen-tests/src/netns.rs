@@ -13,6 +13,7 @@ mod membership;
 pub mod nemesis;
 pub mod net;
 pub mod process;
+pub mod proxy;
 pub mod site;
 pub mod upgrade;
 
@@ -38,6 +39,8 @@ pub struct Layout {
     pub rekindle: PathBuf,
     /// Further arguments for every node.
     pub node_args: Vec<String>,
+    /// Whether clients and attached workers reach the cluster only through a [`proxy`].
+    pub is_proxied: bool,
     /// The builds to upgrade between, instead of injecting faults.
     pub upgrade: Option<Upgrade>,
 }

@@ -98,10 +98,28 @@ pub type FaultOutcome = (String, Option<String>);
 pub struct ClusterAccess {
     /// The endpoints of its nodes, which keep their index when they are replaced.
     pub endpoints: Vec<String>,
+    /// How the clients of the workload connect. The harness itself observes each node directly.
+    pub entrance: Entrance,
     /// Names of its agents.
     pub agents: Vec<String>,
     /// The cluster secret.
     pub secret: ClusterSecret,
+}
+
+/// The addresses that a client is given, and the network over which it connects.
+#[derive(Clone, Debug)]
+pub struct Entrance {
+    /// Those of the nodes, or that of a proxy.
+    pub endpoints: Vec<String>,
+    /// The transport for connections.
+    pub transport: Transport,
+}
+
+impl Entrance {
+    /// For clients that reach every node.
+    pub fn direct(endpoints: &[String]) -> Self {
+        Entrance { endpoints: endpoints.to_vec(), transport: Transport::default() }
+    }
 }
 
 impl ClusterAccess {
@@ -173,9 +191,10 @@ pub fn exit_code(verdict: &Verdict) -> ExitCode {
 
 /// One run. `disk` is a directory on the disk that the nodes share.
 pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Result<Verdict> {
-    let ClusterAccess { endpoints, agents, secret } = bed.contact().clone();
+    let ClusterAccess { entrance, agents, secret, .. } = bed.contact().clone();
     let sessions = Sessions {
-        endpoints,
+        endpoints: entrance.endpoints,
+        transport: entrance.transport,
         secret,
         agents,
         folder: options.outside(),
@@ -224,12 +243,12 @@ async fn under_faults(
 ) -> Result<Evidence> {
     let history = Arc::new(History::new(begin));
     let stop_clients = Arc::new(AtomicBool::new(false));
-    let ClusterAccess { endpoints, secret, .. } = bed.contact().clone();
+    let ClusterAccess { endpoints, entrance, secret, .. } = bed.contact().clone();
     let watch = Watch::new(begin, endpoints.len());
     let clients = Clients {
-        endpoints,
+        endpoints: entrance.endpoints,
         secret,
-        transport: Transport::default(),
+        transport: entrance.transport,
         seed: options.seed,
         duration: options.duration,
         history: Arc::clone(&history),

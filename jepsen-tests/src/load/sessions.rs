@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, ClientError};
@@ -29,6 +30,8 @@ const MODES: [v1::Mode; 3] = [v1::Mode::Restart, v1::Mode::Checkpoint, v1::Mode:
 pub struct Sessions {
     /// The nodes' endpoints.
     pub endpoints: Vec<String>,
+    /// The transport for connections.
+    pub transport: Transport,
     /// The cluster secret.
     pub secret: ClusterSecret,
     /// Names of the agents.
@@ -140,7 +143,8 @@ impl Sessions {
 
     /// A client of the cluster.
     pub fn client(&self) -> Result<Client> {
-        Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)).with_timeout(REQUEST_TIMEOUT))
+        let client = Client::connect(&self.endpoints)?.with_secret(Some(&self.secret));
+        Ok(client.with_transport(self.transport.clone()).with_timeout(REQUEST_TIMEOUT))
     }
 
     async fn register(&self, client: &Client) -> Result<String> {

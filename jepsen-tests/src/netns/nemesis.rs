@@ -165,6 +165,9 @@ impl Nemesis {
                 // Reading the counters takes about as long as a step.
                 let before = net::dropped(&self.site.hosts())?;
                 let worker = attached::aim(workers, ledger, dice).await;
+                if planned.fault == Fault::AttachedCut && self.site.proxy.is_some() {
+                    workers[worker].host.cut_from_hub()?;
+                }
                 let pairs = cuts::around_worker(planned.fault, hosts, worker);
                 self.partition(planned, &pairs, workers[worker].host.name.clone(), before).await
             }

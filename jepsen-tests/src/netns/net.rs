@@ -109,6 +109,17 @@ impl Host {
         command
     }
 
+    /// Drops the packets of these hosts for the whole run. That is no fault, so they are not counted.
+    pub fn exclude(&self, from: &[Ipv4Addr]) -> Result<()> {
+        let list: Vec<_> = from.iter().map(ToString::to_string).collect();
+        self.rules(&format!("add rule inet faults in ip saddr {{ {} }} drop\n", list.join(", ")))
+    }
+
+    /// Drops the packets of the harness, and thus of its proxy, until [`Host::heal`].
+    pub fn cut_from_hub(&self) -> Result<()> {
+        self.add("cut", &[HUB.parse()?])
+    }
+
     /// Stops dropping packets.
     pub fn heal(&self) -> Result<()> {
         self.rules("flush set inet faults cut\nflush set inet faults lossy\n")

@@ -10,11 +10,12 @@ use rekindle_net::secret::ClusterSecret;
 use super::disk::NodeDisk;
 use super::net::{self, Host};
 use super::process::{Process, child_of};
+use super::proxy::Proxy;
 use super::upgrade::Build;
 use super::{Layout, attached};
 use crate::faults::{Disk, Fault};
 use crate::load::apps::ledger;
-use crate::run::{ClusterAccess, Options};
+use crate::run::{ClusterAccess, Entrance, Options};
 
 const NODE_PORT: u16 = 7100;
 const AGENT_PORT: u16 = 7200;
@@ -57,6 +58,8 @@ pub struct Cluster {
     pub ledger: PathBuf,
     /// The cluster's endpoints and credentials.
     pub contact: ClusterAccess,
+    /// The load balancer, if the run has one.
+    pub proxy: Option<Proxy>,
 }
 
 impl Member {
@@ -232,21 +235,31 @@ impl Cluster {
             let agent = Member::new(&name, (100 + number, AGENT_PORT), disk, arguments, &build, &options.out)?;
             agents.push(Arc::new(agent));
         }
+        let proxy = layout.is_proxied.then(|| Proxy::start(net::HUB, endpoints.clone())).transpose()?;
+        let entrance = match &proxy {
+            Some(proxy) => Entrance { endpoints: vec![proxy.endpoint()], transport: proxy.transport() },
+            None => Entrance::direct(&endpoints),
+        };
+        let servers: Vec<_> = nodes.iter().chain(&agents).map(|server| server.host.address).collect();
         let mut workers = Vec::new();
         for number in 1..=options.attached {
             let name = format!("w{number}");
             let disk = NodeDisk::new(Disk::Any, mounts, &name)?;
             let app = attached::write_app(&disk.data())?.to_string_lossy().into_owned();
             let arguments =
-                ["worker", &app, "--endpoints", &endpoints.join(","), "--secret-file", &secret_file].map(str::to_owned);
+                ["worker", &app, "--endpoints", &entrance.endpoints.join(","), "--secret-file", &secret_file]
+                    .map(str::to_owned);
             let mut worker =
                 Member::new(&name, (50 + number, WORKER_PORT), disk, arguments.into(), &build, &options.out)?;
             worker.is_contained = number.is_multiple_of(2);
+            if proxy.is_some() {
+                worker.host.exclude(&servers)?;
+            }
             workers.push(Arc::new(worker));
         }
-        let contact =
-            ClusterAccess { endpoints, agents: agents.iter().map(|agent| agent.host.name.clone()).collect(), secret };
-        Ok(Cluster { nodes, agents, workers, ledger: ledger::attached_path(&options.outside()), contact })
+        let names = agents.iter().map(|agent| agent.host.name.clone()).collect();
+        let contact = ClusterAccess { endpoints, entrance, agents: names, secret };
+        Ok(Cluster { nodes, agents, workers, ledger: ledger::attached_path(&options.outside()), contact, proxy })
     }
 
     /// Starts every member that is not running.
