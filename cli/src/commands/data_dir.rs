@@ -37,8 +37,7 @@ impl DataFolder {
     pub(crate) fn new(given: Option<PathBuf>) -> Result<Self> {
         let Some(folder) = given else {
             remove_leftovers(&std::env::temp_dir());
-            let folder = tempfile::Builder::new().prefix(TEMP_PREFIX).tempdir();
-            let folder = folder.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
+            let folder = rekindle_files::temporary_directory(TEMP_PREFIX)?;
             rekindle_files::create_new(&folder.path().join(MARKER_FILE))?;
             return Ok(DataFolder::Temporary(folder));
         };

@@ -53,10 +53,27 @@ function prepare(file, out, root, compilesOnly) {
   fs.writeFileSync(out, JSON.stringify({ ...JSON.parse(manifest), files }));
 }
 
+/** @param {string} directory */
+function isReadOnly(directory) {
+  try {
+    fs.accessSync(directory, fs.constants.W_OK);
+    return false;
+  } catch {
+    return true;
+  }
+}
+
 try {
   const [file = "", out = "", root = ".", flag] = process.argv.slice(2);
   prepare(path.resolve(file), out, root, flag === "--compile-only");
 } catch (error) {
   console.error(`error: ${error instanceof Error ? error.message : String(error)}`);
+  const { code, path: target } = /** @type {NodeJS.ErrnoException} */ (Object(error));
+  if (target !== undefined && isReadOnly(process.cwd()) && ["EROFS", "EACCES", "ENOENT"].includes(code ?? "")) {
+    console.error(
+      `hint: this command writes to ${path.resolve(".rekindle")}, and to node_modules unless that has the package; ` +
+        "mount a writable volume there, or compile the app when you build its image and call `app.serve()`",
+    );
+  }
   process.exit(1);
 }

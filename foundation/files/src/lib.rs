@@ -7,6 +7,7 @@
 
 mod blocking;
 mod paths;
+mod temporary;
 mod text;
 mod torn_log;
 mod units;
@@ -22,6 +23,7 @@ use nix::sys::statvfs::statvfs;
 
 pub use self::blocking::blocking;
 pub use self::paths::{has_extension, parse_path};
+pub use self::temporary::{temporary_directory, temporary_file};
 pub use self::text::{abridge, decode_text, json_error, read_document, read_text, syntax_error};
 pub use self::torn_log::open_despite_torn_log;
 pub use self::units::{format_size, hex, parse_duration, parse_duration_or_seconds, parse_size};

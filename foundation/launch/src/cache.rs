@@ -18,11 +18,16 @@ use tempfile::TempDir;
 /// The number of unused entries that a group keeps, so that rolling back to an earlier revision finds it still cached.
 const SPARE_ENTRIES: usize = 2;
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// The lowest bits of a mode are the permissions of the group and of others.
+const SHARED_MODE_BITS: u32 = 6;
+const NO_DIRECTORY: &str =
+    "there is no writable directory for the cache\nhint: set XDG_CACHE_HOME or TMPDIR to a writable directory";
 const TRASH_PREFIX: &str = ".deleted-";
 
 #[derive(Clone, Debug)]
 pub struct Cache {
-    root: PathBuf,
+    /// `None` if this user has no writable directory.
+    root: Option<PathBuf>,
     temporary: Option<Arc<TempDir>>,
 }
 
@@ -55,19 +60,38 @@ impl Cache {
     pub fn open(root: Option<&Path>) -> io::Result<Self> {
         if let Some(root) = root {
             rekindle_files::ensure_private_dir(root, &[], Links::Followed)?;
-            return Ok(Cache { root: root.to_owned(), temporary: None });
+            return Ok(Cache { root: Some(root.to_owned()), temporary: None });
         }
-        let temporary = tempfile::Builder::new().prefix("rekindle-code-").tempdir()?;
-        Ok(Cache { root: temporary.path().to_owned(), temporary: Some(Arc::new(temporary)) })
+        let temporary = rekindle_files::temporary_directory("rekindle-code-")?;
+        Ok(Cache { root: Some(temporary.path().to_owned()), temporary: Some(Arc::new(temporary)) })
     }
 
-    /// `~/.cache/rekindle`, or a temporary cache if this user cannot write there.
-    pub fn of_user() -> io::Result<Self> {
+    /// `~/.cache/rekindle`, or a cache in the temporary directory if this user cannot write there. Without either, [`Cache::entry`] fails.
+    pub fn of_user() -> Self {
         let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let parent = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-        let root = parent.map(|parent| parent.join("rekindle"));
-        let writable = |cache: Cache| tempfile::tempfile_in(&cache.root).map(|_| cache);
-        Cache::open(root.as_deref()).and_then(writable).or_else(|_| Cache::open(None))
+        let is_writable = |root: &PathBuf, links| {
+            rekindle_files::ensure_private_dir(root, &[], links).is_ok() && tempfile::tempfile_in(root).is_ok()
+        };
+        // The name is fixed, because a worker replaces this process and still needs its entries. Another user may have taken it.
+        let user = rekindle_os::user_id();
+        let is_private = |root: &PathBuf| {
+            root.symlink_metadata().is_ok_and(|it| it.uid() == user && it.mode().trailing_zeros() >= SHARED_MODE_BITS)
+        };
+        let fallback = || {
+            let root = std::path::absolute(std::env::temp_dir()).ok()?.join(format!("rekindle-cache-{user}"));
+            (is_writable(&root, Links::Refused) && is_private(&root)).then_some(root)
+        };
+        let own = parent.map(|parent| parent.join("rekindle")).filter(|root| is_writable(root, Links::Followed));
+        match own.or_else(fallback) {
+            Some(root) => Cache { root: Some(root), temporary: None },
+            None => Cache::open(None).unwrap_or(Cache { root: None, temporary: None }),
+        }
+    }
+
+    /// Whether it has a directory.
+    pub fn is_available(&self) -> bool {
+        self.root.is_some()
     }
 
     /// Returns an entry, after `build` has filled its directory if the entry is missing, or unused and no longer `is_intact`.
@@ -79,7 +103,7 @@ impl Cache {
         is_intact: impl FnOnce(&Path) -> bool,
         build: impl FnOnce(&Path, &File) -> io::Result<()>,
     ) -> io::Result<Entry> {
-        let directory = self.root.join(group).join(key);
+        let directory = self.root.as_ref().ok_or_else(|| io::Error::other(NO_DIRECTORY))?.join(group).join(key);
         let (content, ready) = (directory.join("content"), directory.join("ready"));
         let (used, is_shared) = hold(&directory)?;
         let entry = Entry { content, used, _temporary: self.temporary.clone() };
@@ -100,7 +124,7 @@ impl Cache {
 
     /// Deletes the unused entries that are old, incomplete or displaced by newer ones. Failures only cost space.
     pub fn collect(&self) {
-        for group in children(&self.root) {
+        for group in self.root.iter().flat_map(|root| children(root)) {
             let last_used = |entry: &Path| entry.join("used").metadata().and_then(|it| it.modified()).ok();
             let mut entries: Vec<_> = children(&group).into_iter().map(|entry| (last_used(&entry), entry)).collect();
             entries.sort_by_key(|(time, _)| Reverse(*time));
@@ -181,13 +205,14 @@ mod tests {
     #[test]
     fn entries_in_use_and_the_two_newest_others_are_kept() {
         let cache = Cache::open(None).expect("a cache");
+        let group = cache.root.as_ref().expect("a directory").join("group");
         let age = |key: &str, age: Duration| {
-            let used = open_lock(&cache.root.join("group").join(key).join("used")).expect("an entry");
+            let used = open_lock(&group.join(key).join("used")).expect("an entry");
             used.set_modified(SystemTime::now() - age).expect("own file");
         };
         let left = || {
             cache.collect();
-            let mut names = children(&cache.root.join("group"));
+            let mut names = children(&group);
             names.sort();
             names.iter().map(|it| it.file_name().expect("a name").to_string_lossy().into_owned()).collect::<String>()
         };

@@ -38,7 +38,7 @@ impl Scratch {
                 rekindle_os::exit(u8::try_from(128 + again.next().await).unwrap_or(u8::MAX));
             }
         });
-        let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
+        let folder = rekindle_files::temporary_directory("rekindle-bench-")?;
         let scratch = Scratch { folder, signal, _listening: listening };
         let outcome = measure(&scratch);
         // The signal takes precedence over an error: a terminal signals child processes too, and their exit may be noticed first.

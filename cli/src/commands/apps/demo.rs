@@ -42,8 +42,7 @@ pub(crate) fn run(args: &Demo, global: &Global, output: &Output) -> Result<ExitC
     if args.worker {
         return block_on(async { Ok(roles::app().work().await) });
     }
-    let directory = tempfile::Builder::new().prefix("rekindle-demo-").tempdir();
-    let directory = directory.context("cannot create a temporary directory\nhint: set TMPDIR to a writable one")?;
+    let directory = rekindle_files::temporary_directory("rekindle-demo-")?;
     if output.is_text() {
         say(INTRODUCTION);
     }

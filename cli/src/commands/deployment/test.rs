@@ -38,7 +38,7 @@ pub(crate) fn run(args: &Test, global: &Global, output: &Output) -> Result<ExitC
         timeout: global.timeout.max(crate::commands::EMBEDDED_TIMEOUT),
     };
     block_on(async {
-        let folder = tempfile::Builder::new().prefix("rekindle-test-").tempdir()?;
+        let folder = rekindle_files::temporary_directory("rekindle-test-")?;
         let mut interrupts = Interrupts::new()?;
         let report = match crash_test::run(&options, folder.path(), &mut interrupts).await? {
             ControlFlow::Continue(report) => report,

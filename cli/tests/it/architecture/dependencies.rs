@@ -149,6 +149,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "rekindle-bench",
         &[
             "rekindle-os",
+            "rekindle-files",
             "rekindle-keeper",
             "rekindle-protocol",
             "rekindle-statemachine",

@@ -162,7 +162,7 @@ async fn describe_alone(file: &Path, variables: &Variables) -> Result<Descriptio
     };
     // An executable sees its own path with symlinks resolved, and its manifest is relative to that path.
     let target = if language == Language::Executable { Target::of_file(&file.canonicalize()?)? } else { target };
-    let out = tempfile::NamedTempFile::new()?;
+    let out = rekindle_files::temporary_file()?;
     let (written, hint) = match language {
         Language::Python => {
             (describe_python(&target, out.path(), variables).await, "put scripts under `if __name__ == \"__main__\":`")

@@ -46,7 +46,7 @@ impl Python {
         let program = variable("REKINDLE_PYTHON").or_else(found).unwrap_or_else(|| "python3".into());
         // Links stay unresolved: a virtual environment's interpreter is a link to the system's.
         let program = if program.components().count() > 1 { absolute(program)? } else { program };
-        let cache = Cache::of_user().context("cannot create a cache directory")?;
+        let cache = Cache::of_user();
         let interpreter = Interpreter::probe(&program, &Variables::new(), &cache);
         let interpreter = interpreter.map_err(|error| anyhow!("{error}\nhint: {INTERPRETER_HINT}"))?;
         let interpreter = interpreter.in_project(&project, &cache)?;

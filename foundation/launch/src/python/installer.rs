@@ -108,7 +108,7 @@ impl Installer<'_> {
             command.args(["sync", "--frozen", "--no-default-groups", "--no-install-project"]);
             return self.run("uv", command.args(["--no-install-package", "rekindle", "--python"]).arg(python));
         }
-        let mut never = NamedTempFile::new()?;
+        let mut never = rekindle_files::temporary_file()?;
         writeln!(never, "rekindle; sys_platform == 'never'")?;
         let tool = Tool::Uv { program: uv, overrides: never.path() };
         if self.dependencies.source == Source::Project {
@@ -130,7 +130,7 @@ impl Installer<'_> {
         let has_main_index =
             self.dependencies.lines.iter().any(|it| it.starts_with("--index-url") || it.starts_with("-i"));
         let Some(text) = pip.system_file_for_uv(has_main_index, &self.variables) else { return Ok(None) };
-        let directory = tempfile::tempdir()?;
+        let directory = rekindle_files::temporary_directory("rekindle-uv-")?;
         fs::create_dir(directory.path().join("uv"))?;
         // The URLs may contain passwords.
         rekindle_files::create_new(&directory.path().join("uv/uv.toml"))?.write_all(text.as_bytes())?;

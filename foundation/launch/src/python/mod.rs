@@ -124,6 +124,10 @@ impl Interpreter {
             return Ok(Interpreter { sources, ..self });
         };
         sources.push(project.directory.clone());
+        // On a read-only system, only a project that is installed has metadata.
+        if !cache.is_available() {
+            return Ok(Interpreter { sources, ..self });
+        }
         let info = format!("{}-{version}.dist-info", project::package_name(&name).replace('-', "_"));
         let file = |root: &Path| root.join(&info).join("METADATA");
         let metadata = cache.entry(
