@@ -14,6 +14,8 @@ tests:
       - {series: 'rekindle_certificate_expiry_timestamp_seconds{job="nodes", instance="a", certificate="own"}', values: 1815600x31}
       - {series: 'rekindle_history_bytes{job="nodes", instance="a"}', values: 1000x10 1000+1000x20}
       - {series: 'rekindle_history_budget_bytes{job="nodes", instance="a"}', values: 100000x31}
+      - {series: 'rekindle_unfinished_bytes{job="nodes", instance="a"}', values: 700x10 800x20}
+      - {series: 'rekindle_unfinished_limit_bytes{job="nodes", instance="a"}', values: 1000x31}
       - {series: 'rekindle_app_retry_age_seconds{job="nodes", instance="a", app="shop"}', values: 0+60x31}
       - {series: 'rekindle_app_unresolved_steps{job="nodes", instance="a", app="shop"}', values: 0x20 1x10}
       - {series: 'rekindle_app_workers_absent{job="nodes", instance="a", app="shop"}', values: 0x10 1x20}
@@ -36,6 +38,7 @@ tests:
           - {labels: '{alertname="RekindleQueueOld"}', value: 1}
           - {labels: '{alertname="RekindleCertificateExpiring"}', value: 1}
           - {labels: '{alertname="RekindleHistoryFilling"}', value: 1}
+          - {labels: '{alertname="RekindleUnfinishedSessionsFilling"}', value: 1}
           - {labels: '{alertname="RekindleNoLeader"}', value: 1}
           - {labels: '{alertname="RekindleDiskUnavailable"}', value: 1}
           - {labels: '{alertname="RekindleStepRetrying"}', value: 1}

@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: "At its recent growth, the history fills its budget within three days, and the cluster then rejects new sessions"
           description: "Raise `--history-budget`, shorten `keep`, or run `rekindle session delete --app APP`."
+      - alert: RekindleUnfinishedSessionsFilling
+        expr: max by (job) (rekindle_unfinished_bytes / rekindle_unfinished_limit_bytes) > 0.75
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Unfinished sessions take {{ $value | humanizePercentage }} of the size at which the cluster rejects new sessions"
+          description: "`rekindle app list` shows which apps have them. Cancel abandoned sessions, or let long ones save checkpoints."
       - alert: RekindleStepRetrying
         expr: max by (job, app) (rekindle_app_retry_age_seconds) > 900
         labels: {severity: warning}

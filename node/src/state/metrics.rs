@@ -14,11 +14,12 @@ use futures::future::BoxFuture;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::AppEffect;
+use rekindle_statemachine::apps::limits::LIVE_BYTES;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::ids::EntryTime;
@@ -81,6 +82,7 @@ struct Gauges {
     learners: Gauge,
     sessions: Gauge,
     app_sessions: Family<Labels, Gauge>,
+    unfinished_bytes: Gauge,
     history_sessions: Gauge,
     history_bytes: Gauge,
     history_budget_bytes: Gauge,
@@ -112,6 +114,7 @@ pub(crate) struct GaugeValues {
 
 pub(crate) struct AppFigures {
     by_status: [(&'static str, u64); 4],
+    unfinished_bytes: u64,
     history_sessions: u64,
     history_bytes: u64,
     history_budget_bytes: u64,
@@ -127,7 +130,8 @@ impl AppFigures {
         let by_status =
             [("running", running as u64), ("queued", queued as u64), ("paused", index.paused()), ("waiting", waiting)];
         let (history_sessions, history_bytes) = (history.count(), history.bytes());
-        AppFigures { by_status, history_sessions, history_bytes, history_budget_bytes: budget.bytes(history) }
+        let history_budget_bytes = budget.bytes(history);
+        AppFigures { by_status, unfinished_bytes: index.bytes(), history_sessions, history_bytes, history_budget_bytes }
     }
 }
 
@@ -176,6 +180,10 @@ impl Metrics {
         r.register("learners", "Nodes that have no vote yet", gauges.learners.clone());
         r.register("sessions", "Sessions in the replicated state", gauges.sessions.clone());
         r.register("app_sessions", "Unfinished application sessions, by status", gauges.app_sessions.clone());
+        let help = "Size of the unfinished application sessions, with their inputs and journals";
+        r.register("unfinished_bytes", help, gauges.unfinished_bytes.clone());
+        let help = "Size of the unfinished sessions at which the cluster rejects new ones";
+        r.register("unfinished_limit_bytes", help, ConstGauge::new(gauge(LIVE_BYTES)));
         r.register("history_sessions", "Finished sessions on disk", gauges.history_sessions.clone());
         r.register("history_bytes", "Size of the finished sessions on disk", gauges.history_bytes.clone());
         let help = "Size of the history at which this node, as the leader, rejects new sessions";
@@ -316,6 +324,7 @@ impl Metrics {
         for (status, count) in values.apps.by_status {
             gauges.app_sessions.get_or_create(&[("status", status.to_owned())]).set(gauge(count));
         }
+        gauges.unfinished_bytes.set(gauge(values.apps.unfinished_bytes));
         gauges.history_sessions.set(gauge(values.apps.history_sessions));
         gauges.history_bytes.set(gauge(values.apps.history_bytes));
         gauges.history_budget_bytes.set(gauge(values.apps.history_budget_bytes));
