@@ -62,7 +62,7 @@ from .errors import (
 )
 from .hooks import Current, Recovery
 from .message import FailedMessage, Failure, Message
-from .retry import Retry
+from .retry import Retry, RetryAfter
 from .serving.app import App
 from .signals import Callback, Request
 from .steps import step
@@ -153,6 +153,7 @@ __all__ = [
     "RekindleError",
     "Request",
     "Retry",
+    "RetryAfter",
     "SessionCancelled",
     "SessionEnded",
     "SessionErased",

@@ -2,18 +2,64 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 from collections.abc import Callable, Iterable
+from datetime import datetime, timezone
 from typing import Literal
 
 from .durations import Duration, seconds
-from .errors import terminal_error
+from .errors import RekindleError, leaves, terminal_error
+
+_MAX_DELAY_MS = 1 << 50
+
+
+class RetryAfter(RekindleError):
+    """Raise this in a step to have it attempted again after `delay`, under the same idempotency key.
+
+    The delay replaces the wait of the step's `Retry`, and the attempt counts against its `attempts`. A step without
+    `retry=` gets ten attempts.
+
+    Args:
+        delay: A duration, an aware `datetime`, or the value of a `Retry-After` header.
+        message: Why the step has failed.
+
+    Attributes:
+        retry_after: The delay in seconds.
+    """
+
+    code = "RETRY_AFTER"
+
+    def __init__(self, delay: Duration | datetime, message: str = "") -> None:
+        self.retry_after = max(0.0, _seconds_until(delay))
+        super().__init__(message or f"the step asks for a retry in {self.retry_after:g} s")
+
+
+def _seconds_until(delay: Duration | datetime) -> float:
+    if isinstance(delay, str) and ":" in delay:
+        from email.utils import parsedate_to_datetime
+
+        with contextlib.suppress(ValueError):
+            date = parsedate_to_datetime(delay)
+            delay = date.replace(tzinfo=date.tzinfo or timezone.utc)
+    if not isinstance(delay, datetime):
+        return seconds(delay)
+    if delay.utcoffset() is None:
+        raise ValueError(f"`RetryAfter` needs a time zone for {delay}: set `tzinfo`")
+    return (delay - datetime.now(timezone.utc)).total_seconds()
+
+
+def requested_delay_ms(error: BaseException) -> int | None:
+    """The delay of a `RetryAfter`, or the longest one inside the exception group of a `TaskGroup`."""
+    delays = [leaf.retry_after for leaf in leaves(error) if isinstance(leaf, RetryAfter)]
+    return math.ceil(min(round(max(delays) * 1000, 6), _MAX_DELAY_MS)) if delays else None
 
 
 class Retry:
     """When and how often a step is attempted again. The waits between attempts are durable timers.
 
     Args:
-        on: The exception types to retry, or a predicate. `TerminalError` is never retried.
+        on: The exception types to retry, or a predicate. `TerminalError` is never retried, and `RetryAfter` always.
         attempts: The most attempts, including the first; None for no limit.
         initial: The wait after the first attempt.
         max: The longest wait.
@@ -65,6 +111,8 @@ class Retry:
             return False
         if self.attempts is not None and attempt >= self.attempts and self.then == "raise":
             return False
+        if requested_delay_ms(error) is not None:
+            return True
         return isinstance(error, self.on) if isinstance(self.on, tuple) else bool(self.on(error))
 
     def pauses_after(self, attempt: int) -> bool:
@@ -95,3 +143,7 @@ class Retry:
     def __repr__(self) -> str:
         names = [name for name in self.__slots__ if name != "then" or self.then != "raise"]
         return f"Retry({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
+
+
+ON_REQUEST = Retry(on=())
+"""The policy of a step without `retry=`, which retries only `RetryAfter`."""

@@ -149,7 +149,7 @@ kinds! {
 pub struct Error {
     code: String,
     message: String,
-    retry_after: Option<Duration>,
+    retry_after: Option<Delay>,
     /// The error of a step as JSON, for [`Step::catch`](crate::Step::catch).
     caught: Option<Box<str>>,
     /// What the error means for a role of edition 3 that returns it.
@@ -169,6 +169,14 @@ impl Error {
         Self::new(ErrorKind::NotExecuted, "the step did not take effect")
     }
 
+    /// A step that returns this error is attempted again after `delay`, under the same idempotency key.
+    ///
+    /// The delay replaces the wait of the step's [`Retry`](crate::Retry), and the attempt counts against its `attempts`. A step without
+    /// a policy gets ten attempts.
+    pub fn retry_in(delay: Duration, message: impl fmt::Display) -> Self {
+        Self::coded(ErrorKind::Step.code(), message, Some(delay))
+    }
+
     /// The class of the error.
     pub fn kind(&self) -> ErrorKind {
         ErrorKind::from_code(&self.code)
@@ -181,7 +189,7 @@ impl Error {
 
     /// When the cluster expects that a retry can succeed.
     pub fn retry_after(&self) -> Option<Duration> {
-        self.retry_after
+        self.retry_after.as_ref().map(|delay| delay.0)
     }
 
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
@@ -192,7 +200,7 @@ impl Error {
         Error {
             code: code.to_owned(),
             message: message.to_string(),
-            retry_after,
+            retry_after: retry_after.map(Delay),
             caught: None,
             mark: None,
             cleanup_step: None,
@@ -229,6 +237,7 @@ impl StdError for Error {
             ErrorKind::Terminal => Some(&Marker(ErrorKind::Terminal)),
             ErrorKind::Cancelled if self.mark.is_some() => Some(&Marker(ErrorKind::Cancelled)),
             ErrorKind::NotExecuted => Some(&Marker(ErrorKind::NotExecuted)),
+            ErrorKind::Step => self.retry_after.as_ref().map(|delay| delay as &dyn StdError),
             _ => None,
         }
     }
@@ -276,6 +285,23 @@ impl fmt::Display for Marker {
 
 impl StdError for Marker {}
 
+/// The time until a retry. It is the source of [`Error::retry_in`], for the same reason as [`Marker`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Delay(Duration);
+
+impl fmt::Display for Delay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "retry in {:?}", self.0)
+    }
+}
+
+impl StdError for Delay {}
+
+/// The delay, if the error or one of its sources was made by [`Error::retry_in`].
+pub(crate) fn requested_delay(error: &(dyn StdError + 'static)) -> Option<Duration> {
+    find::<Delay>(error).map(|delay| delay.0)
+}
+
 fn chain<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
     std::iter::successors(Some(error), |error| (*error).source())
 }
@@ -292,7 +318,7 @@ pub(crate) fn is_marked(error: &(dyn StdError + 'static), kind: ErrorKind) -> bo
 
 /// The error and its sources, as the app has made them.
 pub(crate) fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
-    chain(error).filter(|cause| !cause.is::<Marker>())
+    chain(error).filter(|cause| !cause.is::<Marker>() && !cause.is::<Delay>())
 }
 
 /// The error and its sources, shortened to fit a frame's header.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::{causes, is_terminal};
+use crate::error::{causes, is_terminal, requested_delay};
 
 type Predicate = dyn Fn(&(dyn StdError + 'static)) -> bool + Send + Sync;
 
@@ -40,7 +40,8 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// Retries only the errors that `predicate` accepts, as in `.on(|error| error.is::<std::io::Error>())`.
+    /// Retries only the errors that `predicate` accepts, as in `.on(|error| error.is::<std::io::Error>())`, and those of
+    /// [`Error::retry_in`](crate::Error::retry_in).
     ///
     /// For a [declared step](macro@crate::step) it also gets the error's sources, so it sees through `anyhow`'s context. One cause is
     /// then enough to make `error.is::<Busy>()` retry, and to keep `!error.is::<Declined>()` from retrying.
@@ -91,7 +92,8 @@ impl Retry {
 
     /// Whether another attempt follows after number `attempt`, counted from 1, has failed with `error`.
     pub(crate) fn allows(&self, error: &(dyn StdError + 'static), attempt: u32) -> bool {
-        (self.pauses || attempt < self.attempts) && !is_terminal(error) && self.on.as_ref().is_none_or(|on| on(error))
+        let is_accepted = || requested_delay(error).is_some() || self.on.as_ref().is_none_or(|on| on(error));
+        (self.pauses || attempt < self.attempts) && !is_terminal(error) && is_accepted()
     }
 
     /// Whether the attempt after this one waits for a resume.

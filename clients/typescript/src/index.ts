@@ -18,6 +18,7 @@ export { Protocol } from "./protocol.js";
 export type { LimitOptions } from "./flow.js";
 export type { ConfinementOptions, SecretSource } from "./confinement.js";
 export type { ReplicationOptions, Restart } from "./replication.js";
+export { RetryAfter } from "./retry.js";
 export type { ErrorClass, Retry } from "./retry.js";
 export type { RunOptions, ServeOptions } from "./serving/options.js";
 export { Serving } from "./serving/serve.js";

@@ -1,12 +1,30 @@
 import { type Duration, milliseconds } from "./durations.js";
-import { TerminalError, UsageError } from "./errors.js";
+import { RekindleError, TerminalError, UsageError } from "./errors.js";
 
 /** A subclass of `Error`. */
 export type ErrorClass = abstract new (...parameters: never[]) => Error;
 
+/**
+ * Throw this in a step to have it attempted again after `delay`, under the same idempotency key.
+ *
+ * The delay replaces the wait of the step's `retry`, and the attempt counts against its `attempts`. A step without `retry` gets ten.
+ */
+export class RetryAfter extends RekindleError {
+  override readonly code: string = "RETRY_AFTER";
+  readonly retryAfterMs: number;
+
+  /** @param delay A duration, a time, or the text of a `Retry-After` header. */
+  constructor(delay: Duration | Date, message?: string, options?: { cause?: unknown }) {
+    const end = typeof delay === "string" && delay.endsWith(" GMT") ? new Date(delay) : delay;
+    const ms = milliseconds(end instanceof Date ? end.getTime() - Date.now() : end);
+    super(message ?? `the step asks for a retry in ${ms / 1000} s`, options);
+    this.retryAfterMs = ms;
+  }
+}
+
 /** When and how often a step is attempted again. The waits between attempts are durable timers. */
 export interface Retry {
-  /** The errors to retry: classes, or a predicate. Default: all. `TerminalError` is never retried. */
+  /** The errors to retry: classes, or a predicate. Default: all. `TerminalError` is never retried, and `RetryAfter` always. */
   on?: ErrorClass | readonly ErrorClass[] | ((error: unknown) => boolean);
   /** The most attempts, including the first; `Infinity` for no limit. Default: 10. */
   attempts?: number;
@@ -59,7 +77,7 @@ export class RetryPolicy {
   allows(error: unknown, attempt: number): boolean {
     const on = this.#on;
     if (error instanceof TerminalError || (attempt >= this.#attempts && !this.#pauses)) return false;
-    if (on === undefined) return true;
+    if (on === undefined || error instanceof RetryAfter) return true;
     if (typeof on !== "function") return on.some((type) => error instanceof type);
     return isErrorClass(on) ? error instanceof on : Boolean(on(error));
   }
@@ -77,6 +95,9 @@ export class RetryPolicy {
     return this.#pauses && attempt % this.#attempts === 0;
   }
 }
+
+/** @internal The policy of a step without `retry`, which retries only `RetryAfter`. */
+export const ON_REQUEST = new RetryPolicy({ on: [] });
 
 /** @internal */
 export function isErrorClass(value: unknown): value is ErrorClass {

@@ -15,6 +15,7 @@ from .limits import LOGGED_BYTES, check_size
 # The cluster keeps 4 KiB of a role's traceback, which includes that of the step.
 _ROLE_TRACEBACK_BYTES = 3900
 _STEP_TRACEBACK_BYTES = 2800
+_REFUSAL_TYPE = "application/vnd.rekindle.refusal+json"
 _REFUSALS = {error.code: error for error in (QueueFull, UnknownSession)}
 
 
@@ -31,12 +32,14 @@ def format_traceback(error: BaseException, limit: int = _ROLE_TRACEBACK_BYTES) -
     return printable(short_traceback(error, limit))
 
 
-def encode(error: BaseException, retry: bool) -> Encoded:
+def encode(error: BaseException, retry: bool, delay_ms: int | None = None) -> Encoded:
     """Encodes `error`, or a substitute if it would come back different.
 
-    The decision to `retry` is recorded too, because a substitute would not match the policy.
+    The decision to `retry`, and any delay that the step has asked for, are recorded too, because a substitute would not match the policy.
     """
     details = {"retry": retry, "traceback": format_traceback(error, _STEP_TRACEBACK_BYTES)}
+    if delay_ms is not None:
+        details["delay_ms"] = delay_ms
     try:
         encoded = exact.encode({"error": error, **details})
         if size(encoded) > LOGGED_BYTES:
@@ -54,7 +57,7 @@ def encode(error: BaseException, retry: bool) -> Encoded:
 
 def decode(content_type: str, body: Body) -> tuple[Exception, bool]:
     """Returns the exception, and whether the step is attempted again."""
-    if content_type == "application/vnd.rekindle.refusal+json":
+    if content_type == _REFUSAL_TYPE:
         refusal = json.loads(bytes(body))
         return _REFUSALS.get(refusal["code"], InvalidRequest)(refusal["message"]), refusal["retry"]
     record = exact.decode(content_type, body)
@@ -65,6 +68,11 @@ def decode(content_type: str, body: Body) -> tuple[Exception, bool]:
     # Frozen dataclasses reject ordinary assignment.
     BaseException.__setattr__(root, "__cause__", StepTraceback("\n" + record["traceback"].rstrip()))
     return error, record["retry"]
+
+
+def delay_ms(content_type: str, body: Body) -> int | None:
+    """Returns the wait before the next attempt, if the step has asked for one."""
+    return None if content_type == _REFUSAL_TYPE else exact.decode(content_type, body).get("delay_ms")
 
 
 def is_recorded(error: BaseException) -> bool:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary, WeakSet
 
 from ..errors import OutcomeUnknown, StepError, StepTimeout, summary
-from ..retry import Retry
+from ..retry import ON_REQUEST, Retry
 from . import failures
 from .execution import Phase
 
@@ -26,7 +26,7 @@ class Policy(Retry):
 
     def __init__(self, own: Retry | int | None) -> None:
         if not isinstance(own, Retry):
-            own = Retry() if own is True else Retry(attempts=own or 1)
+            own = Retry() if own is True else Retry(attempts=own) if own else ON_REQUEST
         super().__init__(own.on, own.attempts, own.initial, own.max, own.factor, jitter=own.jitter, then=own.then)
 
     def allows(self, error: BaseException, attempt: int) -> bool:

@@ -18,12 +18,15 @@ use super::functions::{Action, Returned};
 use super::plan::{Failure, Plan};
 use super::pulse::Heartbeat;
 use super::{late, progress};
-use crate::error::{BoxError, Error, ErrorKind, Result, died_of_signal, is_marked, is_terminal, summary};
+use crate::error::{
+    BoxError, Error, ErrorKind, Result, died_of_signal, is_marked, is_terminal, requested_delay, summary,
+};
 use crate::frames::{Cause, Facts, LateSuccess, Lookup, Outcome, Port, Start, ToAgent};
 use crate::grants::grant::Grant;
 use crate::grants::running::Running;
 use crate::panics;
-use crate::payload::{Encode, Payload};
+use crate::payload::{Encode, Payload, milliseconds};
+use crate::retry::Retry;
 
 /// The least time that a call gets to end after its timeout, if a second run depends on its result.
 const OVERRUN: Duration = Duration::from_secs(30);
@@ -457,6 +460,7 @@ impl Attempt {
                     code: refusal.code().to_owned(),
                     message: summary(&refusal),
                     retry: false,
+                    delay_ms: None,
                     caught: None,
                 };
             }
@@ -470,7 +474,11 @@ impl Attempt {
                 (ErrorKind::StepTimeout, Error::new(ErrorKind::StepTimeout, text).into(), may_retry)
             }
         };
-        let allowed = async { Ok(options.retry.as_ref().is_some_and(|retry| retry.allows(&*cause, self.number))) };
+        let delay_ms = requested_delay(&*cause).map(milliseconds);
+        let on_request =
+            (delay_ms.is_some() && options.compensates.is_none() && options.settles.is_none()).then(Retry::default);
+        let policy = options.retry.as_ref().or(on_request.as_ref());
+        let allowed = async { Ok(policy.is_some_and(|retry| retry.allows(&*cause, self.number))) };
         let (retry, message) = match panics::catch(allowed).await {
             Ok(retry) => (retry && may_retry, summary(&*cause)),
             Err(panic) => (false, summary(&*panic)),
@@ -483,13 +491,13 @@ impl Attempt {
                     (ErrorKind::Payload, format!("{message}; this error cannot be saved: {}", summary(&*refusal)), None)
                 }
             };
-            return Failure { code: kind.code().to_owned(), message, retry, caught };
+            return Failure { code: kind.code().to_owned(), message, retry, delay_ms, caught };
         }
         let message = format!(
             "step `{name}` may have taken effect, and its lookup failed: {message}; a lookup returns \
              `Error::not_executed()` if the effect did not happen"
         );
-        Failure { code: ErrorKind::OutcomeUnknown.code().to_owned(), message, retry, caught: None }
+        Failure { code: ErrorKind::OutcomeUnknown.code().to_owned(), message, retry, delay_ms, caught: None }
     }
 }
 

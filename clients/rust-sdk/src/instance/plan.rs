@@ -83,6 +83,9 @@ pub(crate) struct Failure {
     pub(super) code: String,
     pub(super) message: String,
     pub(crate) retry: bool,
+    /// The wait before the next attempt, if the step has asked for one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) delay_ms: Option<u64>,
     /// See [`Catcher`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) caught: Option<String>,

@@ -371,7 +371,7 @@ impl Steps {
             return Conclusion::None;
         }
         if is_retried && step.is_wanted() {
-            self.back_off(requests, step, jitter);
+            self.back_off(requests, step, failure.ok().and_then(|failure| failure.delay_ms), jitter);
             return Conclusion::None;
         }
         let mut error = failure.map_or_else(|error| error, |failure| failure.error());
@@ -464,12 +464,12 @@ impl Steps {
     }
 
     /// The seed in `jitter` decides the wait, so that replays and the copies of a role ask for the same one.
-    fn back_off(&mut self, requests: &mut Requests, step: Pending, jitter: Option<&Start>) {
+    fn back_off(&mut self, requests: &mut Requests, step: Pending, requested_ms: Option<u64>, jitter: Option<&Start>) {
         let key = format!("{}/{}/wait", step.plan.key, step.attempt);
         let draw = jitter.and_then(|start| u16::try_from(derive(start, &format!("jitter/{key}")) >> 112).ok());
         let delay =
             |retry: &Retry| draw.map_or(retry.delay(step.attempt), |draw| retry.spread_delay(step.attempt, draw));
-        let ms = step.plan.options.retry.as_ref().map_or(0, |retry| milliseconds(delay(retry)));
+        let ms = requested_ms.or_else(|| Some(milliseconds(delay(step.plan.options.retry.as_ref()?)))).unwrap_or(0);
         if ms == 0 {
             return self.next_attempt(requests, step);
         }

@@ -2,13 +2,14 @@
 
 import { listedNames } from "../describe.js";
 import * as errors from "../errors.js";
-import { type ErrorClass, isErrorClass } from "../retry.js";
+import { type ErrorClass, RetryAfter, isErrorClass } from "../retry.js";
 import { mayBeMinified } from "../source/text.js";
 import { recogniseSubclasses } from "./subclasses.js";
 
 const BUILT_IN: readonly ErrorClass[] = [Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError];
 /** These count as unlisted: an app may list a class of the same name. */
 const PLATFORM = new Map(["AggregateError", "DOMException"].map((name) => [name, Reflect.get(globalThis, name) as ErrorClass]));
+PLATFORM.set("RetryAfter", RetryAfter);
 
 export type ErrorList = readonly ErrorClass[] | Readonly<Record<string, ErrorClass>>;
 

@@ -56,9 +56,9 @@ interface Recorded {
 /** The error of a step that the cluster performs. */
 const REFUSAL_TYPE = "application/vnd.rekindle.refusal+json";
 
-/** The decision to `retry` is recorded too, because a substitute would not match the policy. */
-export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses): Payload {
-  return exact.encode({ error: new Recorder(classes).root(thrown), retry });
+/** The decision to `retry`, and any delay that the step has asked for, are recorded too, because a substitute would not match the policy. */
+export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses, delayMs?: number): Payload {
+  return exact.encode({ error: new Recorder(classes).root(thrown), retry, ...(delayMs !== undefined && { delayMs }) });
 }
 
 export function decode(
@@ -74,9 +74,10 @@ export function decode(
   return { error: revive(error, { classes, onUnknown }), retry };
 }
 
-export function isRetried(payload: Payload): boolean {
+/** Whether the step is attempted again, and after which delay if it has asked for one. */
+export function decision(payload: Payload): { retry: boolean; delayMs?: number } {
   const record: unknown = payload.contentType === REFUSAL_TYPE ? JSON.parse(payload.body.toString()) : exact.decode(payload);
-  return (record as { retry: boolean }).retry;
+  return record as { retry: boolean; delayMs?: number };
 }
 
 /** The name of the class for which `instanceof` fails on this recorded error, if there is one. */

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ...codecs import Body, exact, failures
 from ...errors import PayloadError
+from ...retry import ON_REQUEST, Retry
 from .. import undo
 from ..released import swaps
 from ..replay import decoding
@@ -27,7 +28,6 @@ from .attempt import Attempt, Attempts
 from .call import Call
 
 if TYPE_CHECKING:
-    from ...retry import Retry
     from ..replay.run import RoleRun
 
 State = Literal["requested", "running", "backing off", "ended"]
@@ -408,7 +408,8 @@ class Step:
             if not call.answer.done():
                 self._request_attempt()
         elif content_type:
-            self._retry_or_raise(*failures.decode(content_type, body), is_replayed)
+            error, retry = failures.decode(content_type, body)
+            self._retry_or_raise(error, retry, failures.delay_ms(content_type, body) if retry else None, is_replayed)
         else:
             self._raise(call.unknown_error())
 
@@ -440,19 +441,19 @@ class Step:
         can_continue = call.idempotent or call.unknown is not None
         return call.answer.done() or (can_continue and (self._was_rejoined or not has_error))
 
-    def _retry_or_raise(self, error: Exception, retry: bool, is_replayed: bool) -> None:
+    def _retry_or_raise(self, error: Exception, retry: bool, delay_ms: int | None, is_replayed: bool) -> None:
         call = self.call
         if call.compensates is not None and is_replayed:
             # A compensation makes one new attempt per incarnation: the agent's restarts provide backoff and a limit.
             self._request_attempt()
         elif call.compensates is not None and not call.run.link.is_cancelled and call.run.link.on_crash is not None:
             call.run.link.on_crash(error)
-        elif not retry or call.retry is None:
+        elif not retry or (call.retry is None and delay_ms is None):
             self._table.abandoned.remove(self)
             self._raise(error)
         elif call.answer.done():
             return
-        elif delay_ms := self._backoff_ms(call.retry, error):
+        elif delay_ms := self._backoff_ms(call.retry or ON_REQUEST, error) if delay_ms is None else delay_ms:
             key = quote(f"{call.key}/{self._number}/wait")
             self._enter("backing off", call.run.request("sleep", f',"key":{key},"ms":{delay_ms}'))
         else:

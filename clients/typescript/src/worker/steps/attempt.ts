@@ -13,6 +13,7 @@ import { summary, traceback } from "../../describe.js";
 import { after } from "../../durations.js";
 import { CancelledError, NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge } from "../../errors.js";
 import { StepTimeout, TerminalError } from "../../errors.js";
+import { ON_REQUEST, RetryAfter } from "../../retry.js";
 import type { Recorder } from "../replay/recorder.js";
 import { lineOf } from "../../source/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
@@ -443,7 +444,7 @@ export class RunningAttempt implements Running {
     }
     let [error, retry] = [thrown, false];
     try {
-      retry = mayRetry && (plan.retry?.allows(thrown, this.number) ?? false);
+      retry = mayRetry && plan.compensates === undefined && (plan.retry ?? ON_REQUEST).allows(thrown, this.number);
     } catch (predicateError) {
       error = predicateError;
     }
@@ -451,7 +452,7 @@ export class RunningAttempt implements Running {
       const problem = `the lookup of step \`${plan.name}\` failed, so its effect may have happened: ${summary(error)}`;
       error = new OutcomeUnknown(problem, { cause: error });
     }
-    this.#fail(this.#miss(cause, Boolean(retry)), error);
+    this.#fail(this.#miss(cause, Boolean(retry)), error, retry && thrown instanceof RetryAfter ? thrown.retryAfterMs : undefined);
   }
 
   #miss(cause: Miss["cause"], retry = false): Miss {
@@ -460,12 +461,12 @@ export class RunningAttempt implements Running {
     return retry && this.plan.retry?.pausesAfter(this.number) ? { ...miss, pause: true } : miss;
   }
 
-  #fail(miss: Miss, error: unknown): void {
+  #fail(miss: Miss, error: unknown, delayMs?: number): void {
     if (!(this.controller.signal.reason instanceof CancelledError)) {
       this.#observation?.ending.reject(error);
       if (IS_DEV) process.stderr.write(`step \`${this.plan.name}\` threw ${traceback(error)}\n`);
     }
-    this.#complete(miss, failures.encode(error, miss.retry, this.instance.app.errors), summary(error));
+    this.#complete(miss, failures.encode(error, miss.retry, this.instance.app.errors, delayMs), summary(error));
   }
 
   #complete(failure: Miss | undefined, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {

@@ -206,14 +206,15 @@ export class Step {
   #failed(payload: Payload): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
     if (this.plan.compensates !== undefined && !this.#hasRun) return this.#beginAttempt();
+    const { retry, delayMs } = failures.decision(payload);
     // After a doubt, an equal call must look the effect up instead of starting afresh.
-    this.#isSpent = !failures.isRetried(payload) && !this.#isInDoubt;
-    if (!failures.isRetried(payload) || this.answer.done || this.plan.retry === undefined) return this.#reject(payload);
+    this.#isSpent = !retry && !this.#isInDoubt;
+    if (!retry || this.answer.done || (this.plan.retry ?? delayMs) === undefined) return this.#reject(payload);
     const { environment, progress } = this.instance;
     const key = `${this.plan.key}/${this.#attempt}/wait`;
     // Replays and the copies of a role ask for the same wait. The simulated time of a test is the same in every run.
     const draw = environment.mock ? undefined : parseInt(progress.deriveUuid(`jitter/${key}`).slice(0, 4), 16) / 0xffff;
-    const ms = this.plan.retry.delayMs(this.#attempt, draw);
+    const ms = delayMs ?? this.plan.retry?.delayMs(this.#attempt, draw) ?? 0;
     if (ms === 0) return this.#beginAttempt();
     this.#backingOff = true;
     this.#request = this.instance.requests.send({ type: "sleep", key, ms });
