@@ -52,7 +52,7 @@ pub use storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
 pub mod apps {
     pub use crate::services::apps::directives::Directives;
     pub use crate::services::apps::revisions::changes::Changes;
-    pub use crate::services::apps::revisions::manifest::{local_revision, service_revision};
+    pub use crate::services::apps::revisions::manifest::{local_revision, partial_revision, service_revision};
     pub use crate::services::apps::revisions::sizes::for_test;
     pub use crate::services::apps::revisions::verdicts::{Verdict, count_verdict};
     pub use crate::services::apps::scheduler::children::child_starts;

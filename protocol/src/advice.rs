@@ -2,6 +2,7 @@
 
 mod alignment;
 mod conversation;
+mod external;
 mod on_demand;
 mod patch;
 

@@ -36,7 +36,7 @@ pub struct Program {
     patching: Patching,
     /// The roles and families that are known to have code.
     pub(crate) roles_with_code: Vec<String>,
-    /// The roles whose messages clients send.
+    /// The roles whose messages clients send, besides those that the protocol declares `external`.
     pub(crate) external_roles: Vec<String>,
     /// The label of prompts, set if the protocols are adapted to the external roles.
     pub(crate) prompt: Option<crate::syntax::names::Name>,
@@ -82,6 +82,8 @@ pub struct ProtocolSummary {
     pub aux: bool,
     /// Its roles in the order of declaration.
     pub roles: Vec<String>,
+    /// The roles that it declares `external`.
+    pub external: Vec<String>,
 }
 
 /// A role family, as listed by [`Program::families`].
@@ -155,7 +157,12 @@ impl Program {
             name: self.names.text(protocol.name.name).to_owned(),
             aux: protocol.aux,
             roles: protocol.roles.iter().map(|role| self.names.text(role.public.name).to_owned()).collect(),
+            external: self.declared_external(protocol).map(str::to_owned).collect(),
         })
+    }
+
+    pub(crate) fn declared_external<'a>(&'a self, protocol: &'a Protocol) -> impl Iterator<Item = &'a str> {
+        protocol.roles.iter().filter(|role| role.is_external).map(|role| self.names.text(role.public.name))
     }
 
     /// The families of the protocol of that name, or of the only one that is not `aux`. Empty if there is no such protocol.
@@ -183,8 +190,8 @@ impl Program {
         Program { roles_with_code, ..self }
     }
 
-    /// Declares the external roles. [`Program::compile_network`] lets them send unprompted, and does not require that
-    /// they learn of choices.
+    /// Declares external roles besides those of the protocol. [`Program::compile_network`] lets them send unprompted, and
+    /// does not require that they learn of choices.
     #[must_use]
     pub fn with_external(self, external_roles: Vec<String>) -> Self {
         Program { external_roles, ..self }

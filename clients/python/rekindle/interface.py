@@ -7,7 +7,7 @@ import json
 import re
 from typing import Any
 
-from . import source_files
+from . import protocol_sources, source_files
 from .app import App
 from .schemas import json_schema, payload_type
 
@@ -21,7 +21,7 @@ def describe(app: App) -> str:
     for workflow in (app, *app.workflows.values()):
         if not workflow.roles:
             continue
-        names = _type_names(workflow) if workflow.externals else ()
+        names = _type_names(workflow) if external_roles(workflow) else ()
         for name in names:
             found = (payload_type([name], role.scope) for role in workflow.roles.values())
             if (annotation := next((it for it in found if it is not Any), None)) is not None:
@@ -43,8 +43,19 @@ def _describe_workflow(workflow: App) -> dict[str, Any]:
     return {"description": description, "input": None}
 
 
+def external_roles(workflow: App) -> set[str]:
+    """The roles that the app or its protocol declares external."""
+    return {*workflow.externals, *protocol_sources.external_roles(_protocol_text(workflow))}
+
+
+def _protocol_text(workflow: App) -> str:
+    if workflow.inline_protocol:
+        return workflow.inline_protocol.text
+    data = b"" if workflow.is_plain else source_files.contents(workflow.protocol) or b""
+    return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8", "replace")
+
+
 def _type_names(workflow: App) -> list[str]:
     """Every name between parentheses in the protocol's main file. Those that name no type are dropped later."""
-    inline = workflow.inline_protocol
-    text = inline.text if inline else (source_files.contents(workflow.protocol) or b"").decode(errors="replace")
+    text = _protocol_text(workflow)
     return sorted(set(re.findall(r"\w+", " ".join(re.findall(r"\(([^()]*)\)", text)))))

@@ -34,8 +34,13 @@ def collect(manifest: dict[str, Any], directory: str) -> dict[str, str]:
 
 
 def role_names(text: str) -> set[str]:
-    """The roles of all protocols in a source."""
-    return set(re.findall(r"\brole\s+(\w+)", _COMMENT_OR_STRING.sub(" ", text)))
+    """The roles of all protocols in a source, except for those that it declares external."""
+    return set(re.findall(r"\brole\s+(\w+)", _COMMENT_OR_STRING.sub(" ", text))) - external_roles(text)
+
+
+def external_roles(text: str) -> set[str]:
+    """The roles that a source declares external."""
+    return set(re.findall(r"\brole\s+(\w+)\b[^,()]*\bexternal\s*(?:on\s+demand\s*)?[,)]", _COMMENT_OR_STRING.sub(" ", text)))
 
 
 def _imports(path: str, text: str) -> Iterator[str]:

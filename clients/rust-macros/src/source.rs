@@ -45,12 +45,12 @@ impl Source {
         let global = global.as_deref();
         let candidates =
             program.protocols().filter(|protocol| global.map_or(!protocol.aux, |name| protocol.name == name));
-        let declared = match &candidates.collect::<Vec<_>>()[..] {
+        let (declared, external) = match &candidates.collect::<Vec<_>>()[..] {
             // The checker reports this.
-            [] => Vec::new(),
+            [] => (Vec::new(), Vec::new()),
             [protocol] => {
                 check_roles(arguments, &protocol.roles)?;
-                protocol.roles.clone()
+                (protocol.roles.clone(), protocol.external.clone())
             }
             [first, ..] => {
                 return Err(error(format!(
@@ -60,7 +60,7 @@ impl Source {
             }
         };
         let (external, mut roles): (Vec<_>, Vec<_>) =
-            declared.into_iter().partition(|role| lists(&arguments.external, role));
+            declared.into_iter().partition(|role| lists(&arguments.external, role) || external.contains(role));
         let program = program.with_code_for(roles.clone()).with_external(external);
         roles.retain(|role| arguments.roles.as_ref().is_none_or(|selected| lists(selected, role)));
 

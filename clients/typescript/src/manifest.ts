@@ -64,8 +64,10 @@ function importsOf(path: string, text: string): string[] {
   );
 }
 
+/** The roles of all protocols in a source, except for those that it declares external. */
 export function roleNames(text: string): string[] {
-  return Array.from(withoutComments(text).matchAll(/\brole\s+(\w+)/g), ([, name = ""]) => name);
+  const declarations = withoutComments(text).matchAll(/\brole\s+(\w+)\b(?![^,()]*\bexternal\b)/g);
+  return Array.from(declarations, ([, name = ""]) => name);
 }
 
 function withoutComments(text: string): string {

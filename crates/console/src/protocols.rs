@@ -72,9 +72,13 @@ pub fn compile(program: &Program, protocol: Option<&str>) -> Result<Releases, In
 
 /// The edit after which the runtime accepts a protocol, if one is found in time.
 pub fn on_demand_fix(program: &Program, protocol: Option<&str>) -> Option<OnDemandFix> {
+    time_limited(program).on_demand_fix(protocol, &checked_sizes(program, protocol))
+}
+
+/// A copy whose search for an edit gives up after a while.
+pub(crate) fn time_limited(program: &Program) -> Program {
     let started = Instant::now();
-    let limited = program.clone().with_continue_check(move || started.elapsed() < SEARCH_TIMEOUT);
-    limited.on_demand_fix(protocol, &checked_sizes(program, protocol))
+    program.clone().with_continue_check(move || started.elapsed() < SEARCH_TIMEOUT)
 }
 
 /// The fewest roles that an app must declare external to run a protocol, if they are found in time. An app needs one role with code.
@@ -91,7 +95,11 @@ pub fn needed_external_roles(program: &Program, protocol: &ProtocolSummary) -> O
     let has_time = move || started.elapsed() < SEARCH_TIMEOUT;
     let sizes = checked_sizes(program, Some(name));
     sets.into_iter().find(|external| {
-        let with_code = roles.iter().filter(|role| !external.contains(role)).cloned().collect();
+        let with_code = roles
+            .iter()
+            .filter(|role| !external.contains(role) && !protocol.external.contains(role))
+            .cloned()
+            .collect();
         let app = program.clone().with_continue_check(has_time).with_external(external.clone());
         has_time() && app.with_code_for(with_code).compile_releases(Some(name), &sizes).is_ok() && has_time()
     })

@@ -48,6 +48,8 @@ pub(crate) struct CompiledNetwork {
     pub(crate) network: Shared<Network>,
     /// The declared roles and families, including those that occur only while a patch is off.
     pub(crate) roles: Vec<String>,
+    /// Those that the protocol itself declares external.
+    pub(crate) external: Vec<String>,
     /// Families that were given no size. They are compiled at a small default size, so that the protocol can be checked.
     pub(crate) defaulted: Vec<String>,
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::{Feature, Global, Node, NodeId, NodeKind, Role};
 use crate::network::PROMPT;
 use crate::program::Program;
+use crate::syntax::ast::Protocol;
 use crate::syntax::names::Name;
 
 /// The external roles that may send without a prompt, because they have already received a message in this branch.
@@ -16,15 +17,18 @@ type Asked = BTreeSet<Role>;
 impl Program {
     /// A copy whose protocols are adapted to its external roles, if it has any.
     pub(crate) fn adapted(&self) -> Option<Program> {
-        let mut adapted = (!self.external_roles.is_empty()).then(|| self.clone())?;
+        let declares_any = self.main().protocols.iter().flat_map(|it| &it.roles).any(|role| role.is_external);
+        let mut adapted = (declares_any || !self.external_roles.is_empty()).then(|| self.clone())?;
         adapted.prompt = Some(adapted.names.intern(PROMPT));
         Some(adapted)
     }
 }
 
-pub(super) fn adapt(program: &Program, global: &mut Global) {
+pub(super) fn adapt(program: &Program, protocol: &Protocol, global: &mut Global) {
     let Some(prompt) = program.prompt else { return };
-    let is_external = |role: &Role| program.external_roles.iter().any(|name| name == global.public_name(*role));
+    let names: Vec<&str> =
+        program.external_roles.iter().map(String::as_str).chain(program.declared_external(protocol)).collect();
+    let is_external = |role: &Role| names.iter().any(|name| *name == global.public_name(*role));
     let externals: BTreeSet<Role> = global.role_ids().filter(is_external).collect();
     for role in &externals {
         global.roles[usize::from(*role)].on_demand = true;

@@ -88,7 +88,7 @@ pub(crate) fn expand(
     let mut root = Vec::new();
     inliner.call(&Call { protocol: id, roles: declared, arguments: Vec::new() }, protocol.name.span, &mut root)?;
     inliner.global.root = root;
-    super::externals::adapt(program, &mut inliner.global);
+    super::externals::adapt(program, protocol, &mut inliner.global);
     crashes::mark(program, &mut inliner.global);
     Ok(inliner.global)
 }

@@ -79,7 +79,7 @@ pub(crate) struct Protocol {
     pub(crate) body: Block,
 }
 
-/// `role R`, `role R as S`, `reliable role R`, `role W[N]` or `role R on demand`.
+/// `role R`, `role R as S`, `reliable role R`, `role W[N]`, `role R on demand` or `role R external`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoleDeclaration {
     /// The role's name inside the protocol: `S`.
@@ -90,6 +90,8 @@ pub(crate) struct RoleDeclaration {
     /// Only for a family.
     pub(crate) size: Option<Size>,
     pub(crate) on_demand: Option<Span>,
+    /// Clients send its messages.
+    pub(crate) is_external: bool,
     /// The whole declaration.
     pub(crate) span: Span,
 }

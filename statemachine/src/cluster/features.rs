@@ -121,6 +121,8 @@ pub enum Feature {
     Provenance,
     /// Agents read a restored cluster's own copies of the large values that it has inherited.
     InheritedValues,
+    /// A protocol can declare a role external, and an on-demand role may wait for a message after its last one.
+    SharedProtocols,
 }
 
 impl Feature {
@@ -164,7 +166,7 @@ impl Feature {
             | Feature::ExactReplay
             | Feature::Moves
             | Feature::Repairs => Level(10),
-            Feature::Provenance | Feature::InheritedValues => Level(11),
+            Feature::Provenance | Feature::InheritedValues | Feature::SharedProtocols => Level(11),
         }
     }
 }

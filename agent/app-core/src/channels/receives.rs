@@ -251,8 +251,13 @@ fn continues_sequence(track: &Track, network: &Network, label: &str, is_due: imp
 }
 
 /// The violation of an idle, live instance that waits only for messages which the protocol does not allow now.
-pub(crate) fn impossible_receive(track: &Track, receives: &[Receive], network: &Network) -> Option<Violation> {
-    let first = receives.first()?;
+pub(crate) fn impossible_receive(track: &Track, receives: &[Receive], env: &Env) -> Option<Violation> {
+    let (first, network) = (receives.first()?, &*env.network);
+    let machine = track.machine(network);
+    // Such a role is dropped when the others finish, as it would be in a loop.
+    if env.rules.idle_receives && machine.on_demand && track.progress.cursor.is_final(machine) {
+        return None;
+    }
     if track.recorded().is_some() || track.was_ended() || !awaited(track, receives, network).is_empty() {
         return None;
     }

@@ -57,7 +57,7 @@ pub(super) fn advance(slot: &mut Slot, env: &mut Env, stores: &mut Stores, turn:
     let instance = &role.instance;
     let only_receives = instance.pending() == instance.receives.len() && !instance.is_out_of_credit();
     if role.lifecycle == Lifecycle::Running && instance.is_idle() && only_receives {
-        return receives::impossible_receive(track, &instance.receives, &env.network).map_or(Ok(()), Err);
+        return receives::impossible_receive(track, &instance.receives, env).map_or(Ok(()), Err);
     }
     Ok(())
 }

@@ -109,11 +109,11 @@ fn judge(app: &AppFile) -> Result<Checked<'_>> {
         for role in spec.network.declared() {
             let name = if spec.workflow.is_empty() { role.to_owned() } else { format!("{}.{role}", spec.workflow) };
             match keys["roles"].get(role) {
-                None => undeclared.push(name),
+                None if !spec.is_external(role) => undeclared.push(name),
                 Some(settings) if settings["external"] != true && !app.description.lint.covers(&name) => {
                     unchecked.push(name);
                 }
-                Some(_) => {}
+                _ => {}
             }
         }
     }

@@ -61,6 +61,8 @@ pub(super) fn run(args: &Check, output: &Output) -> Result<ExitCode> {
             let flags = external.join(" --external ");
             text +=
                 &format!("note: it is valid if an app declares external roles; check that with --external {flags}\n");
+            let declarations = external.join(" external` and `role ");
+            text += &format!("hint: to declare that for every service, write `role {declarations} external`\n");
         }
         let verdict = if passed { output.paint(Tone::Good, "valid") } else { output.paint(Tone::Bad, "invalid") };
         text + &format!("{}: {verdict}", shown(&args.file.to_string_lossy()))
@@ -84,7 +86,8 @@ fn judge(args: &Check) -> Result<Judged> {
         findings.extend(program.compile(None).err().into_iter().flat_map(|report| report.diagnostics));
     }
     for protocol in &protocols {
-        let with_code = protocol.roles.iter().filter(|role| !args.external.contains(role)).cloned().collect();
+        let has_code = |role: &&String| !args.external.contains(role) && !protocol.external.contains(role);
+        let with_code = protocol.roles.iter().filter(has_code).cloned().collect();
         let own = sized(&program, &protocol.name, args, protocols.len() > 1);
         let own = own.with_external(args.external.clone()).with_code_for(with_code);
         match protocols::compile(&own, Some(&protocol.name)) {

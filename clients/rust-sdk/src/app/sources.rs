@@ -23,9 +23,13 @@ pub(super) fn read(protocol: &Path) -> Result<Vec<(String, String)>, String> {
     Ok(files)
 }
 
-/// The roles of all protocols in a file.
+/// The roles of all protocols in a file, except for those that it declares external.
 pub(super) fn roles(text: &str) -> Vec<String> {
-    names_after("role", text)
+    let words = words(text);
+    let declarations = words.split(|word| word == "role").skip(1);
+    let is_external =
+        |words: &[String]| words.iter().skip(1).take_while(|word| *word != ")").any(|word| word == "external");
+    declarations.filter(|words| !is_external(words)).filter_map(|words| words.first().cloned()).collect()
 }
 
 fn imports(path: &str, text: &str) -> Vec<String> {
@@ -41,20 +45,27 @@ fn imports(path: &str, text: &str) -> Vec<String> {
 }
 
 /// The name, with its dots, after each use of a keyword.
-fn names_after(keyword: &str, mut text: &str) -> Vec<String> {
+fn names_after(keyword: &str, text: &str) -> Vec<String> {
+    words(text).windows(2).filter(|pair| pair[0] == keyword).map(|pair| pair[1].clone()).collect()
+}
+
+/// The names, keywords and closing parentheses outside comments and strings.
+fn words(mut text: &str) -> Vec<String> {
     let mut code = String::new();
     while let Some(first) = text.chars().next() {
         if let Some((start, end)) = DELIMITERS.iter().find(|(start, _)| text.starts_with(start)) {
             text = text[start.len()..].split_once(end).map_or("", |(_, rest)| rest);
             code.push(' ');
+        } else if first == ')' {
+            text = &text[1..];
+            code.push_str(" ) ");
         } else {
             text = &text[first.len_utf8()..];
             code.push(if first.is_alphanumeric() || "_'.".contains(first) { first } else { ' ' });
         }
     }
     let code = code.split('.').map(str::trim).collect::<Vec<_>>().join(".");
-    let words: Vec<_> = code.split_whitespace().collect();
-    words.windows(2).filter(|pair| pair[0] == keyword).map(|pair| pair[1].to_owned()).collect()
+    code.split_whitespace().map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -65,5 +76,6 @@ mod tests {
         assert_eq!(super::imports("Main.scr", text), ["../lib/Pay.scr"]);
         assert_eq!(super::imports("../lib/Pay.scr", "module lib.Pay; import Base;"), ["../Base.scr"]);
         assert_eq!(super::roles("global protocol P(role a, /* role b, */ role w[1..n])"), ["a", "w"]);
+        assert_eq!(super::roles("global protocol P(role a[2] external, role b) { external() from b to a; }"), ["b"]);
     }
 }

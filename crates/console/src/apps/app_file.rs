@@ -247,6 +247,11 @@ fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<Strin
     compile(&program, manifest).map_err(|mut invalid| {
         // `--fix` edits the first source, which has to be a file.
         invalid.fix.take_if(|_| inline.is_some());
+        if let Some(roles) = manifest.get::<BTreeMap<String, serde_json::Value>>("roles") {
+            let (name, declared) = (manifest.get::<String>("global_protocol"), roles.into_keys().collect::<Vec<_>>());
+            let report = std::mem::take(&mut invalid.report);
+            invalid.report = protocols::time_limited(&program).suggest_external(name.as_deref(), &declared, report);
+        }
         invalid.file = directory.join(&program.sources()[0].path);
         invalid
     })?;

@@ -199,11 +199,13 @@ impl Parser<'_> {
             Some(_) => self.ident("a name after `as`")?,
             None => public,
         };
+        let is_external = self.eat_word("external").is_some();
         let on_demand = match self.eat_word("on") {
             Some(on) => Some(on.to(self.expect_word("demand", "after `on`")?)),
             None => None,
         };
-        Ok(RoleDeclaration { name, public, reliable, size, on_demand, span: start.to(self.previous()) })
+        let is_external = is_external || self.eat_word("external").is_some();
+        Ok(RoleDeclaration { name, public, reliable, size, on_demand, is_external, span: start.to(self.previous()) })
     }
 
     /// Skips to the next token that can start a declaration.

@@ -189,6 +189,18 @@ impl RevisionSpec {
         ))
     }
 
+    /// Like [`RevisionSpec::missing_size`], but if the family's service does not lead the app, explains that its `count` has no effect.
+    pub fn missing_size_with_services(&self, family: &str) -> Refusal {
+        if !self.has_several_services() || self.version_of(family).is_some() {
+            return self.missing_size(family);
+        }
+        Refusal::Invalid(format!(
+            "family `{family}` of app `{}` has no size, and a `count` applies only in the leading service\n\
+             hint: write the size in the protocol, as in `role {family}[3]`, or pass `--size {family}=N` or `sizes=`",
+            self.name()
+        ))
+    }
+
     /// The recovery policy of a role, or of a member's family.
     pub fn policy(&self, role: &str) -> Policy {
         Policy::of(&self.policies, role)

@@ -39,7 +39,7 @@ async fn typical(
     off: BTreeSet<String>,
 ) -> Result<Shared<Network>, RequestError> {
     if !spec.network.families.is_empty() {
-        let roles = (Sizes::new(), spec.external_roles());
+        let roles = (Sizes::new(), spec.external_roles(), None);
         match sizes::compile_variant(cluster, spec.source.clone(), roles, off.clone()).await {
             // The protocol is valid only at the sizes in the manifest.
             Err(RequestError::Invalid { .. }) => {}

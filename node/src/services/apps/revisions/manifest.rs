@@ -212,12 +212,13 @@ async fn with_sources(
     for manifest in parts.manifests() {
         protocols.push(match manifest.source(&request.include, files.clone()) {
             Some(source) => {
-                let roles = (manifest.sizes(), manifest.external());
+                let roles = (manifest.sizes(), manifest.external(), manifest.declared());
                 Some((source.clone(), sizes::compile_variant(cluster, source, roles, BTreeSet::new()).await?))
             }
             None => None,
         });
     }
+    let declares_external = protocols.iter().flatten().any(|(_, compiled)| !compiled.external.is_empty());
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
     let mut spec = parts.into_spec(protocols, code, coverage).map_err(RequestError::invalid)?;
@@ -231,7 +232,8 @@ async fn with_sources(
     let takeover = spec.protocols().find_map(|it| it.takeover_ms).map(|_| ("takeover", Feature::Grants));
     let patch = spec.has_patches().then_some(("patch", Feature::Moves));
     let ledger = spec.ledger_setting().map(|name| (name, Feature::Ledger));
-    let mut settings = ledger.into_iter().chain(takeover).chain(patch);
+    let external = declares_external.then_some(("role NAME external", Feature::SharedProtocols));
+    let mut settings = ledger.into_iter().chain(takeover).chain(patch).chain(external);
     if let Some((setting, feature)) = settings.find(|(_, feature)| !level.has(*feature)) {
         let message = format!(
             "`{setting}` needs feature level {}, and the cluster is at {level}\n\
@@ -309,7 +311,7 @@ impl Parts {
         let without_protocol = |name: &str, roles: &[&str]| {
             let network = Shared::new(Network::without_messages(name, roles));
             let roles = roles.iter().map(|role| (*role).to_owned()).collect();
-            (ProtocolSource::default(), CompiledNetwork { network, roles, defaulted: Vec::new() })
+            (ProtocolSource::default(), CompiledNetwork { network, roles, external: Vec::new(), defaulted: Vec::new() })
         };
         let mut protocols = protocols.into_iter();
         let scheduled = self.app.schedules.iter().filter_map(|it| Some((it.name.clone(), it.workflow.clone()?)));
@@ -385,14 +387,27 @@ pub fn service_revision(
     roles: &BTreeSet<String>,
     read: impl Fn(&str) -> Option<String>,
 ) -> Result<RevisionSpec, String> {
-    let coverage = if roles.is_empty() { Coverage::Whole } else { Coverage::Roles(roles) };
+    compile_locally(manifest, if roles.is_empty() { Coverage::Whole } else { Coverage::Roles(roles) }, read)
+}
+
+/// Like [`local_revision`], but the manifest may leave out any role.
+pub fn partial_revision(manifest: &str, read: impl Fn(&str) -> Option<String>) -> Result<RevisionSpec, String> {
+    compile_locally(manifest, Coverage::Roles(&BTreeSet::new()), read).map(without_needless_sources)
+}
+
+fn compile_locally(
+    manifest: &str,
+    coverage: Coverage<'_>,
+    read: impl Fn(&str) -> Option<String>,
+) -> Result<RevisionSpec, String> {
     let parts = Parts::parse(manifest)?;
     let compile = |manifest: &Manifest| {
         let Some(mut source) = manifest.source(&[], BTreeMap::new()) else { return Ok(None) };
         let program = load(&source.main, &[], &mut |path| source.files.get(path).cloned().or_else(|| read(path)))?;
         source.files = program.sources().iter().map(|file| (file.path.clone(), file.text.clone())).collect();
         let program = program.with_external(manifest.external());
-        sizes::compile(&program, source.global_protocol.as_deref(), &manifest.sizes()).map(|it| Some((source, it)))
+        let (name, declared) = (source.global_protocol.as_deref(), manifest.declared());
+        sizes::compile_declared(&program, name, &manifest.sizes(), declared.as_deref()).map(|it| Some((source, it)))
     };
     let protocols = parts.manifests().map(compile).collect::<Result<_, _>>().map_err(|report| report.to_string())?;
     parts.into_spec(protocols, Code::Directory("/".to_owned()), coverage)
@@ -408,6 +423,11 @@ impl Manifest {
 
     fn external(&self) -> Vec<String> {
         self.roles.iter().flatten().filter(|(_, role)| role.external).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// `None` stands for all roles of the protocol.
+    fn declared(&self) -> Option<Vec<String>> {
+        self.roles.as_ref().map(|roles| roles.keys().cloned().collect())
     }
 
     fn sizes(&self) -> Sizes {
@@ -430,10 +450,22 @@ impl Manifest {
         if self.keep_checkpoints > Some(MAX_KEPT_CHECKPOINTS) {
             return Err(format!("`keep_checkpoints` must be at most {MAX_KEPT_CHECKPOINTS}"));
         }
-        let CompiledNetwork { network, roles, defaulted } = compiled;
+        let CompiledNetwork { network, roles, external, defaulted } = compiled;
         let names: Vec<&str> = roles.iter().map(String::as_str).collect();
-        let defaults = || names.iter().map(|name| ((*name).to_owned(), RoleManifest::default())).collect();
+        let with_code = roles.iter().filter(|name| !external.contains(name));
+        let defaults = || with_code.map(|name| (name.clone(), RoleManifest::default())).collect();
         let mut declared: BTreeMap<String, RoleManifest> = self.roles.unwrap_or_else(defaults);
+        for name in external {
+            let role =
+                declared.entry(name.clone()).or_insert(RoleManifest { external: true, ..RoleManifest::default() });
+            if !role.external {
+                return Err(format!(
+                    "the app has code for role `{name}`, which protocol `{}` declares external\n\
+                     hint: remove the code, or `external` from the protocol",
+                    network.name
+                ));
+            }
+        }
         if let Some(unknown) = declared.keys().find(|name| !names.contains(&name.as_str())) {
             return Err(unknown_role(unknown, &names).to_string());
         }
@@ -446,7 +478,7 @@ impl Manifest {
             }
             None => Err(format!(
                 "the app does not define role `{name}` of protocol `{}`\n\
-                 hint: give it code, or declare it as external if clients send its messages",
+                 hint: give it code, or write `role {name} external` in the protocol if clients send its messages",
                 network.name
             )),
             Some(role) => Ok(role.into_settings(name)),

@@ -38,26 +38,46 @@ pub(crate) fn compile(program: &Program, name: Option<&str>, sizes: &Sizes) -> R
     }
     let network = Shared::new(program.compile_network(name, &sizes)?);
     let mut roles: Vec<String> = network.declared().into_iter().map(str::to_owned).collect();
-    if let Some(protocol) = program.protocols().find(|it| !network.patches.is_empty() && it.name == network.name) {
-        roles = protocol.roles;
+    let mut external = Vec::new();
+    if let Some(protocol) = program.protocols().find(|it| it.name == network.name) {
+        external = protocol.external;
+        if !network.patches.is_empty() {
+            roles = protocol.roles;
+        }
     }
     let defaulted = defaulted.into_iter().filter(|family| network.family(family).is_some()).collect();
-    Ok(CompiledNetwork { network, roles, defaulted })
+    Ok(CompiledNetwork { network, roles, external, defaulted })
 }
 
+/// Like [`compile`], for a manifest. If that lists the roles `declared`, an error says which other role might be external.
+pub(super) fn compile_declared(
+    program: &Program,
+    name: Option<&str>,
+    sizes: &Sizes,
+    declared: Option<&[String]>,
+) -> Result<CompiledNetwork, Report> {
+    compile(program, name, sizes).map_err(|report| match declared {
+        Some(declared) => program.suggest_external(name, declared, report),
+        None => report,
+    })
+}
+
+/// See [`compile_declared`] for `declared`.
 pub(super) async fn compile_variant(
     cluster: &ClusterService,
     source: ProtocolSource,
-    (sizes, external): (Sizes, Vec<String>),
+    (sizes, external, declared): (Sizes, Vec<String>, Option<Vec<String>>),
     off: BTreeSet<String>,
 ) -> Result<CompiledNetwork, RequestError> {
-    let key = *blake3::hash(&INPUT.encode(&(&source, &sizes, &external, &off))).as_bytes();
+    let key = *blake3::hash(&INPUT.encode(&(&source, &sizes, &external, &declared, &off))).as_bytes();
     let compiled = cluster.networks.result(key, move |demand| {
         let demand = Arc::clone(demand);
         let program = source.load().map(|program| program.with_continue_check(move || demand.is_wanted()));
         program
             .map(|program| program.with_external(external).with_patches_off(off))
-            .and_then(|program| compile(&program, source.global_protocol.as_deref(), &sizes))
+            .and_then(|program| {
+                compile_declared(&program, source.global_protocol.as_deref(), &sizes, declared.as_deref())
+            })
             .map_err(|report| invalid(&report))
     });
     compiled.await.ok_or_else(stopping)?
@@ -98,7 +118,7 @@ fn asked_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Size
 pub(crate) fn start_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Sizes, RequestError> {
     let asked = asked_sizes(spec, asked)?;
     match spec.needs_sizes.iter().find(|family| !asked.contains_key(*family)) {
-        Some(family) => Err(spec.missing_size(family).into()),
+        Some(family) => Err(spec.missing_size_with_services(family).into()),
         None => Ok(asked),
     }
 }
@@ -131,7 +151,7 @@ pub(crate) async fn with_patches_off(
     if off.is_empty() && sizes == spec.network.sizes() {
         return Ok(spec.network.clone());
     }
-    Ok(compile_variant(cluster, spec.source.clone(), (sizes, spec.external_roles()), off).await?.network)
+    Ok(compile_variant(cluster, spec.source.clone(), (sizes, spec.external_roles(), None), off).await?.network)
 }
 
 /// Like [`with_patches_off`], on the calling thread.

@@ -48,6 +48,8 @@ pub struct Rules {
     pub exact_replay: bool,
     pub outgoing_signals: bool,
     pub heartbeats: bool,
+    /// An on-demand role may wait for a message after its last one.
+    pub idle_receives: bool,
 }
 
 impl Rules {
@@ -81,6 +83,7 @@ impl Rules {
             exact_replay: level.has(Feature::ExactReplay),
             outgoing_signals: level.has(Feature::OutgoingSignals),
             heartbeats: level.has(Feature::Heartbeats),
+            idle_receives: level.has(Feature::SharedProtocols),
         }
     }
 }

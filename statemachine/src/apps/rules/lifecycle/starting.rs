@@ -150,6 +150,9 @@ fn start_from(
             (*compiled_for, spec)
         }
         None => match spec.needs_sizes.first() {
+            Some(family) if context.level.has(Feature::SharedProtocols) => {
+                return Err(spec.missing_size_with_services(family));
+            }
             Some(family) => return Err(spec.missing_size(family)),
             None => (id, spec),
         },
