@@ -43,6 +43,12 @@ class Walk:
     hazards: list[Finding] = field(default_factory=list)
     """Code that follows the protocol, but does not recover well."""
     sent: set[str] = field(default_factory=set)
+    final_waits: list[Place] = field(default_factory=list)
+    """One entry each time that an on-demand role waits after its last message."""
+    after_final_waits: dict[Place, Place] = field(default_factory=dict)
+    """The statements that follow such a wait, each with the wait."""
+    reached: set[Place] = field(default_factory=set)
+    """The statements that some path has reached."""
     has_doubts: bool = False
     messages: int = 0
     """How many calls that send or receive have been walked."""

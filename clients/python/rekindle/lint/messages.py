@@ -221,6 +221,8 @@ class Exchange:
         self._walk.spend(len(possible) // 8)
         arrivals = [arrival for arrival in possible if _covers(sender, arrival[1].peer)]
         may_rest = self._machine.may_rest(path.cursor) and (arrivals or not possible)
+        if may_rest and not possible:
+            self._walk.final_waits.append(self._place)
         if may_rest or (path.may_be_late and not arrivals):
             self._walk.graph.end(self._walk.graph.advance(path, self._place, path.cursor))
         elif not arrivals:

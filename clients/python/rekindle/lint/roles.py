@@ -92,6 +92,8 @@ class _RoleCheck:
             _walk_role(self._role, self._walk)
         except CannotFollow as lost:
             self._obstacle = lost.reason
+        else:
+            self._walk.hazards += _dead_code(self._walk)
 
     def judge(self, peers: dict[str, _RoleCheck]) -> None:
         def may_arrive(move: Move) -> bool:
@@ -138,6 +140,19 @@ class _RoleCheck:
         if self._violation and not warnings:
             warnings = [self._violation]
         return Verdict(self._walk.role, warnings + sorted(set(self._walk.hazards)), self._obstacle)
+
+
+def _dead_code(walk: Walk) -> list[Finding]:
+    """The first statement that never runs, because the role waits before it for a message after its last one."""
+    dead = [(place, wait) for place, wait in walk.after_final_waits.items() if place not in walk.reached]
+    if not dead or walk.has_doubts:
+        return []
+    place, wait = min(dead)
+    problem = (
+        f"role `{walk.role}` never runs this: it has had its last message when it waits at {wait.seen_from(place)}, "
+        "so it is dropped there when the others finish"
+    )
+    return [Finding(place, problem, "move this code before the wait, or remove the wait")]
 
 
 def _entry(role: Role) -> Place:

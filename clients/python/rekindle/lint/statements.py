@@ -17,16 +17,28 @@ from .values import SUPPRESSOR, TASK_GROUP, UNKNOWN, Call, Claim, Instance, Know
 
 def block(frame: Frame, body: list[ast.stmt], paths: list[Path], is_branch: bool = False) -> list[Path]:
     """Walks a list of statements."""
-    for node in body:
+    walk = frame.walk
+    for at, node in enumerate(body):
         if not paths:
             break
         paths = merge(frame, paths, frame.place(node))
+        walk.reached.add(frame.place(node))
+        waits = len(walk.final_waits)
         if isinstance(node, ast.Expr):
             ends_branch = is_branch and node is body[-1]
             paths = [after for path in paths for after in calls.discard(frame, node.value, path, ends_branch)]
         else:
             paths = _statement(frame, node, paths)
+        if len(walk.final_waits) > waits and (following := next(filter(_has_effect, body[at + 1 :]), None)):
+            walk.after_final_waits[frame.place(following)] = walk.final_waits[-1]
     return paths
+
+
+def _has_effect(node: ast.stmt) -> bool:
+    match node:
+        case ast.Pass() | ast.Return(value=None | ast.Constant(value=None)) | ast.Raise() | ast.Assert():
+            return False
+    return True
 
 
 def _statement(frame: Frame, node: ast.stmt, paths: list[Path]) -> list[Path]:

@@ -22,6 +22,8 @@ PROTOCOLS = {
     "server": """(role a, role b) {
         rec L { choice at b { get() from b to a; value() from a to b; continue L; }
         or { put() from b to a; ok() from a to b; continue L; } or { quit() from b to a; } } }""",
+    "once": "(role a on demand, role b) { score() from b to a; risk() from a to b; }",
+    "always": "(role a, role b) { score() from b to a; risk() from a to b; }",
     "endless": "(role a, role b) { rec L { ping() from a to b; pong() from b to a; continue L; } }",
     "trip": """(role a, role b, role c) {
         par { book() from a to b; booked() from b to a; } and { book() from a to c; booked() from c to a; }
