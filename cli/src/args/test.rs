@@ -11,6 +11,9 @@ use super::{Sizes, variable};
 pub(crate) struct Test {
     /// The app file (.py, .ts, .js), a file of Node tests (.test.ts), or a deployment file
     pub(crate) file: PathBuf,
+    /// The files of the app's other services, in the same language
+    #[arg(value_name = "SERVICE", conflicts_with = "role")]
+    pub(crate) services: Vec<PathBuf>,
     /// The role to test; required for a deployment file, not allowed for an app
     #[arg(long)]
     pub(crate) role: Option<String>,
@@ -23,6 +26,21 @@ pub(crate) struct Test {
     /// A message of an app's external role, or a workflow's signal as NAME=JSON; may be repeated
     #[arg(long, value_name = "ROLE:LABEL[:JSON]")]
     pub(crate) signal: Vec<String>,
+    /// A role of another service, which the test plays from the protocol, or the payload of one of its labels; may be repeated
+    #[arg(long, value_name = "ROLE[:LABEL:JSON]", conflicts_with = "role")]
+    pub(crate) play: Vec<String>,
+    /// The labels that a played or external role chooses, in order; may be repeated
+    #[arg(long, value_name = "ROLE:LABEL[,LABEL]", conflicts_with = "role")]
+    pub(crate) choose: Vec<String>,
+    /// Repeat the test for every branch that the played and external roles can choose
+    #[arg(long, conflicts_with = "role")]
+    pub(crate) explore: bool,
+    /// The most runs with different choices
+    #[arg(long, value_name = "N", default_value_t = 100, requires = "explore", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) max_runs: u32,
+    /// The rounds of a loop in which every branch is tried
+    #[arg(long, value_name = "N", default_value_t = 2, requires = "explore", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) max_rounds: u32,
     /// A patch of the app's protocol that the session has off; may be repeated. Default: each combination
     #[arg(long, value_name = "NAME", conflicts_with = "role")]
     pub(crate) patch_off: Vec<String>,

@@ -84,6 +84,13 @@ pub(crate) fn recovery(recovery: &Recovery, global: &Global, output: &Output) ->
 }
 
 pub(crate) fn test(args: &Test, global: &Global, output: &Output) -> Result<ExitCode> {
+    if let Some(other) = args.services.iter().find(|file| Language::of(file) != Language::of(&args.file)) {
+        return Err(exit::usage(format!(
+            "{} and {} cannot run in one test, which has one language\nhint: test each alone, and play the other's roles with --play",
+            args.file.display(),
+            other.display()
+        )));
+    }
     match Language::of(&args.file) {
         Some(Language::Python) => apps::python::test(args, output),
         Some(Language::Node) => apps::typescript::test(args, output),

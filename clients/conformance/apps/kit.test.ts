@@ -151,3 +151,37 @@ test("steps with one name have their own mocks", async () => {
   steps.delete(post);
   await assert.rejects(testing.run(mail, null, { steps, strictMocks: true }), testing.UnmockedStep);
 });
+
+const QUOTE = `global protocol Quote(role buyer, role seller, role boss external) {
+  ask(int) from buyer to seller;
+  choice at seller { price(int) from seller to buyer; } or after 1h { late() from seller to buyer; }
+  confirm(string) from buyer to boss;
+  choice at boss { yes() from boss to buyer; } or { no() from boss to buyer; }
+}`;
+
+function buyerService(): App {
+  return new App("quote", { protocol: new Protocol(QUOTE), edition: 3 }).role("buyer", async (ctx, count: number) => {
+    const offer = await ctx.ask<number>("seller", "ask", count);
+    const answer = await ctx.ask("boss", "confirm", offer.label);
+    return `${offer.label === "price" ? offer.payload : "late"}, ${answer.label}`;
+  });
+}
+
+test("a missing role is played, with scripted choices or with all", async () => {
+  await assert.rejects(testing.run(buyerService(), 2), /no code for the role `seller`[^]*play: \{ seller:/);
+  await assert.rejects(testing.run(buyerService(), 2, { play: ["seller"] }), /play: \{ seller: \{ price: PAYLOAD/);
+  const options: testing.TestOptions = { play: { seller: { price: async ([ask]) => ask?.payload * 10 } } };
+  assert.equal(await testing.run(buyerService(), 2, { ...options, choices: { boss: "no" }, crash: "everywhere" }), "20, no");
+  const report = await testing.simulate(buyerService(), 2, { ...options, explore: true });
+  assert.deepEqual(report.runs.map(({ result }) => result).sort(), ["20, no", "20, yes", "late, no", "late, yes"]);
+  assert.deepEqual([report.received["seller"]?.[0]?.payload, report.untakenBranches, report.unexplored], [2, [], []]);
+  const check = ({ choices }: testing.Outcome): void => assert.notDeepEqual(choices, { boss: ["no"], seller: ["late"] });
+  await assert.rejects(testing.run(buyerService(), 2, { ...options, explore: true, check }), /when the choices are .*late/);
+});
+
+test("the apps of several services run together", async () => {
+  const seller = new App("quote", { protocol: new Protocol(QUOTE), edition: 3 }).role("seller", async (ctx) => {
+    await ctx.send("buyer", "price", (await ctx.receive<number>("buyer")).payload + 1);
+  });
+  assert.equal(await testing.run(seller, 2, { services: [buyerService()], choices: { boss: "yes" }, crash: "everywhere" }), "3, yes");
+});

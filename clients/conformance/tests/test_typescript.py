@@ -9,7 +9,7 @@ import pytest
 from suites import IS_ATTACHED, APPS, BINARY, post, result
 
 import rekindle
-from tools.cluster import TIMEOUT, until
+from tools.cluster import ROOT, TIMEOUT, until
 
 SHOP = """
 global protocol Shop(role shop, role bank) {
@@ -245,6 +245,28 @@ def test_npm_compiles_the_sdk_of_a_project_that_was_created_without_a_compiler(c
 
 def test_the_test_kit(cluster):
     assert "fail 0" in run(cluster, BINARY, "test", APPS / "kit.test.ts").stdout
+
+
+@pytest.mark.slow
+def test_the_bank_of_the_example_is_tested_alone(cluster, project):
+    shutil.copytree(ROOT / "examples/shop-and-bank", project, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules", ".*"))
+    assert "pass 2" in run(cluster, BINARY, "test", project / "bank/bank.test.ts").stdout
+
+
+@pytest.mark.slow
+def test_the_command_plays_a_service_or_runs_its_file(cluster, project):
+    head = 'import { App } from "rekindle"; export const app = new App("shop", { protocol: "../shop.scr", edition: 3 });'
+    shop = 'app.role("shop", async (ctx) => (await ctx.ask("bank", "charge", 4)).payload ?? "declined");'
+    bank = 'app.role("bank", async (ctx) => ctx.send("shop", "paid", (await ctx.receive<number>("shop")).payload));'
+    write(project, {"shop/app.ts": head + shop, "bank/app.ts": head + bank})
+
+    def test(*arguments, status=0):
+        return run(cluster, BINARY, "test", "shop/app.ts", *arguments, cwd=project, status=status)
+
+    assert "`--play bank`" in test(status=1).stderr
+    assert "explored 2 runs" in test("--play", "bank:paid:9", "--explore").stderr
+    assert test("--choose", "bank:declined").stdout == '"declined"\n'
+    assert test("bank/app.ts").stdout == "4\n"
 
 
 def test_a_map_writes_each_result_in_order_and_sets_bad_items_aside(cluster, tmp_path):

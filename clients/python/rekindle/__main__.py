@@ -78,6 +78,12 @@ def _dispatch(arguments: list[str]) -> None:
     test.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
     test.add_argument("--patch-off", metavar="NAME", action="append", help="a patch that the session has off")
     test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
+    test.add_argument("--service", metavar="FILE", action="append", default=[], help="another service of the app")
+    test.add_argument("--play", metavar="ROLE[:LABEL:JSON]", action="append", default=[], help="a role without code here")
+    test.add_argument("--choose", metavar="ROLE:LABEL[,LABEL]", action="append", default=[], help="a played role's choices")
+    test.add_argument("--explore", action="store_true", help="take every branch that the played roles can choose")
+    test.add_argument("--max-runs", metavar="N", type=int, default=100, help="the most runs with different choices")
+    test.add_argument("--max-rounds", metavar="N", type=int, default=2, help="the rounds of a loop that are explored")
     test.add_argument("--events", metavar="N", type=int, default=200, help="the most crash points per role or family")
     test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")
     for command in (describe, worker, test):
@@ -122,9 +128,6 @@ def _dispatch(arguments: list[str]) -> None:
         serve(options.session, options.role, options.app, options.http)
     elif options.command == "test":
         app = workflows.choose(load(options.file, options.module, options.variable), options.workflow)
-        from . import lint
-
-        lint.warn(app.parent or app)
         _test(app, options)
     elif "REKINDLE_WORKER_FD" in os.environ:
         _worker(options.file, options.module, options.variable)
@@ -143,9 +146,12 @@ def _worker(file: str, module: str | None = None, variable: str | None = None) -
 
 
 def _test(app: App, options: argparse.Namespace) -> None:
+    from . import lint
     from .testing import Send, Signal, runner
     from .testing.progress import ProgressPrinter
+    from .testing.services import load_service
 
+    lint.warn(app.parent or app)
     if options.events < 1:
         raise UsageError(f"--events must be at least 1, but is {options.events}")
     scripted: list[Send | Signal] = []
@@ -156,6 +162,9 @@ def _test(app: App, options: argparse.Namespace) -> None:
             continue
         role, label, payload = [*signal.split(":", 2), "", ""][:3]
         scripted.append(Signal(role, label, _json("--signal", payload)))
+    services = [load_service(file, number) for number, file in enumerate(options.service, 2)]
+    for service in services:
+        lint.warn(service)
     plan = runner.prepare(
         app,
         _json("--input", options.input),
@@ -163,6 +172,12 @@ def _test(app: App, options: argparse.Namespace) -> None:
         sizes=dict(map(_size, options.size)),
         apps=map(load, options.app),
         patches_off=options.patch_off,
+        play=_played(options.play),
+        choices=_choices(options.choose),
+        explore=options.explore,
+        max_runs=options.max_runs,
+        max_rounds=options.max_rounds,
+        services=services,
         command_line=True,
     )
     report = runner.execute(plan, options.crash, options.events, progress=ProgressPrinter())
@@ -173,9 +188,33 @@ def _test(app: App, options: argparse.Namespace) -> None:
             print(f"warning: when {run}, these steps are orphaned: {', '.join(names)}", file=sys.stderr)
     for branch in report.untaken_branches:
         print(f"not tested: no run took the branch in which {branch}", file=sys.stderr)
+    if report.untaken_branches and options.play and not options.explore:
+        print("hint: --explore takes every branch that the played roles can choose", file=sys.stderr)
+    for omission in report.unexplored:
+        print(f"not explored: {omission}", file=sys.stderr)
+    if options.explore:
+        print(f"explored {len(report.runs)} {'run' if len(report.runs) == 1 else 'runs'}; the result is the first one's", file=sys.stderr)
     if report.inconclusive:
         print(runner.explain_inconclusive(report.inconclusive), file=sys.stderr)
     print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)
+
+
+def _played(parts: list[str]) -> dict[str, dict[str, object]]:
+    played: dict[str, dict[str, object]] = {}
+    for part in parts:
+        role, label, payload = [*part.split(":", 2), "", ""][:3]
+        played.setdefault(role, {}).update({label: _json("--play", payload)} if label else {})
+    return played
+
+
+def _choices(scripts: list[str]) -> dict[str, list[str]]:
+    choices: dict[str, list[str]] = {}
+    for script in scripts:
+        role, _, labels = script.partition(":")
+        if not labels:
+            raise UsageError(f"--choose takes ROLE:LABEL, such as `bank:declined`, but got `{script}`")
+        choices.setdefault(role, []).extend(labels.split(","))
+    return choices
 
 
 def _size(text: str) -> tuple[str, int]:

@@ -13,13 +13,14 @@ from .app import App
 from .errors import AppError, RekindleError, summary
 
 
-def load(file: str, module_name: str | None = None, variable: str | None = None) -> App:
+def load(file: str, module_name: str | None = None, variable: str | None = None, *, alias: str | None = None) -> App:
     """Imports `file` as a top-level module, with its directory first on `sys.path`.
 
     Args:
         file: The app's file.
         module_name: Imports the file under this name instead, as part of its package.
         variable: The name of the app, if the module has several.
+        alias: The name of the top-level module, if that of the file is taken.
 
     Raises:
         AppError: The file does not exist, fails to import, or does not have exactly one `App` at module level.
@@ -29,7 +30,7 @@ def load(file: str, module_name: str | None = None, variable: str | None = None)
         raise AppError(f"the app file {file} does not exist")
     if encoding := _wide_encoding(path):
         raise AppError(f"cannot import {file}: it is encoded as {encoding}\nhint: save it as UTF-8")
-    module = _import_from_package(file, path, module_name) if module_name else _import_alone(file, path)
+    module = _import_from_package(file, path, module_name) if module_name else _import_alone(file, path, alias)
     return _named_app(file, module, variable) if variable else _only_app(file, path, module)
 
 
@@ -70,10 +71,10 @@ def _import_from_package(file: str, path: str, name: str) -> ModuleType:
     return module
 
 
-def _import_alone(file: str, path: str) -> ModuleType:
+def _import_alone(file: str, path: str, alias: str | None) -> ModuleType:
     directory, filename = os.path.split(path)
     # Recorded values name their classes by module, so the name must be the same in every process.
-    name = os.path.splitext(filename)[0].replace(".", "_")
+    name = (alias or os.path.splitext(filename)[0]).replace(".", "_")
     if name in sys.stdlib_module_names or name in ("rekindle", "__main__"):
         name = f"{name}_app"
     sys.path.insert(0, directory)

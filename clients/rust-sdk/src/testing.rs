@@ -26,5 +26,5 @@ mod trials;
 mod workers;
 
 pub use self::builder::Test;
-pub use self::report::{Outcome, Report};
+pub use self::report::{Outcome, Received, Report};
 pub use self::trials::{ReplayedSession, Verdict, replay, replay_verdicts};

@@ -1,6 +1,7 @@
 /** The commands that the `rekindle` binary and agents run for a compiled app file. */
 
 import { writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 
@@ -25,12 +26,24 @@ async function load(file: string): Promise<App> {
   return app;
 }
 
+/** Loads the files of several services. Each project may have its own copy of this package, and all get the running one. */
+async function loadServices(file: string, services: string[]): Promise<App[]> {
+  for (const service of services) {
+    const own = createRequire(resolve(file));
+    own("rekindle");
+    own.cache[createRequire(resolve(service)).resolve("rekindle")] = own.cache[own.resolve("rekindle")];
+  }
+  // The first `load` ends the declarations of steps.
+  for (const each of [file, ...services]) await import(pathToFileURL(resolve(each)).href);
+  return Promise.all([file, ...services].map(load));
+}
+
 async function main([command, file, ...rest]: string[]): Promise<void> {
   const [out, ...worker] = rest;
   if (command === "serve" && file !== undefined) return runWorker(await load(file), rest);
   if (command === "test" && file !== undefined) {
     if (/[._-](test|spec)\.[cm]?js$/.test(file)) return void (await import(pathToFileURL(resolve(file)).href));
-    return runTest(await load(file), out ?? "");
+    return runTest(out ?? "", (services) => loadServices(file, services));
   }
   if (command === "worker" && file !== undefined) return serve(await load(file));
   if (command !== "describe" || file === undefined || out === undefined) {

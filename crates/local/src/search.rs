@@ -1,22 +1,27 @@
 //! The crash search behind the test kits of all SDKs. It runs a session on the [simulated cluster](crate::simulated), once without a
 //! crash and once for each crash point, and compares the outcomes. Or it cancels each further run at another point, and the test
-//! checks what that leaves behind.
+//! checks what that leaves behind. It plays the roles of other services from the protocol, and can repeat all this for each of their choices.
 //!
 //! The test's own process is every worker, and decides nothing: it hosts instances, and reports whether they are blocked.
 //! `search/messages.rs` defines the conversation.
 
 mod attempts;
 mod branches;
+mod cast;
+mod choices;
 mod comparison;
+mod exploration;
 mod faults;
 mod history;
 mod link;
 mod messages;
+mod parts;
 mod plan;
 mod players;
 mod points;
 mod replays;
 mod run;
+mod services;
 mod transcript;
 mod waits;
 
@@ -25,6 +30,7 @@ use std::io::{Read, Write};
 use rekindle_statemachine::apps::payload::Payload;
 
 use self::branches::Coverage;
+use self::exploration::Exploration;
 use self::faults::Fault;
 use self::link::Link;
 use self::messages::{Directive, Report};
@@ -44,43 +50,98 @@ pub fn serve(input: impl Read + 'static, output: impl Write + 'static) -> anyhow
 }
 
 fn search(plan: &Plan, older: &[Plan], link: &mut Link, report: &mut Report) -> Result<(), Fault> {
-    let (mut baseline, ending) = Run::start(plan, link, plan.options.inject.clone(), None)?.finish();
-    baseline.transcript.publish(link, report);
-    report.events = baseline.players.events(&plan.target);
-    report.elapsed_ms = baseline.elapsed_ms;
-    ending?;
-    points::check_injection(plan, &baseline)?;
-    if plan.options.outcomes {
-        baseline.transcript.submit(link, None);
-    }
+    report.result_role.clone_from(&plan.target.result_role);
     let mut coverage = Coverage::new(&plan.target.network);
-    coverage.add(&baseline.trails);
+    let mut exploration = Exploration::new(&plan.options);
+    let mut first_error = None;
+    while let Some(path) = exploration.begin_run() {
+        let (mut baseline, ending) =
+            Run::start(plan, link, plan.options.inject.clone(), None)?.following(path).finish();
+        exploration.add(&mut baseline);
+        report.runs += 1;
+        if report.runs == 1 {
+            baseline.transcript.publish(link, report);
+            report.events = baseline.players.events(&plan.target);
+            report.elapsed_ms = baseline.elapsed_ms;
+        }
+        ending
+            .and_then(|()| vary(plan, link, &mut baseline, &mut coverage, report))
+            .map_err(|fault| fault.after_choices(&baseline.choices))?;
+        let error = baseline.transcript.error.filter(|_| !plan.options.checks_endings());
+        first_error =
+            error.map(|error| error.in_all_runs(report.crashes, report.inconclusive).after_choices(&baseline.choices));
+        if plan.options.explore.is_some()
+            && let Some(error) = first_error
+        {
+            return Err(error);
+        }
+    }
+    report.untaken_branches = coverage.untaken();
+    let mut script_check = exploration.check_script();
+    report.unexplored = exploration.into_omissions();
+    for plan in older {
+        let off = Vec::from_iter(plan.target.network.patches_off()).join("` and `");
+        let exploration = run_older(plan, link, first_error.as_ref(), report).map_err(|mut fault| {
+            fault.message += "\nhint: a test covers each combination of patches, unless it names those that are off";
+            fault.in_later_run(&format!("the session has `{off}` off"))
+        })?;
+        script_check = script_check.or_else(|_| exploration.check_script());
+        report.unexplored.extend(exploration.into_omissions().iter().map(|text| format!("with `{off}` off, {text}")));
+    }
+    first_error.map_or(script_check, Err)
+}
 
-    let points = points::choose(plan, &baseline)?;
+/// Has the test check a run without a crash, and repeats it with each crash or cancellation.
+fn vary(
+    plan: &Plan,
+    link: &mut Link,
+    baseline: &mut Outcome,
+    coverage: &mut Coverage<'_>,
+    report: &mut Report,
+) -> Result<(), Fault> {
+    points::check_injection(plan, baseline)?;
+    if plan.options.outcomes {
+        baseline.submit(plan, link);
+    }
+    coverage.add(&baseline.trails);
+    // The selected event need not exist in every run of a search.
+    let points =
+        points::choose(plan, baseline).or_else(|fault| if report.runs == 1 { Err(fault) } else { Ok(Vec::new()) })?;
     let total = points.len();
     for (done, (crash, description)) in points.into_iter().enumerate() {
         link.direct(&Directive::Progress { done, total });
-        let (outcome, ending) = Run::start(plan, link, Some(crash), Some(&baseline))?.finish();
-        ending.and_then(|()| judge(&baseline, &outcome, report)).map_err(|fault| fault.in_later_run(&description))?;
+        let (outcome, ending) = Run::start(plan, link, Some(crash), Some(baseline))?.finish();
+        ending.and_then(|()| judge(baseline, &outcome, report)).map_err(|fault| fault.in_later_run(&description))?;
         coverage.add(&outcome.trails);
         if !outcome.transcript.orphaned_steps.is_empty() {
             report.crash_orphans.push((description, outcome.transcript.orphaned_steps));
         }
         baseline.restless = outcome.restless;
     }
-    cancel_everywhere(plan, link, &baseline)?;
-    report.untaken_branches = coverage.untaken();
-    // A session with patches off has its own steps and result. It must complete, or end as the newest does.
-    let expected = baseline.transcript.error.as_ref().map(|error| error.code);
-    for plan in older {
-        let (outcome, ending) = Run::start(plan, link, None, None)?.finish();
-        if let Some(mut fault) = ending.err().or(outcome.transcript.error.filter(|it| Some(it.code) != expected)) {
-            fault.message += "\nhint: a test covers each combination of patches, unless it names those that are off";
-            let off = Vec::from_iter(plan.target.network.patches_off()).join("` and `");
-            return Err(fault.in_later_run(&format!("the session has `{off}` off")));
+    cancel_everywhere(plan, link, baseline)
+}
+
+/// A session with patches off has its own steps and result. It must complete, or end with the `expected` error of the newest.
+fn run_older<'a>(
+    plan: &'a Plan,
+    link: &mut Link,
+    expected: Option<&Fault>,
+    report: &mut Report,
+) -> Result<Exploration<'a>, Fault> {
+    let mut exploration = Exploration::new(&plan.options);
+    while let Some(path) = exploration.begin_run() {
+        let (mut outcome, ending) = Run::start(plan, link, None, None)?.following(path).finish();
+        exploration.add(&mut outcome);
+        report.runs += 1;
+        ending.map_err(|fault| fault.after_choices(&outcome.choices))?;
+        if plan.options.checks_endings() {
+            outcome.submit(plan, link);
+        } else if let Some(error) = outcome.transcript.error.filter(|it| expected.is_none_or(|own| own.code != it.code))
+        {
+            return Err(error.after_choices(&outcome.choices));
         }
     }
-    baseline.transcript.error.map_or(Ok(()), |error| Err(error.in_all_runs(report.crashes, report.inconclusive)))
+    Ok(exploration)
 }
 
 /// Each run has its own steps and idempotency keys, because the test judges it by its effects.
@@ -96,7 +157,7 @@ fn cancel_everywhere(plan: &Plan, link: &mut Link, baseline: &Outcome) -> Result
             |point| format!("the session is cancelled while {point}"),
         );
         ending.map_err(|fault| fault.in_later_run(&description))?;
-        outcome.transcript.submit(link, point);
+        outcome.submit(plan, link);
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ mod messages;
 mod retractions;
 mod world;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow};
 use bytes::{Bytes, BytesMut};
 use rekindle_console::protocols;
+use rekindle_node::apps::local_revision;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId};
@@ -49,20 +50,11 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> Result<()> {
     }
 }
 
-/// Compiles a manifest. A file that `sources` lacks is read from the directory of the file `protocol`.
-///
-/// The sessions of the app or workflow `name` have the patches `off` turned off.
-pub(crate) fn compile(
-    manifest: &str,
-    protocol: &str,
-    sources: &BTreeMap<String, String>,
-    (name, off): (&str, &BTreeSet<String>),
-) -> Result<Arc<RevisionSpec>, String> {
+/// Returns the text of a manifest's protocol file. One that `sources` lacks is read from the directory of the file `protocol`.
+pub(crate) fn reader(protocol: &str, sources: &BTreeMap<String, String>) -> impl Fn(&str) -> Option<String> {
     let directory = Path::new(protocol).parent().unwrap_or(Path::new(""));
-    let from_disk = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
-    let read = |path: &str| sources.get(path).cloned().or_else(|| from_disk(path));
-    let revision = rekindle_node::apps::for_test(rekindle_node::apps::local_revision(manifest, read)?, name, off)?;
-    Ok(Arc::new(revision.with_recovery_tables()))
+    let from_disk = move |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
+    move |path| sources.get(path).cloned().or_else(|| from_disk(path))
 }
 
 #[derive(Default)]
@@ -99,8 +91,8 @@ impl Server {
     fn request(&mut self, request: Request, data: Bytes) -> Result<Reply> {
         match request {
             Request::Deploy { protocol, sources } => {
-                let compiled = compile(std::str::from_utf8(&data)?, &protocol, &sources, ("", &BTreeSet::new()));
-                self.apps.push(compiled.map_err(anyhow::Error::msg)?);
+                let compiled = local_revision(std::str::from_utf8(&data)?, reader(&protocol, &sources));
+                self.apps.push(Arc::new(compiled.map_err(anyhow::Error::msg)?.with_recovery_tables()));
             }
             Request::Start { app, session, now, content_type } => {
                 self.world = None;

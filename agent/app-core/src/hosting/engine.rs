@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::attachment::{Service, WorkerGrant};
@@ -392,6 +393,14 @@ impl Engine {
     /// Replaces an instance that a test has stopped. That is no failure of its role, so no limit or branch counts it.
     pub fn restart(&mut self, id: InstanceId, now: EntryTime) {
         self.host.lose(id, None, now);
+    }
+
+    /// Lets an external role fail as the code would for which a test plays it.
+    pub fn fail_external(&mut self, session: Generation, role: RoleId, error: &str, now: EntryTime) {
+        if let Some(hosted) = self.host.sessions.get_mut(&session) {
+            hosted.session.fail_external(role, error, now);
+            self.host.dirty.insert(session);
+        }
     }
 
     /// The earliest deadline of any session. Unlike the result of [`Engine::poll`], it ignores pool maintenance.

@@ -47,7 +47,7 @@ use crate::interactions::{Expected, Registration, Relocation};
 use crate::journal::{Env, Stamp};
 use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::effects::{compensation, late_successes};
-use crate::supervisor::{Lifecycle, NEVER, Slot, Stores};
+use crate::supervisor::{Lifecycle, NEVER, Slot, Stores, branches};
 
 /// Notices repeat a fired timer until its event is reported. Beyond this many, that report is no longer delayed.
 const MAX_REPEATED_TIMERS: usize = 64;
@@ -430,6 +430,12 @@ impl Session {
                 self.evacuate(id, relocation::requested(), now);
             }
         }
+    }
+
+    /// See [`branches::fail_external`].
+    pub(crate) fn fail_external(&mut self, role: RoleId, error: &str, now: EntryTime) {
+        self.env.now = now;
+        branches::fail_external(&mut self.slots[role.index()], &self.env, &mut self.stores, error);
     }
 
     pub(crate) fn log(&mut self, role: RoleId, level: &str, text: String, now: EntryTime) {

@@ -131,6 +131,18 @@ pub(super) fn give_up(
     take(slot, env, stores, (branch, None, EntryTime::default()), payload, fatal)
 }
 
+/// Takes the `on failure` branch of an external role that stands in for code in a test, or else lets the role crash.
+pub(crate) fn fail_external(slot: &mut Slot, env: &Env, stores: &mut Stores, error: &str) {
+    if slot.role.is_some() || slot.track.progress.down {
+        return;
+    }
+    if let Some((branch, failures)) = on_failure(&slot.track, env) {
+        give_up(slot, env, stores, branch, (error, failures, false));
+    } else if slot.track.machine(&env.network).may_crash {
+        stop_permanently(slot, env, stores);
+    }
+}
+
 /// The keys that describe the payload of a failed message.
 fn payload_keys(Payload { content_type, data }: &Payload) -> String {
     if content_type.is_empty() {

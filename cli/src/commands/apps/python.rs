@@ -42,6 +42,13 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         command.args(args.patch_off.iter().map(|name| format!("--patch-off={name}")));
         command.args(args.app.iter().map(|file| format!("--app={file}")));
         command.args(args.sizes.flags());
+        command.args(args.services.iter().map(|file| format!("--service={}", file.display())));
+        command.args(args.play.iter().map(|part| format!("--play={part}")));
+        command.args(args.choose.iter().map(|choices| format!("--choose={choices}")));
+        if args.explore {
+            command.arg("--explore");
+            command.args([format!("--max-runs={}", args.max_runs), format!("--max-rounds={}", args.max_rounds)]);
+        }
         if output.is_text() {
             // The test keeps the terminal, so that a debugger works.
             let status = command.status().await.context("cannot run Python")?;

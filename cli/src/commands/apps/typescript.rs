@@ -1,6 +1,6 @@
 //! `test` and `protocol codegen` for TypeScript apps.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
@@ -29,6 +29,8 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
     refuse_flags(&flags, "`testing.run` has the options `crash` and `apps`")?;
     let input = tempfile::NamedTempFile::new()?;
     std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
+    let entry = |file| block_on(node::compile(&Target::resolve(file)?)).map(|[_, entry]| entry);
+    let services = args.services.iter().map(PathBuf::as_path).map(entry).collect::<Result<Vec<_>>>()?;
     let options = json!({
         "inputFile": input.path().to_string_lossy(),
         "workflow": args.workflow,
@@ -36,6 +38,10 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         "sizes": args.sizes.by_family(),
         "patchesOff": Some(&args.patch_off).filter(|names| !names.is_empty()),
         "maxCrashes": args.events,
+        "services": services,
+        "play": args.play,
+        "choose": args.choose,
+        "bounds": args.explore.then(|| json!({"maxRuns": args.max_runs, "maxRounds": args.max_rounds})),
         "isText": output.is_text(),
     });
     let mut command = command(&args.file, "test")?;

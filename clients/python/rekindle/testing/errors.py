@@ -30,5 +30,8 @@ def from_fault(fault: Header) -> RekindleError:
     for ending in (SessionCancelled, SessionFailed, SessionPaused, SessionTimedOut):
         if ending.code == fault["code"]:
             return ending(fault["message"], fault["summary"])
+    if roles := fault.get("roles"):
+        problem, _, hints = fault["message"].partition("\n")
+        return AppError(f"{problem}; its protocol has {sorted(roles)}\n{hints}")
     kinds = (AppError, Deadlock, Nondeterminism, ProtocolViolation, UnmockedStep, UsageError)
     return next((kind for kind in kinds if kind.code == fault["code"]), RekindleError)(fault["message"])

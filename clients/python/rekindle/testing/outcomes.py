@@ -6,10 +6,11 @@ import asyncio
 import inspect
 import sys
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from .. import codecs
+from ..message import Message
 from ..worker.transport import Header
 from .plan import Plan, step_loop
 
@@ -27,16 +28,21 @@ class Outcome:
     """None unless it has completed."""
     orphaned_steps: list[str]
     """The names of the steps whose effects are left behind, and "cleanup" if that has failed."""
+    choices: dict[str, list[str]] = field(default_factory=dict)
+    """The labels that each played role has chosen. As the option `choices`, they repeat this run."""
+    received: dict[str, list[Message[Any]]] = field(default_factory=dict, compare=False)
+    """The messages that each played role or member has received, if it has received any."""
 
 
 Check = Callable[[Outcome], object]
 
 
-def decode(plan: Plan, header: Header, body: bytes) -> Outcome:
+def decode(plan: Plan, header: Header, body: bytes, received: dict[str, list[Message[Any]]]) -> Outcome:
     """Reads the directive `outcome`."""
     content_type = header["content_type"]
-    result = codecs.decode(content_type, body, plan.app.first_role.result_type) if content_type else None
-    return Outcome(header["point"], header["status"], header["reason"], result, header["orphaned_steps"])
+    result = codecs.decode(content_type, body, plan.result_type(header.get("result_role"))) if content_type else None
+    ending = header["point"], header["status"], header["reason"]
+    return Outcome(*ending, result, header["orphaned_steps"], header.get("choices", {}), received)
 
 
 def judge(check: Check, outcome: Outcome, loop: asyncio.AbstractEventLoop) -> None:
@@ -51,6 +57,8 @@ def judge(check: Check, outcome: Outcome, loop: asyncio.AbstractEventLoop) -> No
     except BaseException as error:
         if outcome.point is not None and sys.version_info >= (3, 11):
             error.add_note(f"the session was cancelled while {outcome.point}")
+        if outcome.choices and sys.version_info >= (3, 11):
+            error.add_note(f"the run had choices={outcome.choices}")
         raise
 
 

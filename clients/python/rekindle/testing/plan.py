@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from asyncio import AbstractEventLoop
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..app import App
 from ..durations import Duration
 from .mocks import Mocks
+from .playing import Cast
 
 if TYPE_CHECKING:
     from .outcomes import Check
@@ -89,8 +90,17 @@ class Plan:
     check: Check | None = None
     replay: bool | None = None
     patches_off: tuple[str, ...] | None = None
+    cast: Cast = field(default_factory=Cast)
+    services: tuple[App, ...] = ()
+    """Further apps of the same name, which have the code of other roles."""
 
     @property
     def deployed(self) -> list[App]:
-        """The apps to which `app` and `children` belong."""
-        return list(dict.fromkeys(app.parent or app for app in (self.app, *self.children)))
+        """The apps to which `app`, `services` and `children` belong."""
+        return list(dict.fromkeys(app.parent or app for app in (self.app, *self.services, *self.children)))
+
+    def result_type(self, role: str | None) -> Any:
+        """The return annotation of the role that returns the session's result."""
+        protocols = (it for app in self.services for it in (app, *app.workflows.values()) if it.name == self.app.name)
+        owner = next((app for app in (self.app, *protocols) if role in app.roles), None)
+        return (owner.roles[role] if owner and role else self.app.first_role).result_type

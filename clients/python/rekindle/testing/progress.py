@@ -17,7 +17,7 @@ class ProgressPrinter:
     def __call__(self, done: int, total: int) -> None:
         """Is called before each run with a crash."""
         now = time.monotonic()
-        if done == 0:
+        if done == 0 and not self._printed_at:
             print(f"ran the session without a crash; testing {total} crash points", file=sys.stderr)
         elif now - self._printed_at >= _INTERVAL_SECONDS:
             print(f"tested {done} of {total} crash points", file=sys.stderr)

@@ -13,17 +13,18 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar, overload
 
-from .. import codecs, workflows
+from .. import codecs, interface, workflows
 from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
 from ..errors import UsageError
-from ..message import family_of
+from ..message import Message, family_of
 from ..signatures import Input, MapFunction, Result, WithInput, WithoutInput
 from ..workflows import Workflow
 from .mocks import Mocks
 from .outcomes import Check, Outcome
 from .plan import Crash, Plan, ScriptedSignal, Send, Signal
+from .playing import MAX_ROUNDS, MAX_RUNS, Cast, Choices, Play
 from .search import Findings, Progress, search
 
 if TYPE_CHECKING:
@@ -59,6 +60,12 @@ class RunOptions(TypedDict, total=False):
     check: Check | None
     replay: bool | None
     patches_off: Iterable[str] | None
+    play: Play
+    choices: Choices
+    explore: bool
+    max_runs: int
+    max_rounds: int
+    services: Iterable[App]
 
 
 @dataclass(frozen=True)
@@ -95,6 +102,12 @@ class Report(Generic[Result]):
     """The runs of `cancel="everywhere"`."""
     warnings: list[str] = field(default_factory=list)
     """Those in the session's log, such as of an input's unknown field."""
+    received: dict[str, list[Message[Any]]] = field(default_factory=dict, compare=False)
+    """The messages that each played role or member has received, if it has received any."""
+    runs: list[Outcome] = field(default_factory=list)
+    """If the test plays roles, each run without a crash or a cancellation. The other fields describe the first."""
+    unexplored: list[str] = field(default_factory=list)
+    """Describes the runs that `max_runs` and `max_rounds` have left out."""
 
 
 @overload
@@ -123,6 +136,12 @@ def run(
     check: Check | None = None,
     replay: bool | None = None,
     patches_off: Iterable[str] | None = None,
+    play: Play = None,
+    choices: Choices = None,
+    explore: bool = False,
+    max_runs: int = MAX_RUNS,
+    max_rounds: int = MAX_ROUNDS,
+    services: Iterable[App] = (),
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
@@ -157,6 +176,16 @@ def run(
             does so in edition 3.
         patches_off: The `patch` blocks that the session has off. By default all are on, and further runs, with their own
             steps and results, cover each combination that an older session may have. `[]` omits those.
+        play: The roles of other services, or external ones, that the test plays from the protocol. Each has its payloads
+            by label, as in `{"bank": {"paid": receipt}}`. A payload may be a function of the list of `Message`s that
+            the role has received.
+        choices: The labels that a played or external role chooses, as in `{"bank": ["held", "paid"]}`. Each applies at
+            the role's next choice that offers it. Elsewhere, the role's branches take turns.
+        explore: Repeats the test for every branch that the played and external roles can choose, including `after` and
+            `on failure`. Each run has its own steps. It must complete, unless `check` is there to judge it.
+        max_runs: The most runs of `explore`, without those that crash or cancel.
+        max_rounds: The rounds of a loop in which `explore` tries every branch.
+        services: The apps of other services, with the same name and protocol, whose roles run too.
 
     Raises:
         SessionError: The session failed, paused, timed out or was cancelled. The cause is the role's exception.
@@ -164,7 +193,7 @@ def run(
         Nondeterminism: A replay differed, or a crash changed the outcome.
         UnmockedStep: `strict_mocks` has refused a function.
         Deadlock: No role could continue.
-        UsageError: The protocol does not have the role or the label of a signal.
+        UsageError: The protocol does not have the role or the label of a signal or a played role, or a payload is missing.
     """
     return simulate(**locals()).result
 
@@ -195,6 +224,12 @@ def simulate(
     check: Check | None = None,
     replay: bool | None = None,
     patches_off: Iterable[str] | None = None,
+    play: Play = None,
+    choices: Choices = None,
+    explore: bool = False,
+    max_runs: int = MAX_RUNS,
+    max_rounds: int = MAX_ROUNDS,
+    services: Iterable[App] = (),
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
     options = dict(locals())
@@ -222,12 +257,27 @@ def prepare(
     check: Check | None = None,
     replay: bool | None = None,
     patches_off: Iterable[str] | None = None,
+    play: Play = None,
+    choices: Choices = None,
+    explore: bool = False,
+    max_runs: int = MAX_RUNS,
+    max_rounds: int = MAX_ROUNDS,
+    services: Iterable[App] = (),
     command_line: bool = False,
 ) -> Plan:
     """Encodes what the session starts with."""
     if cancel not in (None, "everywhere"):
         raise UsageError(f'`cancel` must be "everywhere", but is {cancel!r}; `cancel_after` takes a time')
     app = workflows.choose(_definition(app))
+    services = tuple(dict.fromkeys(it.parent or it for it in map(_definition, services)))
+    own = app.parent or app
+    for service in services:
+        if service.name != own.name:
+            option = "--app" if command_line else "`apps=`"
+            raise UsageError(
+                f"the services of one app have one name, but these are `{own.name}` and `{service.name}`\n"
+                f"hint: pass the app of a child session with {option}"
+            )
     return Plan(
         app=app,
         children=tuple(child for child in map(_definition, apps) if child is not app),
@@ -235,7 +285,7 @@ def prepare(
         state=state,
         sizes=_sizes(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
-        signals=_signals(signals, app),
+        signals=_signals(signals, app, services),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),
         strict=strict,
         session=id,
@@ -246,6 +296,8 @@ def prepare(
         check=check,
         replay=None if replay is None else bool(replay),
         patches_off=(patches_off,) if isinstance(patches_off, str) else None if patches_off is None else tuple(patches_off),
+        cast=Cast.of(play, choices, explore, max_runs, max_rounds),
+        services=tuple(service for service in services if service is not own),
     )
 
 
@@ -289,9 +341,11 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
     if findings.error is not None:
         raise findings.error
     report = findings.report
-    roles = [role for role, _ in report["events"] if family_of(role) in plan.app.roles]
+    coded = {role for app in (plan.app, *plan.services) for role in app.roles}
+    roles = [role for role, _ in report["events"] if family_of(role) in coded]
+    runs = [outcome for outcome in findings.outcomes if outcome.point is None] if plan.cast else []
     return Report(
-        result=codecs.decode(*findings.result, plan.app.first_role.result_type if findings.result[0] else None),
+        result=codecs.decode(*findings.result, plan.result_type(report.get("result_role")) if findings.result[0] else None),
         outputs=_decoded(findings, "output", roles),
         streams=_decoded(findings, "stream", roles),
         messages=[(sender, receiver, label) for sender, receiver, label in report["messages"]],
@@ -307,6 +361,9 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         untaken_branches=report["untaken_branches"],
         cancellations=[outcome for outcome in findings.outcomes if outcome.point is not None],
         warnings=findings.warnings,
+        received=runs[0].received if runs else {},
+        runs=runs,
+        unexplored=report.get("unexplored", []),
     )
 
 
@@ -339,12 +396,12 @@ def _decoded(findings: Findings, kind: str, roles: list[str]) -> dict[str, list[
     return {role: [codecs.decode(*it) for it in payloads.get(role, ())] for role in dict.fromkeys([*roles, *payloads])}
 
 
-def _signals(signals: Signals, app: App) -> list[ScriptedSignal]:
+def _signals(signals: Signals, app: App, services: Iterable[App]) -> list[ScriptedSignal]:
     if app.is_plain:
         given = signals.items() if isinstance(signals, Mapping) else signals
         signals = [it if isinstance(it, Signal) else Send(it) if isinstance(it, str) else Send(*it) for it in given]
     elif isinstance(signals, Mapping):
-        roles = {*app.roles, *app.externals}
+        roles = {role for it in (app, *services) for role in (*it.roles, *interface.external_roles(it))}
         signals = [
             signal
             for key, value in signals.items()

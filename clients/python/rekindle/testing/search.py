@@ -10,20 +10,29 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from .. import protocol_sources
-from ..app import App
 from ..errors import AppError, RekindleError
-from ..machines import project
-from ..message import family_of
 from ..worker.transport import Header
 from ..worker.transport.selector import SelectorLoop
 from . import errors, outcomes
 from .cluster import Cluster
 from .outcomes import Outcome
 from .plan import Crash, Payload, Plan
+from .playing import Inbox
 from .session import Session, background_polls
 
 Progress = Callable[[int, int], None] | None
 """Receives the number of crash points that are done, and of all."""
+
+_PLAYING_OPTIONS = {
+    "role": '`play={"{role}": {LABEL: PAYLOAD}}`',
+    "payload": '`play={"{role}": {"{label}": PAYLOAD}}`',
+    "services": "pass their apps as `services=[...]`",
+}
+_PLAYING_FLAGS = {
+    "role": "`--play {role}`",
+    "payload": "`--play {role}:{label}:JSON`",
+    "services": "name all their files, as in `rekindle test a.py b.py`",
+}
 
 
 @dataclass
@@ -55,6 +64,7 @@ def search(
     """Runs the session with the crash `inject`, or without one and then once for each point that `crash` selects."""
     findings = Findings()
     first_and_last: list[Session] = []
+    inbox = Inbox()
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(contextlib.closing(Cluster()))
         loop = SelectorLoop()
@@ -70,14 +80,18 @@ def search(
             elif header["type"] == "value":
                 by_role = findings.values.setdefault(header["kind"], {})
                 by_role.setdefault(header["role"], []).append((header["content_type"], body))
+            elif header["type"] == "received":
+                inbox.add(header, body)
             elif header["type"] == "outcome":
-                findings.outcomes.append(outcomes.decode(plan, header, body))
+                findings.outcomes.append(outcomes.decode(plan, header, body, inbox.take()))
                 if plan.check is not None:
                     outcomes.judge(plan.check, findings.outcomes[-1], loop)
             elif header["type"] == "report":
                 findings.report = json.loads(body)
     if first_and_last:
         findings.warnings = list(dict.fromkeys(first_and_last[0].warnings))
+    if (plan.cast or plan.services) and "runs" not in findings.report:
+        raise AppError("`play`, `choices`, `explore` and `services` need the `rekindle` binary of release 0.8 or later")
     if (fault := findings.report["error"]) is None:
         if (plan.cancels or plan.check) and not findings.outcomes:
             raise AppError("`cancel` and `check` need a newer `rekindle`; use the binary of the same release as this package")
@@ -86,8 +100,6 @@ def search(
     findings.error = errors.from_fault(fault)
     if first_and_last:
         findings.error.__cause__ = first_and_last[0 if fault["in_first_run"] else -1].exceptions.get(fault["culprit"])
-    elif isinstance(findings.error, AppError) and not _is_contained():
-        _check_roles(next(app for app in plan.deployed if app.name == fault["culprit"]))
     return findings
 
 
@@ -95,7 +107,8 @@ def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
     for app in plan.deployed:
         manifest = app.manifest(app.protocol)
         sources = protocol_sources.collect(manifest, os.path.dirname(app.protocol)) if _is_contained() else {}
-        cluster.request("deploy", json.dumps(manifest).encode(), protocol=app.protocol, sources=sources)
+        is_service = app in plan.services
+        cluster.request("deploy", json.dumps(manifest).encode(), protocol=app.protocol, sources=sources, is_service=is_service)
     for role, name, (content_type, body), after_ms in plan.signals:
         cluster.request("signal", body, role=role or None, name=name, after_ms=after_ms, content_type=content_type)
     terms = {"apps": "`--app FILE`"} if plan.command_line else {"apps": "`apps=[...]`", "signals": "`signals=`"}
@@ -110,27 +123,20 @@ def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
         sizes=plan.sizes,
         cancel_after_ms=plan.cancel_after_ms,
         cancel=plan.cancels,
-        outcomes=plan.cancels or plan.check is not None,
+        outcomes=plan.cancels or plan.check is not None or bool(plan.cast),
+        has_check=plan.check is not None,
         replay=plan.replay,
         strict=bool(plan.strict),
         background=background_polls(),
         counts_notices=True,
-        terms=terms | {"cancel_after": "`cancel_after`"},
+        terms=terms | {"cancel_after": "`cancel_after`", "playing": _PLAYING_FLAGS if plan.command_line else _PLAYING_OPTIONS},
+        **plan.cast.send(cluster),
         **crashes | ({} if plan.patches_off is None else {"patches_off": plan.patches_off}),
     )
 
 
 def _is_contained() -> bool:
     return bool(os.environ.get("REKINDLE_TEST_IMAGE"))
-
-
-def _check_roles(app: App) -> None:
-    if app.inline_protocol or not app.has_protocol:
-        return
-    declared = sorted({*app.roles, *app.externals})
-    required = sorted(set(map(family_of, project(app.protocol, app.settings.get("global_protocol")))))
-    if declared != required:
-        raise AppError(f"app `{app.name}` declares the roles {declared}, but its protocol has {required}")
 
 
 def _close(loop: asyncio.AbstractEventLoop) -> None:

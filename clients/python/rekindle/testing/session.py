@@ -13,6 +13,7 @@ from typing import Any
 from .. import hooks
 from ..app import App
 from ..codecs.envelope import Part
+from ..message import family_of
 from ..worker.host import Host
 from ..worker.instance import Instance
 from ..worker.loading import Loader
@@ -23,6 +24,7 @@ from ..worker.transport import Header, introspection, loops
 from ..worker.transport.lease import Lease
 from .cluster import Cluster, Frame
 from .plan import Plan, step_loop
+from .playing import Inbox
 
 _ABORT_POLL_INTERVAL = 0.001
 _SETTLE_ITERATIONS = 1000
@@ -51,7 +53,8 @@ class Session:
         self._plan = plan
         self._cluster = cluster
         self._loop = loop
-        self._hosts = {app.name: self._create_host(app) for app in plan.deployed}
+        self._hosts = {app: self._create_host(app) for app in plan.deployed}
+        self._inbox = Inbox()
         self._instances: dict[int, tuple[Host, str]] = {}
         """The host and the role of each instance that has not crashed."""
         self._outbox: list[Frame] = []
@@ -74,7 +77,11 @@ class Session:
         if id:
             self._instances[id][0].receive(id, header, body)
         elif kind == "launched":
-            self._instances[header["instance"]] = (self._hosts[header["app"]], header["role"])
+            self._instances[header["instance"]] = (self._hosts[self._owner(header)], header["role"])
+        elif kind == "received":
+            self._inbox.add(header, body)
+        elif kind == "compute":
+            self._plan.cast.compute(self._cluster, header["role"], header["label"], self._inbox)
         elif kind == "save":
             self._instances[header["instance"]][0].receive(header["instance"], {"type": "due"}, b"")
         elif kind == "undo":
@@ -85,6 +92,12 @@ class Session:
             host.resources.has_injected_crash = True
         elif kind == "poll":
             self._cluster.request("polled", **await self._poll(header["instances"], header["wait_ms"] / 1000))
+
+    def _owner(self, launched: Header) -> App:
+        """Among the services of an app, the one with the role's code."""
+        role, workflow = family_of(launched["role"].rpartition("/")[2]), launched.get("workflow")
+        apps = [app for app in reversed(self._hosts) if app.name == launched["app"]]
+        return next((app for app in apps if role in app.workflows.get(workflow or "", app).roles), apps[0])
 
     async def _poll(self, instances: list[int], wait_seconds: float) -> Header:
         if wait_seconds and not self._outbox:

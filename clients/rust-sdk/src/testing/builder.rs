@@ -4,10 +4,11 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::messages::{Crash, Options, Request, Selection};
+use super::messages::{Bounds, Crash, Options, Request, Selection};
 use super::mocks::{Mock, Mocks};
 use super::report::{Outcome, Report};
 use super::search::{self, Check};
+use super::stand_in::lost;
 use crate::app::App;
 use crate::declared::StepDef;
 use crate::error::{Error, Result};
@@ -15,6 +16,8 @@ use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
 use crate::workflow::Workflow;
 
 const MAX_CRASHES: usize = 200;
+const MAX_RUNS: usize = 100;
+const MAX_ROUNDS: usize = 2;
 
 /// A session with the result `O`, whose roles and steps run on the test's Tokio runtime. Time is skipped while all roles wait.
 #[must_use = "a test runs only in `run` or `simulate`"]
@@ -109,6 +112,38 @@ impl<O: Decode> Test<O> {
         self.script(Some(role), label, payload)
     }
 
+    /// Plays a role or a family from the protocol, in place of its code or of a client.
+    pub fn play(mut self, role: &str) -> Self {
+        self.options.play.push(role.to_owned());
+        self
+    }
+
+    /// Plays a role, a family or a member, and gives it the payload for one of its labels.
+    pub fn payload(mut self, role: &str, label: &str, payload: &(impl Encode + ?Sized)) -> Self {
+        let request = Request::Payload { role: role.to_owned(), label: label.to_owned() };
+        self.signals.push(encode(payload, &format!("the payload of `{label}`")).map(|payload| (request, payload)));
+        self.play(role)
+    }
+
+    /// Has a played or external role choose these labels, each at its next choice that offers it. Elsewhere, its branches take turns.
+    pub fn choose(mut self, role: &str, labels: &[&str]) -> Self {
+        self.options.choices.entry(role.to_owned()).or_default().extend(labels.iter().map(|label| (*label).to_owned()));
+        self
+    }
+
+    /// Repeats the test for every branch that the played and external roles can choose, in at most 100 runs and two rounds of each loop.
+    ///
+    /// Each run has its own steps. It must complete, unless [`check`](Self::check) is there to judge it.
+    pub fn explore(self) -> Self {
+        self.explore_within(MAX_RUNS, MAX_ROUNDS)
+    }
+
+    /// Like [`explore`](Self::explore), with other bounds.
+    pub fn explore_within(mut self, max_runs: usize, max_rounds: usize) -> Self {
+        self.options.explore = Some(Bounds { max_runs, max_rounds });
+        self
+    }
+
     /// Holds back the following calls of [`send`](Self::send) and [`signal`](Self::signal) until this time after the session's start.
     pub fn at(mut self, time: Duration) -> Self {
         self.signal_time = time;
@@ -130,9 +165,10 @@ impl<O: Decode> Test<O> {
         self
     }
 
-    /// Calls `check` after the first run and after each cancelled one, before the next begins. A panic in it fails the test.
+    /// Calls `check` after the first run, each with other choices and each cancelled one, before the next begins. A panic in it fails the test.
     pub fn check(mut self, check: impl Fn(&Outcome) + Send + Sync + 'static) -> Self {
         self.check = Some(Box::new(check));
+        self.options.has_check = true;
         self
     }
 
@@ -224,8 +260,13 @@ impl<O: Decode> Test<O> {
     /// Like [`run`](Self::run), but returns a report that also has the outputs, the messages and the simulated time.
     pub async fn simulate(self) -> Result<Report<O>, Error> {
         let mut requests = self.signals.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let plays = self.options.explore.is_some() || !self.options.play.is_empty() || !self.options.choices.is_empty();
         requests.push((Request::Search(self.options.into()), self.input?));
         let (findings, values) = Box::pin(search::run(self.apps, requests, self.mocks.into(), self.check)).await?;
+        // An older binary ignores these options.
+        if plays && findings.runs == 0 {
+            return Err(lost());
+        }
         values.into_report(findings)
     }
 

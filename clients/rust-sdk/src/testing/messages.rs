@@ -11,11 +11,13 @@ use crate::frames::FromAgent;
 pub(super) enum Request {
     Deploy { sources: BTreeMap<String, String> },
     Signal { role: Option<String>, name: String, after_ms: u64 },
+    Payload { role: String, label: String },
     Search(Box<Options>),
     Polled { states: Vec<State>, refusal: Option<String> },
 }
 
 #[derive(Default, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent keys of a frame")]
 pub(super) struct Options {
     pub(super) app: &'static str,
     pub(super) session: String,
@@ -32,6 +34,16 @@ pub(super) struct Options {
     pub(super) outcomes: bool,
     pub(super) strict: bool,
     pub(super) terms: Terms,
+    pub(super) play: Vec<String>,
+    pub(super) choices: BTreeMap<String, Vec<String>>,
+    pub(super) explore: Option<Bounds>,
+    pub(super) has_check: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Bounds {
+    pub(super) max_runs: usize,
+    pub(super) max_rounds: usize,
 }
 
 #[derive(Serialize)]
@@ -53,6 +65,7 @@ pub(super) struct Terms {
     signals: &'static str,
     apps: &'static str,
     cancel_after: &'static str,
+    playing: BTreeMap<&'static str, &'static str>,
 }
 
 impl Default for Terms {
@@ -61,6 +74,10 @@ impl Default for Terms {
             signals: "it to `Test::send`, or for an external role to `Test::signal`",
             apps: "it to `Test::child_app`",
             cancel_after: "the time of `Test::cancel_after`",
+            playing: BTreeMap::from([
+                ("role", r#"`.play("{role}")`"#),
+                ("payload", r#"`.payload("{role}", "{label}", &value)`"#),
+            ]),
         }
     }
 }
@@ -91,6 +108,7 @@ pub(super) enum Directive {
     Poll { instances: Vec<u64>, wait_ms: u64 },
     End,
     Value { kind: ValueKind, role: String },
+    Received { role: String, sender: String, label: String },
     Outcome(Ending),
     Report,
 }
@@ -111,6 +129,8 @@ pub(super) struct Ending {
     pub(super) status: String,
     pub(super) reason: String,
     pub(super) orphaned_steps: Vec<String>,
+    #[serde(default)]
+    pub(super) choices: BTreeMap<String, Vec<String>>,
 }
 
 /// The body of `report`.
@@ -126,6 +146,11 @@ pub(super) struct Findings {
     pub(super) inconclusive: usize,
     pub(super) crash_orphans: Vec<(String, Vec<String>)>,
     pub(super) untaken_branches: Vec<String>,
+    /// Zero if the binary cannot play roles.
+    #[serde(default)]
+    pub(super) runs: usize,
+    #[serde(default)]
+    pub(super) unexplored: Vec<String>,
 }
 
 #[derive(Deserialize)]

@@ -44,7 +44,16 @@ pub struct Report<O> {
     pub untaken_branches: Vec<String>,
     /// The runs of [`Test::cancel_everywhere`](super::Test::cancel_everywhere).
     pub cancellations: Vec<Outcome>,
+    /// The messages that each [played](super::Test::play) role has received.
+    pub received: Received,
+    /// The number of runs without a crash or a cancellation.
+    pub runs: usize,
+    /// Describes what the bounds of [`Test::explore`](super::Test::explore) have left out.
+    pub unexplored: Vec<String>,
 }
+
+/// The sender, the label and the payload of each message, by the played role or member that has received it.
+pub type Received = BTreeMap<String, Vec<(String, String, Payload)>>;
 
 /// How one run has ended.
 #[derive(Clone, Debug)]
@@ -60,17 +69,22 @@ pub struct Outcome {
     pub result: Payload,
     /// The names of the steps whose effects are left behind, and of a cleanup's steps that were omitted.
     pub orphaned_steps: Vec<String>,
+    /// The labels that each played role has chosen, as [`Test::choose`](super::Test::choose) takes them.
+    pub choices: BTreeMap<String, Vec<String>>,
+    /// The messages that each played role has received.
+    pub received: Received,
 }
 
 impl Outcome {
-    pub(super) fn new(Ending { point, status, reason, orphaned_steps }: Ending, result: Payload) -> Self {
+    pub(super) fn new(ending: Ending, result: Payload, received: Received) -> Self {
+        let Ending { point, status, reason, orphaned_steps, choices } = ending;
         let status = match status.as_str() {
             "completed" => Status::Completed,
             "cancelled" => Status::Cancelled,
             "timed_out" => Status::TimedOut,
             _ => Status::Failed,
         };
-        Outcome { point, status, reason, result, orphaned_steps }
+        Outcome { point, status, reason, result, orphaned_steps, choices, received }
     }
 }
 
@@ -84,6 +98,7 @@ pub(super) struct Values {
     replies: Vec<Payload>,
     pub(super) warnings: Vec<String>,
     pub(super) cancellations: Vec<Outcome>,
+    pub(super) received: Received,
 }
 
 impl Values {
@@ -119,6 +134,9 @@ impl Values {
             crash_orphans: findings.crash_orphans.into_iter().collect(),
             untaken_branches: findings.untaken_branches,
             cancellations: self.cancellations,
+            received: self.received,
+            runs: findings.runs,
+            unexplored: findings.unexplored,
         })
     }
 }

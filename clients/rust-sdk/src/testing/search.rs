@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::messages::{Directive, Findings, Incoming, Request};
 use super::mocks::Mocks;
-use super::report::{Outcome, Values};
+use super::report::{Outcome, Received, Values};
 use super::stand_in::{StandIn, lost};
 use super::workers::Workers;
 use crate::app::{App, Revision};
@@ -38,6 +38,7 @@ pub(super) async fn run(
     let mut values = Values::default();
     let mut first_warnings = None;
     let mut has_outcome = false;
+    let mut received = Received::new();
     let findings: Findings = loop {
         let frame = stand_in.read().await?;
         match frame.kind {
@@ -46,9 +47,14 @@ pub(super) async fn run(
                 first_warnings.get_or_insert(warnings);
             }
             Incoming::Directive(Directive::Value { kind, role }) => values.add(&kind, role, frame.payload),
+            Incoming::Directive(Directive::Received { role, sender, label }) => {
+                received.entry(role).or_default().push((sender, label, frame.payload));
+            }
             Incoming::Directive(Directive::Outcome(ending)) => {
-                let outcome = Outcome::new(ending, frame.payload);
-                has_outcome = true;
+                let outcome = Outcome::new(ending, frame.payload, std::mem::take(&mut received));
+                if !std::mem::replace(&mut has_outcome, true) {
+                    values.received.clone_from(&outcome.received);
+                }
                 mocks.resume_panic();
                 if let Some(check) = &check {
                     check(&outcome);

@@ -73,7 +73,11 @@ impl Workers {
                 }
                 Incoming::Directive(Directive::End) => break,
                 Incoming::Directive(
-                    Directive::Begin | Directive::Value { .. } | Directive::Outcome(_) | Directive::Report,
+                    Directive::Begin
+                    | Directive::Value { .. }
+                    | Directive::Received { .. }
+                    | Directive::Outcome(_)
+                    | Directive::Report,
                 ) => {}
             }
         }

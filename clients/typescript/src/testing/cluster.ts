@@ -13,10 +13,12 @@ import type { Outcome } from "./options.js";
 
 export type Directive =
   | { type: "begin" | "end" | "progress" | "report" }
-  | { type: "launched"; instance: number; app: string; role: string }
+  | { type: "launched"; instance: number; app: string; workflow?: string; role: string }
   | { type: "save" | "crash"; instance: number }
   | { type: "poll"; instances: number[]; wait_ms: number }
-  | { type: "outcome"; point: string | null; status: Outcome["status"]; reason: string; orphaned_steps: string[] }
+  | { type: "received"; role: string; sender: string; label: string }
+  | { type: "compute"; role: string; label: string }
+  | ({ type: "outcome"; point: string | null; orphaned_steps: string[]; choices?: Outcome["choices"] } & Pick<Outcome, "status" | "reason">)
   | { type: "value"; kind: "result" | "output" | "stream" | "published" | "reply"; role: string };
 
 export interface Fault {
@@ -40,9 +42,11 @@ export interface Findings {
   inconclusive: number;
   crash_orphans: [crash: string, steps: string[]][];
   untaken_branches: string[];
+  /** Missing if the binary cannot play roles. */
+  unexplored?: string[];
 }
 
-const BATCH_ENDS = new Set(["begin", "poll", "end", "report"]);
+const BATCH_ENDS = new Set(["begin", "poll", "compute", "end", "report"]);
 
 export interface Frame<Header> {
   readonly id: bigint;

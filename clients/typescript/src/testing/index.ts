@@ -2,7 +2,7 @@
 
 export { Deadlock, Nondeterminism, ProtocolViolation, UnmockedStep } from "./errors.js";
 export { real } from "./options.js";
-export type { Mock, Outcome, Report, ScriptedSignal, TestOptions } from "./options.js";
+export type { Mock, Outcome, PlayedPayload, Report, ScriptedSignal, TestOptions } from "./options.js";
 export { run, simulate } from "./runner.js";
 export { replay, ReplayMismatch } from "./trials.js";
 export type { ReplayOptions, ReplayReport, Verdict } from "./trials.js";

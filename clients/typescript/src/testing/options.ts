@@ -1,6 +1,7 @@
 /** What a test passes, and what it gets back. */
 
 import type { App } from "../app.js";
+import type { Message } from "../context.js";
 import type { Duration } from "../durations.js";
 
 /** In place of a mock: runs the real function. */
@@ -20,6 +21,10 @@ export interface ScriptedSignal {
   role?: string;
 }
 
+/** The payload of a played role's message, or a function of the messages that the role has received. It may be async. */
+// With `unknown`, a function without annotations could not use the payloads.
+export type PlayedPayload = ((received: Message<any>[]) => unknown) | object | string | number | bigint | boolean | null | undefined;
+
 /** How one run has ended. */
 export interface Outcome {
   /** What a role waited for when `cancel: "everywhere"` cancelled the run, if it did. */
@@ -31,6 +36,10 @@ export interface Outcome {
   result: unknown;
   /** The names of the steps whose effects are left behind, and of a cleanup's steps that were omitted. */
   orphanedSteps: string[];
+  /** The labels that each played role has chosen. As the option `choices`, they repeat this run. */
+  choices: Record<string, string[]>;
+  /** The messages that each played role or member has received, if it has received any. */
+  received: Record<string, Message[]>;
 }
 
 export interface TestOptions {
@@ -61,7 +70,7 @@ export interface TestOptions {
    * run has its own steps and idempotency keys. It excludes `crash` and `kill`.
    */
   cancel?: "everywhere";
-  /** Gets the outcome of the first run and of each cancelled one, before the next begins. It may be async. */
+  /** Gets the outcome of the first run, of each with other choices and of each cancelled one, before the next begins. It may be async. */
   check?: (outcome: Outcome) => unknown;
   /** Whether a test without crashes replays each role at its waits and before it returns. Default: only in edition 3. */
   replay?: boolean;
@@ -75,6 +84,21 @@ export interface TestOptions {
   apps?: readonly App[];
   /** Becomes `ctx.loaded`. */
   state?: unknown;
+  /** The roles of other services, or external ones, that the test plays from the protocol. Each has its payloads by label. */
+  play?: Readonly<Record<string, Readonly<Record<string, PlayedPayload>>>> | readonly string[];
+  /** The labels that a played or external role chooses, each at its next choice that offers it. Elsewhere, its branches take turns. */
+  choices?: Readonly<Record<string, string | readonly string[]>>;
+  /**
+   * Repeats the test for every branch that the played and external roles can choose, including `after` and `on failure`. Each
+   * run has its own steps. It must complete, unless `check` is there to judge it.
+   */
+  explore?: boolean;
+  /** The most runs of `explore`, without those that crash or cancel. Default: 100. */
+  maxRuns?: number;
+  /** The rounds of a loop in which `explore` tries every branch. Default: 2. */
+  maxRounds?: number;
+  /** The apps of other services, with the same name and protocol, whose roles run too. */
+  services?: readonly App[];
 }
 
 /** The run without a crash, which all other runs matched. */
@@ -105,4 +129,10 @@ export interface Report<Result = unknown> {
   untakenBranches: string[];
   /** The runs of `cancel: "everywhere"`. */
   cancellations: Outcome[];
+  /** The messages that each played role or member has received, if it has received any. */
+  received: Record<string, Message[]>;
+  /** If the test plays roles, each run without a crash or a cancellation. The other fields describe the first. */
+  runs: Outcome[];
+  /** Describes the runs that `maxRuns` and `maxRounds` have left out. */
+  unexplored: string[];
 }

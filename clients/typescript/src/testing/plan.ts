@@ -13,8 +13,19 @@ import { type Manifest, protocolDirectory } from "../manifest.js";
 import type { Cluster } from "./cluster.js";
 import { Mocks } from "./mocks.js";
 import type { ScriptedSignal, TestOptions } from "./options.js";
+import { Cast } from "./playing.js";
 
 const TERMS = { signals: "the option `signals`", apps: "it in `apps`", cancel_after: "`cancelAfter`" };
+const PLAYING_OPTIONS = {
+  role: "`play: { {role}: { LABEL: PAYLOAD } }`",
+  payload: "`play: { {role}: { {label}: PAYLOAD } }`",
+  services: "pass their apps in `services`",
+};
+const PLAYING_FLAGS = {
+  role: "`--play {role}`",
+  payload: "`--play {role}:{label}:JSON`",
+  services: "name all their files, as in `rekindle test a.ts b.ts`",
+};
 
 export class Plan {
   readonly state: unknown;
@@ -22,18 +33,28 @@ export class Plan {
   readonly check: TestOptions["check"];
   readonly needsOutcomes: boolean;
   readonly manifests: ReadonlyMap<App, Manifest>;
+  readonly cast: Cast;
+  /** Further apps of the same name, which have the code of other roles. */
+  readonly services: readonly App[];
   readonly #input: Payload;
   readonly #signals: readonly [fields: object, payload: Payload][];
   /** The fields of the request `search`. */
   readonly #search: object;
 
-  constructor(target: App, input: unknown, { crash, kill, cancel, check, replay, patchesOff, maxCrashes = 200, ...options }: TestOptions) {
+  /** @param isCommand Hints name flags instead of options. */
+  constructor(target: App, input: unknown, all: TestOptions, isCommand = false) {
+    const { play, choices, explore, maxRuns, maxRounds, services = [], ...others } = all;
+    const { crash, kill, cancel, check, replay, patchesOff, maxCrashes = 200, ...options } = others;
     const { id = "test", steps = {}, signals = [], apps = [], sizes, cancelAfter, strict, strictMocks, state, ...rest } = options;
     const [misspelt] = Object.keys(rest);
     if (misspelt !== undefined) throw new UsageError(`a test has no option \`${misspelt}\``);
     if (!(Number.isInteger(maxCrashes) && maxCrashes > 0)) throw new UsageError("`maxCrashes` must be a positive integer");
     if (![undefined, "everywhere"].includes(cancel)) throw new UsageError('`cancel` must be "everywhere"; `cancelAfter` takes a time');
-    if (![target, ...apps].every((it) => it instanceof App)) throw new UsageError("a test runs an app, or a result of `app.workflow`");
+    if (![target, ...services, ...apps].every((it) => it instanceof App)) {
+      throw new UsageError("a test runs an app, or a result of `app.workflow`");
+    }
+    this.cast = new Cast({ play, choices, explore, maxRuns, maxRounds });
+    this.services = servicesOf(target.parent ?? target, services);
     this.#input = checkSize(encode(input), "the input");
     this.#signals = listSignals(signals).map(({ role, name, payload, after = 0 }) => {
       if (typeof name !== "string") throw new UsageError("each of `signals` must be `{ name, payload, after, role }`");
@@ -41,8 +62,8 @@ export class Plan {
     });
     this.state = state;
     this.check = check;
-    this.needsOutcomes = cancel !== undefined || check !== undefined;
-    this.manifests = new Map([target, ...apps].map((it) => it.parent ?? it).map((app) => [app, describe(app)]));
+    this.needsOutcomes = cancel !== undefined || check !== undefined || !this.cast.isEmpty;
+    this.manifests = new Map([target, ...this.services, ...apps].map((it) => it.parent ?? it).map((app) => [app, describe(app)]));
     this.mocks = new Mocks(steps, strictMocks === true, [...this.manifests.keys()]);
     const [only, other] = target.workflows.values();
     this.#search = {
@@ -60,18 +81,31 @@ export class Plan {
       replay,
       max_crashes: maxCrashes,
       strict: strict === true,
-      terms: TERMS,
+      has_check: check !== undefined,
+      terms: { ...TERMS, playing: isCommand ? PLAYING_FLAGS : PLAYING_OPTIONS },
+      ...this.cast.fields,
     };
   }
 
   /** Starts the search. */
   send(cluster: Cluster): void {
     for (const [app, manifest] of this.manifests) {
-      cluster.request("deploy", { protocol: join(protocolDirectory(manifest, app.origin), "app.scr") }, encode(manifest));
+      const protocol = join(protocolDirectory(manifest, app.origin), "app.scr");
+      cluster.request("deploy", { protocol, is_service: this.services.includes(app) }, encode(manifest));
     }
+    this.cast.sendPayloads(cluster);
     for (const [fields, payload] of this.#signals) cluster.request("signal", fields, payload);
     cluster.request("search", this.#search, this.#input);
   }
+}
+
+function servicesOf(own: App, services: readonly App[]): App[] {
+  const others = [...new Set(services.map((it) => it.parent ?? it))].filter((app) => app !== own);
+  const stranger = others.find(({ name }) => name !== own.name);
+  if (stranger === undefined) return others;
+  throw new UsageError(
+    `the services of one app have one name, but these are \`${own.name}\` and \`${stranger.name}\`\nhint: pass the app of a child session in \`apps\``,
+  );
 }
 
 function death([roles, event]: NonNullable<TestOptions["kill"]>): object {

@@ -31,12 +31,16 @@ export async function simulate<Input, Result>(
   input?: Input,
   options: TestOptions = {},
 ): Promise<Report<Result>> {
-  const plan = new Plan(app, input, options);
+  return (await execute(new Plan(app, input, options))) as Report<Result>;
+}
+
+/** @internal */
+export async function execute(plan: Plan): Promise<Report> {
   const cluster = new Cluster();
   const release = containRejections();
   try {
     plan.send(cluster);
-    return (await search(plan, cluster)) as Report<Result>;
+    return await search(plan, cluster);
   } finally {
     plan.mocks.warnOfMisspellings();
     await cluster.close();
@@ -53,9 +57,12 @@ async function search(plan: Plan, cluster: Cluster): Promise<Report> {
     for (const { id, header, payload } of await cluster.read()) {
       if (header.type === "value") {
         values.push({ id, header, payload });
+      } else if (header.type === "received") {
+        plan.cast.receive(header, payload);
       } else if (header.type === "outcome") {
-        const { point, status, reason, orphaned_steps: orphanedSteps } = header;
-        const outcome = { point: point ?? undefined, status, reason, result: decode(payload), orphanedSteps };
+        const { point, status, reason, orphaned_steps: orphanedSteps, choices = {} } = header;
+        const received = plan.cast.takeReceived();
+        const outcome = { point: point ?? undefined, status, reason, result: decode(payload), orphanedSteps, choices, received };
         outcomes.push(outcome);
         await judge(plan, outcome);
       } else if (header.type === "begin") {
@@ -64,11 +71,15 @@ async function search(plan: Plan, cluster: Cluster): Promise<Report> {
       } else if (header.type === "report") {
         const findings = decode(payload) as Findings;
         const { error } = findings;
+        if (findings.unexplored === undefined && !(plan.cast.isEmpty && plan.services.length === 0)) {
+          throw new AppError("`play`, `choices`, `explore` and `services` need the `rekindle` binary of release 0.8 or later");
+        }
         if (error !== null) throw fromFault(error, (error.in_first_run ? first : last)?.errors.get(error.culprit ?? ""));
         if (plan.needsOutcomes && outcomes.length === 0) {
           throw new AppError("`cancel` and `check` need a newer `rekindle`; use the binary of the same release as this package");
         }
-        return createReport(findings, values, outcomes, first?.warnings ?? []);
+        const runs = plan.cast.isEmpty ? [] : outcomes.filter(({ point }) => point === undefined);
+        return { ...createReport(findings, values, outcomes, first?.warnings ?? []), runs, received: runs[0]?.received ?? {} };
       }
     }
   }
@@ -78,14 +89,16 @@ async function judge({ check }: Plan, outcome: Outcome): Promise<void> {
   try {
     await check?.(outcome);
   } catch (error) {
-    if (outcome.point === undefined) throw error;
+    const choices = Object.keys(outcome.choices).length === 0 ? [] : [`the choices are ${JSON.stringify(outcome.choices)}`];
+    const causes = outcome.point === undefined ? choices : [...choices, `the session is cancelled while ${outcome.point}`];
+    if (causes.length === 0) throw error;
     const problem = error instanceof Error ? error.message : String(error);
-    throw new Error(`when the session is cancelled while ${outcome.point}: ${problem}`, { cause: error });
+    throw new Error(`when ${causes.join(" and ")}: ${problem}`, { cause: error });
   }
 }
 
-function createReport(findings: Findings, values: Value[], outcomes: Outcome[], warnings: string[]): Report {
-  const report: Report = {
+function createReport(findings: Findings, values: Value[], outcomes: Outcome[], warnings: string[]): Omit<Report, "runs" | "received"> {
+  const report: Omit<Report, "runs" | "received"> = {
     result: undefined,
     elapsedMs: findings.elapsed_ms,
     outputs: Object.fromEntries(findings.events.map(([role]) => [role, []])),
@@ -101,6 +114,7 @@ function createReport(findings: Findings, values: Value[], outcomes: Outcome[], 
     orphanedSteps: findings.orphaned_steps,
     crashOrphans: Object.fromEntries(findings.crash_orphans),
     untakenBranches: findings.untaken_branches,
+    unexplored: findings.unexplored ?? [],
     cancellations: outcomes.filter(({ point }) => point !== undefined),
   };
   for (const { header, payload } of values) {

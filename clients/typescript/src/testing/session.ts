@@ -15,7 +15,7 @@ export class Session {
   /** The last one of each role. */
   readonly errors = new Map<string, unknown>();
   readonly warnings: string[] = [];
-  readonly #hosts: Map<string, Host>;
+  readonly #hosts: Map<App, Host>;
   /** Those that have not crashed. */
   readonly #instances = new Map<bigint, { host: Host; role: string }>();
   readonly #outbox: Frame<FromWorker>[] = [];
@@ -25,7 +25,7 @@ export class Session {
     private readonly plan: Plan,
     private readonly cluster: Cluster,
   ) {
-    this.#hosts = new Map([...plan.manifests.keys()].map((app) => [app.name, this.#createHost(app)]));
+    this.#hosts = new Map([...plan.manifests.keys()].map((app) => [app, this.#createHost(app)]));
   }
 
   /** Hosts the roles until the run ends. */
@@ -36,6 +36,8 @@ export class Session {
         for (const { id, header, payload } of await this.cluster.read()) {
           if (header.type === "end") return this;
           if (header.type === "poll") await this.#poll(header.instances, header.wait_ms);
+          else if (header.type === "received") this.plan.cast.receive(header, payload);
+          else if (header.type === "compute") await this.plan.cast.compute(this.cluster, header.role, header.label);
           else if (id === 0n) this.#follow(header);
           else this.#instances.get(id)?.host.receive(id, header as ToWorker, payload);
         }
@@ -50,13 +52,21 @@ export class Session {
     if (!("instance" in header)) return;
     const id = BigInt(header.instance);
     const host = this.#instances.get(id)?.host;
-    if (header.type === "launched") this.#instances.set(id, { host: this.#hosts.get(header.app) as Host, role: header.role });
+    if (header.type === "launched") this.#instances.set(id, { host: this.#hostOf(header), role: header.role });
     else if (header.type === "save") host?.instance(id)?.checkpoints.makeDue();
     else if (header.type === "stopping") host?.receive(0n, header, NO_VALUE);
     else if (header.type === "crash") {
       this.#instances.delete(id);
       host?.drop([id]);
     }
+  }
+
+  /** Among the services of an app, the host of the one with the role's code. */
+  #hostOf({ app: name, workflow = "", role }: Directive & { type: "launched" }): Host {
+    const family = role.replace(/^.*\/|\[\d+\]$/g, "");
+    const apps = [...this.#hosts.keys()].filter((app) => app.name === name).reverse();
+    const owner = apps.find((app) => (app.workflows.get(workflow) ?? app).roles.has(family)) ?? apps[0];
+    return this.#hosts.get(owner as App) as Host;
   }
 
   async #poll(asked: number[], waitMs: number): Promise<void> {

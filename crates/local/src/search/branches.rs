@@ -6,11 +6,19 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::{Action, Direction, RoleId, StateId};
 use rekindle_protocol::network::{CRASH, Cursor, Network, Node, PROMPT, Participant, Transition, declared_name};
 use rekindle_statemachine::apps::journal::{Event, Record};
-use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Change;
 
-/// The labels of the messages to a role, by their senders and their numbers in the channel.
-type Labels = BTreeMap<(RoleId, u64), String>;
+use super::choices::{Choice, branches, place};
+use super::plan::Plan;
+
+/// A message to a role. Its payload is kept only if that role is played.
+#[derive(Clone)]
+pub(super) struct Message {
+    pub(super) from: RoleId,
+    pub(super) label: String,
+    pub(super) payload: Payload,
+}
 
 /// The ways of a session's roles in one run.
 #[derive(Default)]
@@ -21,30 +29,75 @@ struct Trail {
     is_external: bool,
     cursor: Cursor,
     received: Counts,
-    labels: Labels,
+    /// By their senders and their numbers in the channel.
+    messages: BTreeMap<(RoleId, u64), Message>,
     /// After a rollback, the remaining events lead to the role's new position.
     events: Vec<Event>,
     /// Each action with its node. An action inside a fork has the node that owns the fork.
     taken: BTreeSet<(StateId, Action)>,
+    /// Set if the test plays the role.
+    played: Option<Past>,
+    changes: usize,
+}
+
+/// What the next move of a played role depends on.
+#[derive(Default)]
+struct Past {
+    may_fail: bool,
+    received: Vec<Message>,
+    choices: Vec<Choice>,
+    signals: usize,
 }
 
 impl Trails {
-    pub(super) fn new(spec: &RevisionSpec) -> Self {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let (spec, parts) = (&plan.target, &plan.parts);
         let trail = |machine: &Participant| Trail {
             is_external: spec.is_external(&machine.name),
             cursor: Cursor::at(machine.initial),
             received: Counts::default(),
-            labels: Labels::new(),
+            messages: BTreeMap::new(),
             events: Vec::new(),
             taken: BTreeSet::new(),
+            played: parts
+                .has(&machine.name)
+                .then(|| Past { may_fail: parts.may_fail(&machine.name), ..Past::default() }),
+            changes: 0,
         };
         Trails(spec.network.roles.iter().map(trail).collect())
+    }
+
+    pub(super) fn cursor(&self, role: RoleId) -> &Cursor {
+        &self.0[role.index()].cursor
+    }
+
+    /// Increases with each event of the role, and with each rollback.
+    pub(super) fn changes(&self, role: RoleId) -> usize {
+        self.0[role.index()].changes
+    }
+
+    /// The messages that a played role has received.
+    pub(super) fn received(&self, role: RoleId) -> &[Message] {
+        self.0[role.index()].played.as_ref().map_or(&[], |past| &past.received)
+    }
+
+    /// The choices that a played role has made.
+    pub(super) fn choices(&self, role: RoleId) -> &[Choice] {
+        self.0[role.index()].played.as_ref().map_or(&[], |past| &past.choices)
+    }
+
+    /// How often a played role has sent.
+    pub(super) fn signals(&self, role: RoleId) -> usize {
+        self.0[role.index()].played.as_ref().map_or(0, |past| past.signals)
     }
 
     pub(super) fn follow(&mut self, network: &Network, record: &Record) {
         match record {
             Record::Store { to, message } => {
-                self.0[to.index()].labels.insert((message.from, message.index), message.message.label.clone());
+                let (trail, from) = (&mut self.0[to.index()], message.from);
+                let payload = trail.played.as_ref().map(|_| message.message.payload.clone()).unwrap_or_default();
+                let label = message.message.label.clone();
+                trail.messages.insert((from, message.index), Message { from, label, payload });
             }
             Record::Event { role, event } => self.0[role.index()].pass(&network.roles[role.index()], event.clone()),
             Record::Output { role, .. } => self.0[role.index()].events.push(Event::Output),
@@ -56,7 +109,7 @@ impl Trails {
                 for cut in &rollback.cuts {
                     self.0[cut.role.index()].cut(&network.roles[cut.role.index()], cut.from - cut.to);
                     for (to, trail) in network.role_ids().zip(&mut self.0) {
-                        trail.labels.retain(|(from, index), _| *from != cut.role || *index <= cut.sent.get(to));
+                        trail.messages.retain(|(from, index), _| *from != cut.role || *index <= cut.sent.get(to));
                     }
                 }
             }
@@ -67,21 +120,26 @@ impl Trails {
 
 impl Trail {
     fn pass(&mut self, machine: &Participant, event: Event) {
+        self.changes += 1;
         match &event {
             Event::Sent { to, edge, .. } => {
                 let transition = self.cursor.transitions_with(machine, *to).nth(usize::from(*edge));
                 self.take(machine, transition);
             }
             Event::Received { from, .. } => {
-                let label = self.labels.get(&(*from, self.received.get(*from) + 1));
-                let transition =
-                    self.cursor.find(machine, Direction::Receive, *from, label.map_or(CRASH, String::as_str));
-                if label.is_some() {
+                let message = self.messages.get(&(*from, self.received.get(*from) + 1));
+                let label = message.map_or(CRASH, |message| &message.label);
+                let transition = self.cursor.find(machine, Direction::Receive, *from, label);
+                if message.is_some() {
                     self.received.add(*from);
+                }
+                if let Some(past) = &mut self.played {
+                    past.received.extend(message.filter(|_| label != PROMPT).cloned());
                 }
                 self.take(machine, transition);
             }
             Event::Signal(signal) if self.is_external => {
+                self.note_move(machine, &signal.label);
                 for transition in self.cursor.answers_with(machine, &signal.label) {
                     self.take(machine, Some(transition));
                 }
@@ -90,6 +148,9 @@ impl Trail {
                 self.cursor = taken.progress.cursor.clone();
                 self.received = taken.progress.received.clone();
                 let fallback = self.cursor.fallbacks(machine).get(usize::from(taken.branch));
+                if let Some(first) = fallback.and_then(|fallback| fallback.sends.first()) {
+                    self.note_move(machine, &first.label);
+                }
                 for action in fallback.into_iter().flat_map(|fallback| &fallback.sends) {
                     self.take(machine, self.cursor.find(machine, Direction::Send, action.peer, &action.label));
                 }
@@ -97,6 +158,15 @@ impl Trail {
             _ => {}
         }
         self.events.push(event);
+    }
+
+    fn note_move(&mut self, machine: &Participant, label: &str) {
+        let Some(past) = &mut self.played else { return };
+        let branches = branches(machine, &self.cursor, past.may_fail);
+        past.signals += 1;
+        if branches.len() > 1 && branches.iter().any(|branch| branch.label == label) {
+            past.choices.push(Choice { place: place(machine, &self.cursor), label: label.to_owned() });
+        }
     }
 
     fn take(&mut self, machine: &Participant, transition: Option<Transition<'_>>) {
@@ -112,6 +182,8 @@ impl Trail {
         events.truncate(events.len().saturating_sub(usize::try_from(count).unwrap_or(usize::MAX)));
         self.cursor = Cursor::at(machine.initial);
         self.received = Counts::default();
+        self.played = self.played.take().map(|past| Past { may_fail: past.may_fail, ..Past::default() });
+        self.changes += 1;
         for event in events {
             self.pass(machine, event);
         }

@@ -4,6 +4,8 @@ use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::command::Rejection;
 use serde::Serialize;
 
+use super::parts::Script;
+
 const ADVICE: &str =
     "move clocks, randomness and I/O into `ctx.step`, and keep everything that a loop needs in its checkpoint";
 
@@ -33,6 +35,8 @@ pub(super) struct Fault {
     summary: String,
     /// The invalid app, or the role whose error is the cause.
     pub(super) culprit: Option<String>,
+    /// If the app lacks the code of a role, all roles of the protocol.
+    pub(super) roles: Box<[String]>,
     /// Whether it happened in the first run. If not, it happened in the last.
     in_first_run: bool,
 }
@@ -45,11 +49,24 @@ impl From<Rejection> for Fault {
 
 impl Fault {
     pub(super) fn new(code: Kind, message: String) -> Self {
-        Fault { code, message, reason: String::new(), summary: String::new(), culprit: None, in_first_run: true }
+        Fault {
+            code,
+            message,
+            reason: String::new(),
+            summary: String::new(),
+            culprit: None,
+            roles: Box::default(),
+            in_first_run: true,
+        }
     }
 
     pub(super) fn in_later_run(self, description: &str) -> Self {
         Fault { message: format!("when {description}: {}", self.message), in_first_run: false, ..self }
+    }
+
+    /// Names the choices that the played roles have made.
+    pub(super) fn after_choices(self, choices: &Script) -> Self {
+        if choices.0.is_empty() { self } else { self.in_later_run(&choices.to_string()) }
     }
 
     /// Adds to the error of a session that no crash has changed it.

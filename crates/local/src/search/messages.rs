@@ -1,13 +1,14 @@
 //! The frames of instance 0 between a test and the search. All other frames are those of worker protocol 2.
 //!
-//! The test sends its apps and signals, and then `search`. From then on it writes only in answer to `poll`, so neither side blocks the
-//! other. `stopping` and `undo` also arrive on instance 0, as they do from an agent.
+//! The test sends its apps and signals, and then `search`. From then on it writes only in answer to `poll` and `compute`, so neither side
+//! blocks the other. `stopping` and `undo` also arrive on instance 0, as they do from an agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::faults::Fault;
+use super::parts::Script;
 
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
@@ -16,6 +17,20 @@ pub(super) enum Request {
     Deploy(Sources),
     /// The body is the payload.
     Signal(Signal),
+    /// Gives a played role, family or member its payload for a label. The body is the value, unless the test computes it.
+    Payload {
+        role: String,
+        label: String,
+        #[serde(default)]
+        is_computed: bool,
+        #[serde(default)]
+        content_type: String,
+    },
+    /// Answers [`Directive::Compute`]. The body is the payload.
+    Computed {
+        #[serde(default)]
+        content_type: String,
+    },
     /// The body is the session's input.
     Search(Box<Options>),
     /// Ends the answer to [`Directive::Poll`].
@@ -28,13 +43,15 @@ pub(super) enum Request {
     },
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Sources {
     /// The manifest's paths are relative to the directory of this file.
     pub(super) protocol: String,
     /// Files by those paths, which are then not read from disk.
     pub(super) sources: BTreeMap<String, String>,
+    /// The manifest adds its roles to an earlier one of the same app, instead of replacing that.
+    pub(super) is_service: bool,
 }
 
 #[derive(Deserialize)]
@@ -84,6 +101,32 @@ pub(super) struct Options {
     /// Set if a role may stay busy while the session continues.
     pub(super) background: Option<Background>,
     pub(super) terms: Terms,
+    /// The roles, families and members that the search plays from the protocol.
+    #[serde(default)]
+    pub(super) play: Vec<String>,
+    /// Its keys are played too, unless they have code.
+    #[serde(default)]
+    pub(super) choices: Script,
+    /// Further runs take the other branches of the played roles.
+    pub(super) explore: Option<Bounds>,
+    /// The test has a function that judges each [`Directive::Outcome`].
+    #[serde(default)]
+    pub(super) has_check: bool,
+}
+
+impl Options {
+    /// Whether the test itself judges a session that does not complete. In a search, some branches may be meant to fail.
+    pub(super) fn checks_endings(&self) -> bool {
+        self.has_check && self.explore.is_some()
+    }
+}
+
+#[derive(Clone, Copy, Deserialize)]
+pub(super) struct Bounds {
+    /// For each combination of patches, without the runs that crash or cancel.
+    pub(super) max_runs: usize,
+    /// How often a role may come to the same choice, before it takes only its default branch there.
+    pub(super) max_rounds: usize,
 }
 
 /// Crashes a role after its n-th event or, if `step` is a key, while that attempt runs.
@@ -123,6 +166,27 @@ pub(super) struct Terms {
     pub(super) signals: Option<String>,
     pub(super) apps: String,
     pub(super) cancel_after: String,
+    #[serde(default)]
+    pub(super) playing: PlayingTerms,
+}
+
+/// Examples of the options for other services' roles, in which `{role}` and `{label}` stand for names. Empty if the SDK lacks one.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PlayingTerms {
+    pub(super) role: String,
+    payload: String,
+    pub(super) services: String,
+}
+
+impl PlayingTerms {
+    pub(super) fn role(&self, role: &str) -> String {
+        self.role.replace("{role}", role)
+    }
+
+    pub(super) fn payload(&self, role: &str, label: &str) -> String {
+        self.payload.replace("{role}", role).replace("{label}", label)
+    }
 }
 
 /// What an instance does once it has handled all its frames.
@@ -145,7 +209,7 @@ pub(super) enum Directive<'a> {
     /// A run begins. It uses the instance ids of earlier runs again.
     Begin,
     /// Precedes the frames of a new instance.
-    Launched { instance: u64, app: &'a str, role: &'a str },
+    Launched { instance: u64, app: &'a str, workflow: &'a str, role: &'a str },
     /// The instance has to save at its next opportunity. Unlike `due`, this does not wait until the role blocks.
     Save { instance: u64 },
     /// The test drops the instance, as if its process had died.
@@ -153,16 +217,22 @@ pub(super) enum Directive<'a> {
     /// The test waits up to `wait_ms` for a frame, and lets its roles run until they block. It then sends all their frames, and the
     /// states of these instances.
     Poll { instances: &'a [u64], wait_ms: u64 },
+    /// The body is the payload of a message that a played role has received. Those of a `compute` or an `outcome` precede it.
+    Received { role: &'a str, sender: &'a str, label: &'a str, content_type: &'a str },
+    /// The test calls the function that it has for this role or family and label.
+    Compute { role: &'a str, label: &'a str },
     /// The test drops all instances of the run.
     End,
     /// The body is a value of the first run.
     Value { kind: ValueKind, role: &'a str, content_type: &'a str },
-    /// Follows the first run and each cancelled one. `point` describes the cancellation, and the body is the session's result.
+    /// Follows the first run, each with other choices, and each cancelled one. `point` describes the cancellation, and the body is the session's result.
     Outcome {
         point: Option<&'a str>,
         status: &'a str,
         reason: &'a str,
         orphaned_steps: &'a [String],
+        choices: &'a Script,
+        result_role: &'a str,
         content_type: &'a str,
     },
     /// The last frame. The body is a [`Report`].
@@ -195,4 +265,10 @@ pub(super) struct Report {
     /// By a description of the crash.
     pub(super) crash_orphans: Vec<(String, Vec<String>)>,
     pub(super) untaken_branches: Vec<String>,
+    /// The role or family whose return value is the result.
+    pub(super) result_role: String,
+    /// The number of runs that neither crash nor cancel.
+    pub(super) runs: usize,
+    /// Describes what the bounds of the played roles have left out.
+    pub(super) unexplored: BTreeSet<String>,
 }

@@ -3,23 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::{Participant, declared_name};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
-use serde_json::{Map, Value};
 
 use super::faults::{Fault, Kind};
 use super::link::{Incoming, Link, unreadable};
-use super::messages::{Options, Request, Signal, Sources};
-use crate::simulated::{self, World};
+use super::messages::{Options, Request, Signal};
+use super::parts::{self, Parts, Supplies, Supply};
+use super::services::Service;
+use crate::simulated::World;
 
 pub(super) struct Plan {
     pub(super) options: Options,
     /// The app or workflow that the session runs.
     pub(super) target: Arc<RevisionSpec>,
     pub(super) signals: Vec<Scripted>,
+    pub(super) parts: Parts,
     apps: Vec<Arc<RevisionSpec>>,
+    /// See [`Deployment::incomplete`](super::services::Deployment::incomplete).
+    incomplete: BTreeMap<String, Fault>,
     input: Payload,
 }
 
@@ -45,10 +51,22 @@ impl Scripted {
 impl Plan {
     /// Reads the test's requests, and checks them before any role runs. The plans after the first have patches off.
     pub(super) fn receive(link: &mut Link) -> Result<Vec<Self>, Fault> {
-        let (mut manifests, mut signals) = (Vec::new(), Vec::new());
+        let (mut apps, mut signals, mut supplies) = (Vec::<Vec<Service>>::new(), Vec::new(), Supplies::new());
         let (options, data) = loop {
             match link.read()? {
-                Incoming::Request(Request::Deploy(sources), manifest) => manifests.push((manifest, sources)),
+                Incoming::Request(Request::Deploy(sources), manifest) => {
+                    let is_service = sources.is_service;
+                    let service = Service::parse(&manifest, sources)?;
+                    match apps.iter_mut().find(|app| is_service && app[0].app() == service.app()) {
+                        Some(app) => app.push(service),
+                        None => apps.push(vec![service]),
+                    }
+                }
+                Incoming::Request(Request::Payload { role, label, is_computed, content_type }, data) => {
+                    let supply =
+                        if is_computed { Supply::Function } else { Supply::Value(Payload { content_type, data }) };
+                    supplies.insert((role, label), supply);
+                }
                 Incoming::Request(Request::Signal(Signal { role, name, after_ms, content_type }), data) => {
                     signals.push(Scripted { role, name, after_ms, payload: Payload { content_type, data } });
                 }
@@ -56,24 +74,30 @@ impl Plan {
                 _ => return Err(unreadable("no search has begun")),
             }
         };
-        if options.crash.is_some() && options.inject.is_some() {
-            let problem = "`crash` and `kill` exclude each other: a kill may change the outcome, and a crash may not";
-            return Err(Fault::new(Kind::Usage, problem.to_owned()));
-        }
-        if options.cancel && (options.crash.is_some() || options.inject.is_some()) {
-            let problem = "`cancel` excludes `crash` and `kill`: the steps that a crash repeats would confuse the check of each run";
-            return Err(Fault::new(Kind::Usage, problem.to_owned()));
-        }
+        check_combination(&options)?;
+        let apps = apps.into_iter().map(Service::merge).collect::<Result<Vec<_>, _>>()?;
+        let signalled = signals.iter().filter_map(|signal| signal.role.as_deref()).map(declared_name).collect();
         let input = Payload { content_type: options.content_type.clone(), data };
         let plan = |options: Options| -> Result<Plan, Fault> {
-            let apps = manifests.iter().map(|(manifest, sources)| compile(manifest, sources, &options));
-            let apps = apps.collect::<Result<Vec<_>, _>>()?;
-            let target = find_target(&apps, &options.app)?;
-            Ok(Plan { options, target, signals: signals.clone(), apps, input: input.clone() })
+            let (mut revisions, mut parts, mut incomplete) = (Vec::new(), Parts::default(), BTreeMap::new());
+            for app in &apps {
+                let deployment = app.clone().deploy(&options, &signalled)?;
+                revisions.push(deployment.revision);
+                parts = deployment.parts.unwrap_or(parts);
+                incomplete.extend(deployment.incomplete);
+            }
+            parts.supplies.clone_from(&supplies);
+            let (target, signals, input) = (find_target(&revisions, &options.app)?, signals.clone(), input.clone());
+            Ok(Plan { options, target, signals, parts, apps: revisions, incomplete, input })
         };
         let mut plans = vec![plan(options)?];
         // No session can have a combination that does not compile.
         plans.extend(plans[0].older_options().into_iter().filter_map(|options| plan(options).ok()));
+        // A test that selects patches may share its payloads with tests of the other combinations.
+        if plans[0].options.patches_off.is_none() || plans[0].target.network.patches.is_empty() {
+            let variants: Vec<_> = plans.iter().map(|plan| &*plan.target).collect();
+            parts::check_labels(&variants, &supplies, &plans[0].options.choices)?;
+        }
         let messages = signals.iter().filter(|signal| signal.role.is_some());
         let distinct: BTreeMap<_, _> = messages.map(|signal| ((&signal.role, &signal.name), signal)).collect();
         for (key, signal) in distinct {
@@ -110,6 +134,12 @@ impl Plan {
             .collect()
     }
 
+    /// The roles and members that the test plays.
+    pub(super) fn played(&self) -> impl Iterator<Item = (RoleId, &Participant)> {
+        let network = &self.target.network;
+        network.role_ids().zip(&network.roles).filter(|(_, machine)| self.parts.has(&machine.name))
+    }
+
     /// A new cluster, on which the session has started.
     pub(super) fn start(&self) -> Result<World, Fault> {
         let Options { app, session, start_ms, .. } = &self.options;
@@ -137,6 +167,7 @@ impl Plan {
                     format!("role `{role}` calls the app `{app}`, which the test does not have: pass {option}");
                 return Err(Fault::new(Kind::Usage, problem));
             }
+            FromWorker::Call { app, .. } => return self.incomplete.get(app).cloned().map_or(Ok(()), Err),
             _ => return Ok(()),
         };
         if spec.settings(peer).is_some() {
@@ -153,6 +184,19 @@ impl Plan {
     }
 }
 
+fn check_combination(options: &Options) -> Result<(), Fault> {
+    let problem = if options.crash.is_some() && options.inject.is_some() {
+        "`crash` and `kill` exclude each other: a kill may change the outcome, and a crash may not"
+    } else if options.cancel && (options.crash.is_some() || options.inject.is_some()) {
+        "`cancel` excludes `crash` and `kill`: the steps that a crash repeats would confuse the check of each run"
+    } else if options.explore.is_some() && options.inject.is_some() {
+        "`explore` excludes `kill`, whose event differs between the runs; select one run with `choices`"
+    } else {
+        return Ok(());
+    };
+    Err(Fault::new(Kind::Usage, problem.to_owned()))
+}
+
 fn find_target(apps: &[Arc<RevisionSpec>], name: &str) -> Result<Arc<RevisionSpec>, Fault> {
     let workflows = apps.iter().flat_map(|app| app.workflows.values().map(|workflow| &workflow.0));
     let startable: Vec<_> = apps.iter().filter(|app| app.workflows.is_empty()).chain(workflows).collect();
@@ -160,43 +204,4 @@ fn find_target(apps: &[Arc<RevisionSpec>], name: &str) -> Result<Arc<RevisionSpe
         let names: Vec<_> = startable.iter().map(|spec| spec.name()).collect();
         Fault::new(Kind::Usage, format!("`{name}` is not a workflow\nhint: test one of {}", names.join(", ")))
     })
-}
-
-fn compile(manifest: &[u8], sources: &Sources, options: &Options) -> Result<Arc<RevisionSpec>, Fault> {
-    let mut manifest: Map<String, Value> = serde_json::from_slice(manifest).map_err(unreadable)?;
-    let app = manifest.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-    manifest.insert("schedules".to_owned(), Value::Array(Vec::new()));
-    adapt(&mut manifest, &app, options)?;
-    for (name, workflow) in manifest.get_mut("workflows").and_then(Value::as_object_mut).into_iter().flatten() {
-        if let Some(keys) = workflow.as_object_mut() {
-            adapt(keys, &format!("{app}.{name}"), options)?;
-        }
-    }
-    let patches = (options.app.as_str(), &options.patches_off.clone().unwrap_or_default());
-    simulated::compile(&Value::Object(manifest).to_string(), &sources.protocol, &sources.sources, patches).map_err(
-        |error| {
-            let mut fault = Fault::new(Kind::InvalidApp, format!("app `{app}` is invalid: {error}"));
-            fault.culprit = Some(app);
-            fault
-        },
-    )
-}
-
-/// Changes the settings of an app or a workflow for the test.
-fn adapt(keys: &mut Map<String, Value>, name: &str, options: &Options) -> Result<(), Fault> {
-    // With durable messages the cluster reports each one. An eviction would be a replay that the test did not ask for.
-    keys.insert("durable_messages".to_owned(), true.into());
-    keys.insert("evict_after_ms".to_owned(), 0.into());
-    let Some(roles) = keys.get_mut("roles").and_then(Value::as_object_mut).filter(|_| name == options.app) else {
-        return Ok(());
-    };
-    for (family, size) in &options.sizes {
-        let Some(settings) = roles.get_mut(family).and_then(Value::as_object_mut) else {
-            let known = roles.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-            let problem = format!("a size is given for `{family}`, but the roles of app `{name}` are {known}");
-            return Err(Fault::new(Kind::Usage, problem));
-        };
-        settings.insert("count".to_owned(), (*size).into());
-    }
-    Ok(())
 }

@@ -225,7 +225,7 @@ impl Players {
             && let Some((app, frames)) = self.unnamed.remove(&instance)
         {
             let name = plan.name_of(session, role);
-            link.direct(&Directive::Launched { instance: instance.0, app: &app, role: &name });
+            link.direct(&Directive::Launched { instance: instance.0, app: &app, workflow, role: &name });
             let spec = plan.spec(&app, workflow).unwrap_or(&plan.target);
             let at = self.named(&name).unwrap_or_else(|| self.add(name, role, spec));
             self.by_instance.insert(instance, at);

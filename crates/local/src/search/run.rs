@@ -15,9 +15,11 @@ use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
 use super::attempts::{Attempts, Identity};
 use super::branches::Trails;
+use super::cast::{self, Cast, Stage};
 use super::faults::{Fault, Kind};
 use super::link::{Incoming, Link, unreadable};
 use super::messages::{Crash, Directive, Request, State};
+use super::parts::Script;
 use super::plan::{Plan, Scripted};
 use super::players::{Player, Players, Wait};
 use super::points::Cancellation;
@@ -38,6 +40,11 @@ pub(super) struct Outcome {
     pub(super) attempts: Attempts,
     pub(super) transcript: Transcript,
     pub(super) trails: Trails,
+    pub(super) cast: Cast,
+    /// Those that the played roles have made.
+    pub(super) choices: Script,
+    /// Precedes the seed of each role, from which its random values and idempotency keys derive.
+    seed: String,
     /// Families that may never be seen to block, such as one with a heartbeat task. Their turns end without a wait.
     pub(super) restless: BTreeSet<String>,
     pub(super) elapsed_ms: u64,
@@ -46,6 +53,16 @@ pub(super) struct Outcome {
     pub(super) is_inconclusive: bool,
     /// Describes the point at which the search has cancelled the session.
     pub(super) cancelled_while: Option<String>,
+}
+
+impl Outcome {
+    /// Lets the test check a finished run, before the next one has any effect.
+    pub(super) fn submit(&self, plan: &Plan, link: &mut Link) {
+        for (id, _) in plan.played() {
+            cast::send_received(plan, link, &self.trails, id);
+        }
+        self.transcript.submit(link, self.cancelled_while.as_deref(), &self.choices, &plan.target.result_role);
+    }
 }
 
 pub(super) struct Run<'a> {
@@ -61,7 +78,6 @@ pub(super) struct Run<'a> {
     cancellation: Option<Cancellation>,
     /// Like the option `replay`.
     replays: Option<bool>,
-    seed: String,
     /// The player whose crash the test's process has asked for.
     requested_crash: Option<usize>,
     interrupted: Option<Identity>,
@@ -80,7 +96,8 @@ impl<'a> Run<'a> {
         baseline: Option<&'a Outcome>,
     ) -> Result<Self, Fault> {
         let restless = baseline.map(|baseline| baseline.restless.clone()).unwrap_or_default();
-        let outcome = Outcome { trails: Trails::new(&plan.target), restless, ..Outcome::default() };
+        let (cast, seed) = baseline.map(|baseline| (baseline.cast.again(), baseline.seed.clone())).unwrap_or_default();
+        let outcome = Outcome { trails: Trails::new(plan), cast, seed, restless, ..Outcome::default() };
         // A test with crashes has chosen its replays itself.
         let has_crashes = crash.is_some() || plan.options.crash.is_some();
         Ok(Run {
@@ -92,7 +109,6 @@ impl<'a> Run<'a> {
             crash,
             cancellation: None,
             replays: if has_crashes { Some(false) } else { plan.options.replay },
-            seed: plan.options.seed.clone(),
             requested_crash: None,
             interrupted: None,
             unsent: plan.signals.iter().collect(),
@@ -102,8 +118,15 @@ impl<'a> Run<'a> {
         })
     }
 
+    /// For a run that repeats no other.
+    pub(super) fn following(mut self, (script, seed): (Script, String)) -> Self {
+        (self.outcome.cast, self.outcome.seed) = (Cast::new(script), seed);
+        self
+    }
+
     pub(super) fn cancelled_at(mut self, point: Cancellation, baseline: &Outcome) -> Self {
-        self.seed = format!("{}/{}/{}/", self.seed, point.role, point.request);
+        self.outcome.seed = format!("{}/{}/{}/", baseline.seed, point.role, point.request);
+        self.outcome.cast = baseline.cast.again();
         self.outcome.restless.clone_from(&baseline.restless);
         Run { cancellation: Some(point), replays: Some(false), ..self }
     }
@@ -113,6 +136,7 @@ impl<'a> Run<'a> {
         self.link.direct(&Directive::Begin);
         let ending = self.drive();
         self.link.direct(&Directive::End);
+        self.outcome.choices = self.outcome.cast.choices(self.plan, &self.outcome.trails);
         if let Some(error) = self.outcome.transcript.error.as_mut().filter(|error| error.code == Kind::TimedOut) {
             error.message += &self.waits_at_timeout;
         }
@@ -130,7 +154,8 @@ impl<'a> Run<'a> {
             if self.take_turns()? || self.end_step() {
                 (polls, last_move) = (0, Instant::now());
             } else if self.outcome.attempts.is_empty() {
-                let has_moved = self.poll_all(polls > 0)? || self.report_idle()? || self.skip_time(polls)?;
+                let has_moved =
+                    self.poll_all(polls > 0)? || self.report_idle()? || self.play()? || self.skip_time(polls)?;
                 polls = if has_moved { 0 } else { polls + 1 };
             } else if self.outlasts_steps(last_move.elapsed()) {
                 self.skip_time(u32::MAX)?;
@@ -340,7 +365,7 @@ impl<'a> Run<'a> {
         self.player(at).note_received(&frame.header);
         match &mut frame.header {
             ToWorker::Start { seed, generation, .. } => {
-                seed.insert_str(0, &self.seed);
+                seed.insert_str(0, &self.outcome.seed);
                 // A child's generation is a position in the log, which a crash moves.
                 *generation = 1;
             }
@@ -457,6 +482,18 @@ impl<'a> Run<'a> {
         Ok(has_reported)
     }
 
+    /// Returns whether a played role has moved.
+    fn play(&mut self) -> Result<bool, Fault> {
+        let Outcome { cast, trails, .. } = &mut self.outcome;
+        let mut stage =
+            Stage { plan: self.plan, link: self.link, world: &mut self.world, trails, unsent: &self.unsent };
+        let has_moved = cast.act(&mut stage)?;
+        if has_moved {
+            self.settle()?;
+        }
+        Ok(has_moved)
+    }
+
     /// Skips to the next timer, signal or cancellation. Returns false if real work has to finish first.
     fn skip_time(&mut self, polls: u32) -> Result<bool, Fault> {
         let options = &self.plan.options;
@@ -525,7 +562,8 @@ impl<'a> Run<'a> {
     }
 
     fn describe_waits(&self) -> String {
-        waits::describe(self.plan, &self.world, &self.outcome.players, &self.unsent)
+        let waits = waits::describe(self.plan, &self.world, &self.outcome.players, &self.unsent);
+        self.outcome.cast.silenced.iter().fold(waits, |text, line| format!("{text}\n  {line}"))
     }
 }
 

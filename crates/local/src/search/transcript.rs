@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use super::faults::Fault;
 use super::link::Link;
 use super::messages::{Directive, Report, ValueKind};
+use super::parts::Script;
 use super::plan::Plan;
 use crate::simulated::Notice;
 
@@ -63,9 +64,10 @@ impl Transcript {
     }
 
     /// Lets the test check a finished run, before the next one has any effect.
-    pub(super) fn submit(&self, link: &mut Link, point: Option<&str>) {
+    pub(super) fn submit(&self, link: &mut Link, point: Option<&str>, choices: &Script, result_role: &str) {
         let Transcript { status, reason, orphaned_steps, result, .. } = self;
-        let outcome = Directive::Outcome { point, status, reason, orphaned_steps, content_type: &result.content_type };
+        let content_type = &result.content_type;
+        let outcome = Directive::Outcome { point, status, reason, orphaned_steps, choices, result_role, content_type };
         link.direct_with(&outcome, result.data.clone());
     }
 

@@ -12,7 +12,7 @@ pub(super) fn describe(plan: &Plan, world: &World, players: &Players, unsent: &[
     let expected: BTreeMap<_, _> = world.expectations().into_iter().collect();
     let alive = players.all.iter().filter(|player| player.state != State::Gone);
     let with_code = alive.filter_map(|player| of_player(plan, player, expected.get(&player.name).map(String::as_str)));
-    let external = expected.iter().filter(|(role, _)| plan.target.is_external(role));
+    let external = expected.iter().filter(|(role, _)| plan.target.is_external(role) && !plan.parts.has(role));
     let external = external.filter_map(|(role, expected)| of_external(plan, role, expected, unsent));
     with_code.chain(external).map(|line| format!("\n  {line}")).collect()
 }

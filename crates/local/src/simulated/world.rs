@@ -7,6 +7,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_node::apps::{Directives, child_starts, wakes};
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::PROMPT;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::blobs::REFERENCE;
@@ -175,6 +176,18 @@ impl World {
         if let Some(process) = self.instances.get(&instance) {
             self.engine.exited(*process, "was killed by the test", self.now);
         }
+    }
+
+    /// Fails an external role of the test's session, which stands in for code.
+    pub(crate) fn fail(&mut self, role: RoleId, error: &str) {
+        if let Some(session) = self.machine.apps().find(&self.session) {
+            self.engine.fail_external(session.generation, role, error, self.now);
+        }
+    }
+
+    /// Whether the test's session has failed, or has been cancelled.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.machine.apps().find(&self.session).is_none_or(|session| session.lifecycle.is_stopping())
     }
 
     pub(crate) fn advance(&mut self, to: EntryTime) {

@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.independent]
 EXAMPLES = ROOT / "examples"
 
 
-@pytest.mark.parametrize("name", sorted({test.parent.name for test in EXAMPLES.glob("*/test_*.py")}))
+@pytest.mark.parametrize("name", sorted({test.parent.name for test in EXAMPLES.glob("*/test_*.py")} | {"shop-and-bank/shop"}))
 def test_example(name):
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     process = subprocess.run(command, cwd=EXAMPLES / name, capture_output=True, text=True)

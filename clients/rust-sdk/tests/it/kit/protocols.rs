@@ -42,6 +42,19 @@ async fn an_external_role_follows_its_script() -> Result {
 }
 
 #[tokio::test]
+async fn a_missing_role_is_played() -> Result {
+    let body = "ask() from a to b; choice at b { yes(int) from b to a; } or after 1h { late() from b to a; }";
+    let test = || Test::new(declare("role a, role b", body).role("a", ask), ASK, &"ask");
+    assert_fails(test().run().await, ErrorKind::InvalidApp, r#"`.play("b")`"#);
+    assert_fails(test().play("b").run().await, ErrorKind::Usage, r#"`.payload("b", "yes", &value)`"#);
+    assert_eq!(test().choose("b", &["late"]).run().await?, "late");
+    let report = test().payload("b", "yes", &1).explore().crash_everywhere().simulate().await?;
+    assert_eq!((report.result.as_str(), report.runs, report.untaken_branches.len()), ("yes", 2, 0));
+    assert_eq!(report.received["b"][0].1, "ask");
+    Ok(())
+}
+
+#[tokio::test]
 async fn only_a_kill_takes_a_crash_branch() -> Result {
     let body = "ask() from a to b; choice at b { yes() from b to a; } or { crash() from b to a; }";
     let test = || Test::new(declare("reliable role a, role b", body).role("a", ask).role("b", agree), ASK, &"ask");

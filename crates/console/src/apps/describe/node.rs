@@ -25,13 +25,18 @@ pub(super) async fn describe(target: &Target, out: &Path, variables: &Variables)
 
 /// Compiles a file without loading it, and returns the SDK's command `verb` for the result.
 pub async fn command(target: &Target, verb: &str) -> Result<Command> {
-    let out = tempfile::NamedTempFile::new()?;
-    prepare(target, out.path(), &Variables::default(), &["--compile-only"]).await?;
-    let [launcher, entry]: [String; 2] = serde_json::from_slice(&fs::read(out.path())?)?;
+    let [launcher, entry] = compile(target).await?;
     let mut command = Command::new("node");
     command.args(["--enable-source-maps", launcher.as_str(), verb, entry.as_str()]);
     command.env("REKINDLE", std::env::current_exe()?);
     Ok(command)
+}
+
+/// Compiles an app file, and returns the paths of its launcher and of the compiled file.
+pub async fn compile(target: &Target) -> Result<[String; 2]> {
+    let out = tempfile::NamedTempFile::new()?;
+    prepare(target, out.path(), &Variables::default(), &["--compile-only"]).await?;
+    Ok(serde_json::from_slice(&fs::read(out.path())?)?)
 }
 
 /// Writes the SDK's source to a temporary directory.
