@@ -26,7 +26,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
     let flags = [("--role", args.role.is_some()), ("--at", !args.at.is_empty())];
     refuse_flags(&flags, "each role of an app is crashed at each event; `rekindle.testing.run` can narrow that")?;
     // Pass the input in a file, which has no length limit, unlike an argument.
-    let input = tempfile::NamedTempFile::new()?;
+    let input = rekindle_files::temporary_file()?;
     std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
     block_on(async {
         let target = Target::resolve(&args.file)?;

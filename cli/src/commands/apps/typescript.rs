@@ -27,7 +27,7 @@ pub(super) fn command(file: &Path, verb: &str) -> Result<Command> {
 pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode> {
     let flags = [("--role", args.role.is_some()), ("--at", !args.at.is_empty()), ("--app", !args.app.is_empty())];
     refuse_flags(&flags, "`testing.run` has the options `crash` and `apps`")?;
-    let input = tempfile::NamedTempFile::new()?;
+    let input = rekindle_files::temporary_file()?;
     std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
     let entry = |file| block_on(node::compile(&Target::resolve(file)?)).map(|[_, entry]| entry);
     let services = args.services.iter().map(PathBuf::as_path).map(entry).collect::<Result<Vec<_>>>()?;

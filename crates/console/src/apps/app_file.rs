@@ -162,7 +162,7 @@ impl AppFile {
         let place = |path: &PathBuf| if path.starts_with("node_modules") { path.clone() } else { home.join(path) };
         let mut added: BTreeMap<PathBuf, &Path> =
             self.description.files.iter().map(|(path, source)| (place(path), &**source)).collect();
-        let marker = tempfile::NamedTempFile::new()?;
+        let marker = rekindle_files::temporary_file()?;
         if working_directory != root {
             std::fs::write(marker.path(), start.to_str().context("the path of the app's directory is not UTF-8")?)?;
             added.insert(WORKING_DIRECTORY_FILE.into(), marker.path());

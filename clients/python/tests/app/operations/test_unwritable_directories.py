@@ -29,7 +29,7 @@ def project(tmp_path: Path) -> Path:
     return tmp_path
 
 
-@pytest.mark.parametrize("command", ["deploy shop.py", "run shop.py", "demo"])
+@pytest.mark.parametrize("command", ["deploy shop.py", "test shop.py", "run shop.py", "worker shop.js", "test shop.js", "demo"])
 def test_a_command_names_the_directory_that_it_needs(project: Path, command: str) -> None:
     message = Commands(project).cli(*command.split(), status=1, **WITHOUT_DIRECTORIES).stderr
     assert NOWHERE in message and "hint: set TMPDIR" in message

@@ -34,14 +34,14 @@ pub async fn command(target: &Target, verb: &str) -> Result<Command> {
 
 /// Compiles an app file, and returns the paths of its launcher and of the compiled file.
 pub async fn compile(target: &Target) -> Result<[String; 2]> {
-    let out = tempfile::NamedTempFile::new()?;
+    let out = rekindle_files::temporary_file()?;
     prepare(target, out.path(), &Variables::default(), &["--compile-only"]).await?;
     Ok(serde_json::from_slice(&fs::read(out.path())?)?)
 }
 
 /// Writes the SDK's source to a temporary directory.
 pub fn unpack() -> Result<tempfile::TempDir> {
-    let package = tempfile::tempdir()?;
+    let package = rekindle_files::temporary_directory("rekindle-sdk-")?;
     for (name, text) in *PACKAGE.get().context("this program does not include the TypeScript SDK")? {
         let path = package.path().join(name);
         fs::create_dir_all(path.parent().unwrap_or(&path))
