@@ -30,7 +30,7 @@ async def measure(ctx, text: str):
 
 @app.workflow
 async def pupil(ctx, text: str):
-    ctx.label("parent", "<label of ada>")
+    ctx.label("parent", "Ada Lovelace")
     return text
 
 
