@@ -20,6 +20,7 @@ tests:
       - {series: 'rekindle_app_unresolved_steps{job="nodes", instance="a", app="shop"}', values: 0x20 1x10}
       - {series: 'rekindle_app_workers_absent{job="nodes", instance="a", app="shop"}', values: 0x10 1x20}
       - {series: 'rekindle_cluster_problem{job="nodes", instance="a", problem="node_absent"}', values: 0x10 1x20}
+      - {series: 'rekindle_cluster_problem{job="nodes", instance="a", problem="mixed_keys"}', values: 0x10 1x20}
       - {series: 'rekindle_agent_holds_lease{job="agents", instance="b"}', values: 1x10 stale}
       - {series: 'up{job="agents", instance="b"}', values: 1x10 0x20}
       - {series: 'up{job="another-product", instance="c"}', values: 0x31}
@@ -45,6 +46,7 @@ tests:
           - {labels: '{alertname="RekindleStepsOrphaned"}', value: 1}
           - {labels: '{alertname="RekindleWorkersAbsent"}', value: 1}
           - {labels: '{alertname="RekindleNodeDown"}', value: 1}
+          - {labels: '{alertname="RekindleKeysDiffer"}', value: 1}
           - {labels: '{alertname="RekindleAgentDown"}', value: 1}
   - name: a leader that cannot work, and then no node at all
     interval: 1m
@@ -66,6 +68,7 @@ tests:
       - {series: 'rekindle_leading{job="nodes", instance="b"}', values: 0 0 stale 0 0 0 1x14}
       - {series: 'rekindle_cluster_can_work{job="nodes", instance="b"}', values: 0 0 stale 0 0 0 1 1 0 1x11}
       - {series: 'rekindle_cluster_problem{job="nodes", instance="a", problem="node_absent"}', values: 0 0 1 0 0 stale 0x14}
+      - {series: 'rekindle_cluster_problem{job="nodes", instance="b", problem="mixed_keys"}', values: 0x5 1x4 0x9}
       - {series: 'rekindle_app_workers_absent{job="nodes", instance="b", app="shop"}', values: 0x9 1 1 0x8}
       - {series: 'rekindle_agent_holds_lease{job="agents", instance="c"}', values: 1x7 stale 0 1x10}
       - {series: 'up{job="agents", instance="c"}', values: 1x7 0 1x11}

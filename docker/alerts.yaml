@@ -87,6 +87,13 @@ groups:
         annotations:
           summary: "A node does not answer the leader"
           description: "`rekindle cluster status` names it. Start it, or run `rekindle cluster replace` if its disk is lost."
+      - alert: RekindleKeysDiffer
+        expr: max by (job) (rekindle_cluster_problem{problem="mixed_keys"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node or agent has no encryption key, or a key rotation is unfinished"
+          description: "`rekindle cluster status` shows the key of each process. Restart the others with the current key file."
       - alert: RekindleAllNodesDown
         expr: absent(rekindle_leading)
         for: 1m
