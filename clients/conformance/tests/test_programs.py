@@ -10,7 +10,7 @@ import pytest
 from suites import APPS, BINARY, LANGUAGES
 
 from tools.cluster import TIMEOUT, Cluster, environment, until
-from tools.cluster.forwarding import Forwarder
+from tools.cluster.forwarding import Forwarder, is_from
 
 pytestmark = pytest.mark.slow
 
@@ -97,19 +97,41 @@ def test_a_program_exits_although_its_cluster_has_lost_the_grant_of_a_step(langu
     assert (tmp_path / "killed").exists()
 
 
-def test_a_retry_leaves_the_node_without_peers_to_which_a_load_balancer_has_connected_it(language, tmp_path):
+@pytest.fixture
+def lonely(tmp_path_factory):
+    """The address of a node whose peers never start."""
+    with contextlib.closing(Cluster(tmp_path_factory.mktemp("lonely"), agents=())) as cluster:
+        cluster.start_node(1)
+        cluster.metrics(1)
+        yield cluster.endpoints[0]
+
+
+def test_a_worker_passes_a_node_that_cannot_relay_it_to_its_agent(language, lonely, tmp_path):
     (tmp_path / "ready").touch()
-    (tmp_path / "lonely").mkdir()
-    with Cluster(tmp_path, nodes=1) as healthy, contextlib.closing(Cluster(tmp_path / "lonely", agents=())) as broken:
-        broken.start_node(1)
-        broken.metrics(1)
+    with Cluster(tmp_path, nodes=1, agents=()) as healthy:
+
+        def admit_only_the_node(client):
+            if not is_from(client, healthy.processes[1].pid):
+                raise ConnectionRefusedError
+            return lambda _count: None
+
+        with contextlib.closing(Forwarder(healthy.ports.reserve(), healthy.ports.reserve(), admit_only_the_node)) as gate:
+            healthy.start_agent("agent", "--advertise", gate.address, listen=gate.target)
+            healthy.wait_for_agent()
+            with running(language, tmp_path, REKINDLE_ENDPOINTS=f"{lonely},{healthy.endpoints[0]}") as program:
+                assert_finishes(program)
+
+
+def test_a_retry_leaves_the_node_without_peers_to_which_a_load_balancer_has_connected_it(language, lonely, tmp_path):
+    (tmp_path / "ready").touch()
+    with Cluster(tmp_path, nodes=1) as healthy:
         healthy.wait_for_agent()
-        backends = itertools.cycle([healthy.endpoints[0], broken.endpoints[0]])
+        backends = itertools.cycle([healthy.endpoints[0], lonely])
 
         def rotate(_client):
             balancer.target = next(backends)
             return lambda _count: None
 
-        balancer = Forwarder(healthy.ports.reserve(), broken.endpoints[0], rotate)
+        balancer = Forwarder(healthy.ports.reserve(), lonely, rotate)
         with contextlib.closing(balancer), running(language, tmp_path, REKINDLE_ENDPOINTS=balancer.address) as program:
             assert_finishes(program)

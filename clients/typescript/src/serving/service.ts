@@ -168,6 +168,7 @@ export class Service {
   /** Tries each route until the agent answers, and returns why that connection closed. */
   async #connect(agent: Agent): Promise<Closed> {
     const failures: string[] = [];
+    let mayBeProxy = false;
     for (const address of new Set([agent.route, this.#addresses.get(agent.name), ...this.settings.endpoints])) {
       if (!address || !this.#needsAgent) continue;
       const mayExit = this.ownsProcess && debuggerUrl() === undefined;
@@ -181,10 +182,12 @@ export class Service {
       if (connection !== undefined) void this.#follow(agent, attachment, connection);
       const closed = await attachment.closed.promise;
       this.#attachments.delete(attachment);
-      if (connection !== undefined || closed.code !== undefined) return closed;
+      // Another node may reach an agent that this one does not.
+      if (connection !== undefined || (closed.code ?? "unavailable") !== "unavailable") return closed;
+      mayBeProxy ||= closed.code === undefined;
       failures.push(closed.message);
     }
-    if (!this.#ready.done) failures.push(PROXY_HINT);
+    if (mayBeProxy && !this.#ready.done) failures.push(PROXY_HINT);
     return { type: "close", message: failures.join("; ") };
   }
 
