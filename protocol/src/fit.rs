@@ -7,13 +7,18 @@
 //!
 //! Freedom from deadlock could not replace the third condition. If a loop gains an `ack`, and two checkpoints are one round apart, each
 //! `ack` would answer the previous job.
+//!
+//! None of the conditions sees the messages before a checkpoint. A fit has a [`Doubt`] if the change may concern those.
 
 mod earliest;
+mod hidden;
 mod journals;
 mod paths;
 mod places;
+mod routes;
 mod search;
 
+use self::hidden::Side;
 use self::journals::Journal;
 use crate::counts::Counts;
 use crate::image::{Action, Direction, RoleId};
@@ -86,6 +91,30 @@ pub enum Step {
 pub struct Fit {
     /// By the [`RoleId`] of the new protocol.
     pub roles: Vec<RoleFit>,
+    pub doubt: Option<Doubt>,
+}
+
+/// The messages before a checkpoint may not be those that the new protocol has before it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("role `{role}` {text}")]
+pub struct Doubt {
+    pub role: String,
+    /// Continues a sentence that begins with the role.
+    pub text: String,
+    /// The receiver of a message that the role could send more or less often than either protocol allows.
+    pub miscounted_by: Option<String>,
+}
+
+impl Doubt {
+    /// Whether the move could give a run that is wrong under both protocols. Only an operator may force it.
+    pub fn is_miscount(&self) -> bool {
+        self.miscounted_by.is_some()
+    }
+
+    /// The first miscount, or else the first doubt.
+    pub fn worst(doubts: impl IntoIterator<Item = Doubt>) -> Option<Doubt> {
+        doubts.into_iter().min_by_key(|doubt| !doubt.is_miscount())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +143,8 @@ pub struct Misfit {
     pub kind: MisfitKind,
     /// Continues a sentence that begins with the role.
     pub text: String,
+    /// The later roles that do not fit either.
+    pub others: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +185,7 @@ impl Past {
 
 impl Misfit {
     fn new(role: &Participant, kind: MisfitKind, text: impl Into<String>) -> Self {
-        Misfit { role: role.name.clone(), kind, text: text.into() }
+        Misfit { role: role.name.clone(), kind, text: text.into(), others: Vec::new() }
     }
 }
 
@@ -169,8 +200,15 @@ pub fn fit(old: &Network, new: &Network, past: &Past) -> Result<Fit, Misfit> {
     let pasts: Vec<&RolePast> = (0..old.roles.len()).map(|role| past.roles.get(role).unwrap_or(&nothing)).collect();
     let journals = journals::follow(old, &pasts)?;
     let mut roles = Vec::with_capacity(new.roles.len());
-    for (journal, machine) in journals.roles.iter().zip(&new.roles) {
-        roles.push(fit_role(journal, machine, new)?);
+    let mut fits = journals.roles.iter().zip(&new.roles).map(|(journal, machine)| fit_role(journal, machine, new));
+    while let Some(fit) = fits.next() {
+        match fit {
+            Ok(fit) => roles.push(fit),
+            Err(first) if Mutant::MisfitNamesOneRole.is_injected() => return Err(first),
+            Err(first) => {
+                return Err(Misfit { others: fits.filter_map(Result::err).map(|it| it.role).collect(), ..first });
+            }
+        }
     }
     let unused = |role: &Participant| RoleFit { checkpoint: None, steps: Vec::new(), end: Cursor::at(role.initial) };
     roles.extend(new.roles[roles.len()..].iter().map(unused));
@@ -183,7 +221,39 @@ pub fn fit(old: &Network, new: &Network, past: &Past) -> Result<Fit, Misfit> {
             Misfit::new(&new.roles[role.index()], MisfitKind::Unreachable, text)
         })?;
     }
-    Ok(Fit { roles })
+    let doubts = journals.roles.iter().zip(&new.roles).zip(&roles).filter_map(|((journal, machine), fit)| {
+        let saved = journal.past.checkpoint.as_ref().filter(|_| !journal.has_crashed())?;
+        let before = Side { machine: journal.machine, checkpoint: &saved.cursor, end: &journal.end };
+        let after = Side { machine, checkpoint: fit.checkpoint.as_ref()?, end: &fit.end };
+        hidden::doubt(new, &before, &after, Some(saved))
+    });
+    Ok(Fit { doubt: Doubt::worst(doubts), roles })
+}
+
+/// The doubt about any session that moves with all its roles at the head of this loop. `new` is renumbered as for [`fit`].
+pub fn doubt_at_loop(old: &Network, new: &Network, label: &str) -> Option<Doubt> {
+    Doubt::worst(old.roles.iter().zip(&new.roles).filter_map(|(before, after)| {
+        let (old_head, new_head) = (Cursor::at(*before.loops.get(label)?), Cursor::at(*after.loops.get(label)?));
+        let before = Side { machine: before, checkpoint: &old_head, end: &old_head };
+        hidden::doubt(new, &before, &Side { machine: after, checkpoint: &new_head, end: &new_head }, None)
+    }))
+}
+
+/// Whether a session takes the new patches of a protocol whatever its checkpoints hide, because it already follows them. That is the
+/// case if they were added one release late.
+///
+/// `patched` has them all on, and each of `alternatives` has one of them off. All are renumbered to `current`. A patch that changes no
+/// message guards only code, which a checkpoint may hide. A session that has moved with a [`Doubt`] may have begun without the patches.
+pub fn takes_late_patches(
+    current: &Network,
+    patched: &Network,
+    alternatives: &[Network],
+    has_unchecked_past: bool,
+) -> bool {
+    let changes_messages = |off: &Network| off.roles != patched.roles || Mutant::LatePatchMayBeEmpty.is_injected();
+    (!has_unchecked_past || Mutant::LatePatchIgnoresDoubt.is_injected())
+        && patched.roles == current.roles
+        && alternatives.iter().all(changes_messages)
 }
 
 fn fit_role(journal: &Journal<'_>, machine: &Participant, new: &Network) -> Result<RoleFit, Misfit> {

@@ -50,6 +50,24 @@ pub enum Mutant {
     PatchIgnoresHiddenSteps,
     /// A role of a session that takes a new patch resumes at its checkpoint.
     PatchKeepsCheckpoints,
+    /// A session moves without a warning although the new protocol lacks a message that a checkpoint hides.
+    HiddenPastMayLeaveMachine,
+    /// A session moves without a warning although the messages that a checkpoint hides lead to another place.
+    HiddenPastMayEndElsewhere,
+    /// Only the first arrival at a checkpoint's place is compared with the new protocol.
+    HiddenPastHasNoRounds,
+    /// A session fits although it could send a message more often than either protocol allows.
+    MiscountAllowsMore,
+    /// A session fits although it could send a message less often than either protocol allows.
+    MiscountAllowsLess,
+    /// The messages of the rounds before a checkpoint are not counted.
+    MiscountHasNoRounds,
+    /// A session that has moved with a warning takes a patch that was added late.
+    LatePatchIgnoresDoubt,
+    /// A session with a checkpoint takes a patch that changes no message.
+    LatePatchMayBeEmpty,
+    /// A misfit names only the first role that does not fit.
+    MisfitNamesOneRole,
     /// The next instance of an application's role starts immediately after `abort`, and frames from the old instance are attributed to it.
     AbortedInstanceHeard,
     /// A timer that has fired is left out of the journal, so replay sets it again.

@@ -92,7 +92,7 @@ pub(super) fn expected(network: &Network, machine: &Participant, cursor: &Cursor
     if listed.is_empty() { "end".to_owned() } else { listed.join(" or ") }
 }
 
-fn described(network: &Network, action: &Action, is_past: bool) -> String {
+pub(super) fn described(network: &Network, action: &Action, is_past: bool) -> String {
     let peer = network.role_name(action.peer);
     let message = format!("`{}({})`", action.label, action.payload.join(", "));
     match (action.direction, action.label == PROMPT, is_past) {

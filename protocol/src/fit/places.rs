@@ -62,7 +62,7 @@ fn reached(old: &Participant, new: &Participant, target: &Cursor) -> Option<BTre
 
 /// The transitions to follow. Lanes are independent, so it suffices to advance the first that is unfinished, and the first that
 /// differs from the target's.
-fn in_one_order<'a>(old: &'a Participant, cursor: &Cursor, target: &Cursor) -> Vec<Transition<'a>> {
+pub(super) fn in_one_order<'a>(old: &'a Participant, cursor: &Cursor, target: &Cursor) -> Vec<Transition<'a>> {
     let mut transitions: Vec<Transition<'a>> = cursor.transitions(old).collect();
     let mut wanted = BTreeSet::new();
     for lanes in transitions.chunk_by(|one, next| one.lane().unzip().0 == next.lane().unzip().0) {

@@ -8,6 +8,7 @@
 mod advice;
 mod edits;
 mod fit;
+mod hidden;
 mod interpreter;
 mod patches;
 mod payments;

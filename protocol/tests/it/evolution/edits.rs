@@ -48,6 +48,15 @@ struct Generator<'a> {
 }
 
 pub(super) fn generate(rng: &mut Rng) -> Edited {
+    generate_with(rng, false)
+}
+
+/// The edit moves a message to any other place, such as the other side of a loop's head.
+pub(super) fn generate_move(rng: &mut Rng) -> Edited {
+    generate_with(rng, true)
+}
+
+fn generate_with(rng: &mut Rng, is_move: bool) -> Edited {
     let mut generator = Generator { rng, labels: 0 };
     let peers: Vec<_> = PEERS.into_iter().filter(|peer| *peer == "b" || generator.rng.chance(45)).collect();
     let on_demand = peers.iter().copied().chain(["e"]).filter(|_| generator.rng.chance(15)).collect::<Vec<_>>();
@@ -57,7 +66,7 @@ pub(super) fn generate(rng: &mut Rng) -> Edited {
         2 if peers.contains(&"w[*]") => generator.pool(&peers),
         _ => generator.rounds(&peers, &on_demand),
     });
-    let kind = generator.edit(&mut body, &peers);
+    let kind = if is_move { generator.move_message(&mut body, &peers) } else { generator.edit(&mut body, &peers) };
     Edited { body, on_demand, kind }
 }
 
@@ -151,6 +160,39 @@ impl Generator<'_> {
             };
         }
         self.edit_block(block, peers)
+    }
+
+    fn move_message(&mut self, body: &mut Block, peers: &[&'static str]) -> &'static str {
+        let old = self.message(peers);
+        let (mut new, is_renamed) = (old.clone(), self.rng.chance(15));
+        if is_renamed && let Statement::Message { label, .. } = &mut new {
+            label.push('x');
+        }
+        self.insert(body, Statement::Edit { new: Vec::new(), old: vec![old] });
+        self.insert(body, Statement::Edit { new: vec![new], old: Vec::new() });
+        if is_renamed { "move and rename a message" } else { "move a message" }
+    }
+
+    /// Puts a statement among the first messages of a random block. A branch keeps its first message.
+    fn insert(&mut self, mut block: &mut Block, statement: Statement) {
+        let mut first = 0;
+        while let Some(at) = block.iter().position(|it| matches!(it, Statement::Choice(..) | Statement::Loop(..))) {
+            if at >= first && self.rng.chance(40) {
+                break;
+            }
+            first = 1;
+            block = match &mut block[at] {
+                Statement::Choice(_, branches) => {
+                    let at = self.rng.below(branches.len());
+                    &mut branches[at].1
+                }
+                Statement::Loop(_, body) => body,
+                _ => unreachable!(),
+            };
+        }
+        let messages = block.iter().take_while(|it| matches!(it, Statement::Message { .. } | Statement::Edit { .. }));
+        let last = messages.count();
+        block.insert(first + self.rng.below(last + 1 - first), statement);
     }
 
     fn edit_branches(&mut self, branches: &mut Vec<(&'static str, Block)>, at: usize) -> &'static str {

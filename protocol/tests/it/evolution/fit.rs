@@ -1,6 +1,6 @@
 //! Cases of the fit check that the generator does not make: its wording, crashes, large families and broken input.
 
-use rekindle_protocol::fit::{Checkpoint, Misfit, MisfitKind, Past, RolePast, Step, Stored, fit};
+use rekindle_protocol::fit::{Checkpoint, Misfit, MisfitKind, Past, RolePast, Step, Stored, doubt_at_loop, fit};
 use rekindle_protocol::image::{RoleId, StateId};
 use rekindle_protocol::network::{Cursor, Network};
 
@@ -99,7 +99,39 @@ fn a_large_family_fits_after_its_first_round() {
         "b" => RolePast::default(),
         _ => saved(role.loops["L"], &[(A, 9)], &[(A, 9)]),
     });
-    assert_eq!(check(&old, &new, past.collect()), Ok(()));
+    assert_eq!(fit(&old, &new.renumbered(&old), &Past { roles: past.collect() }).map(|it| it.doubt), Ok(None));
+}
+
+fn stay(before: &str, inside: &str, after: &str) -> Network {
+    two_roles(&format!(
+        "hello() from a to b; {before}
+        rec L {{ choice at a {{ use() from a to b; {inside} continue L; }} or {{ leave() from a to b; {after} }} }}"
+    ))
+}
+
+#[test]
+fn a_doubt_names_the_message_and_spares_a_checkpoint_before_the_first_round() {
+    let doubt = |old: &Network, new: &Network, sent| {
+        let head = |role: RoleId| old.roles[role.index()].loops["L"];
+        let roles = vec![saved(head(A), &[(B, sent)], &[]), saved(head(B), &[], &[(A, sent)])];
+        fit(old, &new.renumbered(old), &Past { roles }).unwrap().doubt
+    };
+    let (pay, charge) = ("pay() from a to b;", "charge() from a to b;");
+    let (first, each, last) = (stay(pay, "", ""), stay("", pay, ""), stay("", "", pay));
+    let twice = "role `a` could send `pay` to `b` more often than either protocol allows, because the change moves that \
+                 message across a checkpoint";
+    assert_eq!(doubt(&first, &last, 2).unwrap().to_string(), twice);
+    assert_eq!(doubt_at_loop(&first, &last, "L").unwrap().to_string(), twice);
+    assert_eq!(doubt(&last, &first, 1).unwrap().to_string(), twice.replace("more", "less"));
+    assert!(doubt(&each, &last, 3).unwrap().is_miscount());
+    assert!(!doubt(&each, &last, 1).unwrap().is_miscount());
+    assert_eq!(
+        doubt(&first, &stay("", "", charge), 2).unwrap().to_string(),
+        "role `a` may have sent `pay()` to `b` before its checkpoint, where the new protocol expects it to send `use()` to \
+         `b` or send `leave()` to `b`"
+    );
+    assert_eq!(doubt(&last, &stay("", "", charge), 2), None);
+    assert_eq!(doubt_at_loop(&last, &stay("", "", charge), "L"), None);
 }
 
 #[test]

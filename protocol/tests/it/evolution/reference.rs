@@ -8,7 +8,7 @@ use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::network::{Network, Participant};
 
 use super::edits::{self, Edited, Version};
-use super::interpreter::{CAPACITY, Configuration, Explored, State, explore};
+use super::interpreter::{Configuration, Explored, State, explore};
 use super::sessions::{self, Role, Session};
 use super::{payments, sizes};
 use crate::frontend::load;
@@ -16,23 +16,23 @@ use crate::recovery::random::Rng;
 
 const SESSIONS_PER_EDIT: usize = 24;
 
-type Counts = BTreeMap<String, usize>;
+pub(super) type Counts = BTreeMap<String, usize>;
 
-fn compile(text: &str, is_patch_off: bool) -> Option<Network> {
+pub(super) fn compile(text: &str, is_patch_off: bool) -> Option<Network> {
     let off = BTreeSet::from_iter(is_patch_off.then(|| "p".to_owned()));
     let program = load(text).ok()?.with_patches_off(off);
     program.compile_network(None, &sizes(&program)).ok()
 }
 
 /// A new protocol with everything that it can reach.
-struct Target<'a> {
+pub(super) struct Target<'a> {
     old: &'a Network,
     new: &'a Network,
     reachable: HashSet<Configuration<'a>>,
 }
 
 /// A role's state before each of its events from `first` on, and after the last. `None` if they are no path from `start`.
-fn walk(machine: &Participant, start: State, role: &Role<'_>, first: usize) -> Option<Vec<State>> {
+pub(super) fn walk(machine: &Participant, start: State, role: &Role<'_>, first: usize) -> Option<Vec<State>> {
     let mut states = vec![start];
     for event in &role.events[first..] {
         let mut moves = states.last()?.moves(machine).into_iter();
@@ -42,6 +42,16 @@ fn walk(machine: &Participant, start: State, role: &Role<'_>, first: usize) -> O
 }
 
 impl<'a> Target<'a> {
+    /// `None` if the new protocol is too large to explore.
+    pub(super) fn explore(old: &'a Network, new: &'a Network) -> Result<Option<Self>, String> {
+        let mut reachable = HashSet::new();
+        match explore(new, Configuration::start(new), &mut reachable) {
+            Explored::Safe => Ok(Some(Target { old, new, reachable })),
+            Explored::TooLarge => Ok(None),
+            Explored::Fault(fault) => Err(fault),
+        }
+    }
+
     /// The head of a loop that both protocols have, if the role's checkpoint is there.
     fn head(&self, at: usize, role: &Role<'_>) -> Option<State> {
         let state = &role.states[role.checkpoint?];
@@ -89,7 +99,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    fn check_move(&self, session: &Session<'a>, fitted: &Fit) -> Result<(), String> {
+    pub(super) fn check_move(&self, session: &Session<'a>, fitted: &Fit) -> Result<(), String> {
         let roles = || session.roles.iter().zip(&self.new.roles).zip(&fitted.roles);
         let start = |((_, machine), fit): ((_, &Participant), &rekindle_protocol::fit::RoleFit)| {
             fit.checkpoint.as_ref().map_or(State::at(machine.initial.0), |cursor| sessions::state(machine, cursor))
@@ -145,19 +155,13 @@ fn check_edit(seed: u64, counts: &mut Counts) -> Result<(), String> {
     };
     for (new, is_patch_off) in plain.into_iter().chain([(unpatched, true)]) {
         let new = new.renumbered(&old);
-        let mut target = Target { old: &old, new: &new, reachable: HashSet::new() };
-        match explore(&new, Configuration::start(&new), &mut target.reachable) {
-            Explored::Safe => {}
-            Explored::TooLarge => {
-                *counts.entry("edits too large to explore".to_owned()).or_default() += 1;
-                return Ok(());
-            }
-            Explored::Fault(fault) => return Err(format!("{fault}\n{patched}")),
-        }
+        let Some(target) = Target::explore(&old, &new).map_err(|fault| format!("{fault}\n{patched}"))? else {
+            *counts.entry("edits too large to explore".to_owned()).or_default() += 1;
+            return Ok(());
+        };
         for _ in 0..if is_patch_off { SESSIONS_PER_EDIT / 6 } else { SESSIONS_PER_EDIT } {
             let session = Session::generate(rng, &old);
-            let channels = session.channels_at(&session.earliest_cut());
-            if (Configuration { states: Vec::new(), channels }).load() > CAPACITY {
+            if !session.can_be_explored() {
                 *counts.entry("sessions with channels too long to explore".to_owned()).or_default() += 1;
                 continue;
             }
@@ -246,10 +250,12 @@ fn check_suggestion(edited: &Edited, rng: &mut Rng) -> Option<bool> {
 fn every_session_moves_with_the_suggested_patch_off() {
     let mut counts: BTreeMap<&str, [usize; 2]> = BTreeMap::new();
     for seed in rekindle_testkit::seeds(200, 2_000) {
-        let rng = &mut Rng::new(seed);
-        let edited = edits::generate(rng);
-        if let Some(is_found) = check_suggestion(&edited, rng) {
-            counts.entry(edited.kind).or_default()[usize::from(is_found)] += 1;
+        for generate in [edits::generate, edits::generate_move].into_iter().take(1 + usize::from(seed % 2 == 0)) {
+            let rng = &mut Rng::new(seed);
+            let edited = generate(rng);
+            if let Some(is_found) = check_suggestion(&edited, rng) {
+                counts.entry(edited.kind).or_default()[usize::from(is_found)] += 1;
+            }
         }
     }
     println!("edits without and with a patch: {counts:#?}");

@@ -7,7 +7,7 @@ use rekindle_protocol::image::{Action, Direction, RoleId, StateId};
 use rekindle_protocol::network::{Cursor, Network, Participant};
 use serde_json::json;
 
-use super::interpreter::{Channel, Configuration, State, is_final, node};
+use super::interpreter::{CAPACITY, Channel, Configuration, State, is_final, node};
 use crate::recovery::random::Rng;
 
 /// Runs keep their channels shorter than those of the exploration.
@@ -43,6 +43,15 @@ fn id(role: usize) -> RoleId {
 
 impl<'a> Session<'a> {
     pub(super) fn generate(rng: &mut Rng, old: &'a Network) -> Self {
+        Session::with_shares(rng, old, &[0, 0, 40, 100])
+    }
+
+    pub(super) fn with_checkpoints(rng: &mut Rng, old: &'a Network) -> Self {
+        Session::with_shares(rng, old, &[60, 100, 100])
+    }
+
+    /// One of `shares` is the percentage of the roles that have a checkpoint.
+    fn with_shares(rng: &mut Rng, old: &'a Network, shares: &[usize]) -> Self {
         let mut now = Configuration::start(old);
         let external = old.roles.iter().position(|role| role.name == "b").filter(|_| rng.chance(30));
         let begin = |(at, state): (usize, &State)| Role {
@@ -67,7 +76,7 @@ impl<'a> Session<'a> {
             roles[role].states.push(taken.to);
             now = next;
         }
-        let (share, at_heads) = (*rng.pick(&[0, 0, 40, 100]), rng.chance(60));
+        let (share, at_heads) = (*rng.pick(shares), rng.chance(60));
         for (role, machine) in roles.iter_mut().zip(&old.roles) {
             let is_head = |state: &State| machine.loops.values().any(|head| *state == State::at(head.0));
             let places: Vec<usize> =
@@ -119,6 +128,11 @@ impl<'a> Session<'a> {
             ((from, to), Channel { messages, debt: taken.saturating_sub(sent.len()) })
         };
         self.channels().map(channel).filter(|(_, channel)| *channel != Channel::default()).collect()
+    }
+
+    /// Whether the channels at its earliest position are as short as those of the exploration.
+    pub(super) fn can_be_explored(&self) -> bool {
+        Configuration { states: Vec::new(), channels: self.channels_at(&self.earliest_cut()) }.load() <= CAPACITY
     }
 
     /// What a cluster stores of the session.
