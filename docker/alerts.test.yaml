@@ -89,3 +89,17 @@ tests:
       - expr: ALERTS{alertname="RekindleAgentDown"}
         eval_time: 50h20m
         exp_samples: []
+  - name: the alert for stranded sessions names the service that has to release
+    interval: 1m
+    input_series:
+      - {series: 'rekindle_app_sessions_stranded{job="nodes", instance="a", app="shop"}', values: 2x10}
+      - {series: 'rekindle_app_service_outdated{job="nodes", instance="a", app="shop", service="bank", revision="2"}', values: 2x10}
+    alert_rule_test:
+      - {alertname: RekindleSessionsStranded, eval_time: 4m, exp_alerts: []}
+      - alertname: RekindleSessionsStranded
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: nodes, app: shop}
+            exp_annotations:
+              summary: 2 sessions of shop have no worker that can run them
+              description: "`rekindle session list --stranded` shows their versions and the causes. Service bank needs the protocol of revision 2."

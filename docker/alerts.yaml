@@ -16,7 +16,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} sessions of {{ $labels.app }} have no worker that can run them"
-          description: "`rekindle session list --stranded` shows their versions and the causes."
+          description: >-
+            `rekindle session list --stranded` shows their versions and the causes.
+            {{- range printf "rekindle_app_service_outdated{job=%q, app=%q} > 0" $labels.job $labels.app | query }}
+            Service {{ .Labels.service }} needs the protocol of revision {{ .Labels.revision }}.{{ end }}
       - alert: RekindleSessionsFailed
         expr: sum by (job, app, status) (increase(rekindle_sessions_finished_total{status=~"failed|timed_out"}[15m])) > 0
         labels: {severity: warning}

@@ -22,6 +22,9 @@ pub(crate) struct Deploy {
     /// not be upgraded. The exit status is 1 if there are any
     #[arg(long)]
     pub(crate) check: bool,
+    /// With --check: also exit with status 1 if a session is unchecked
+    #[arg(long, requires = "check")]
+    pub(crate) strict: bool,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -160,7 +163,7 @@ pub(crate) struct SessionFilter {
     /// Only sessions with one of these statuses, separated by commas
     #[arg(long, value_delimiter = ',', value_parser = parse_status)]
     pub(crate) status: Vec<AppStatus>,
-    /// Only app sessions whose version has no workers, and that cannot move to the latest one
+    /// Only app sessions that no running workers can continue, in their own version or in the latest one
     #[arg(long)]
     pub(crate) stranded: bool,
     /// Only app sessions that are retrying a step

@@ -28,9 +28,12 @@ pub(crate) struct Worker {
     #[arg(long, env = "REKINDLE_MAX_STEPS", value_name = "N")]
     pub(crate) max_steps: Option<NonZeroU32>,
     /// Replay the app's unfinished sessions against this code, and exit with status 1 if one cannot move to it. Nothing is
-    /// registered, and no step runs
+    /// registered, and no step runs. With --role, the running workers of the other services replay their roles
     #[arg(long)]
     pub(crate) check: bool,
+    /// With --check: also exit with status 1 if a session is unchecked
+    #[arg(long, requires = "check")]
+    pub(crate) strict: bool,
     /// Address for `/livez` and `/readyz`, over HTTP
     #[arg(long, env = "REKINDLE_HEALTH", value_name = "ADDRESS")]
     pub(crate) health: Option<SocketAddr>,

@@ -2,8 +2,11 @@
 //!
 //! The connection carries frames of worker protocol 2. The worker begins with [`Request`]s on instance 0, and the last frame is
 //! a `close` with the report or an error. Time is real, because only the worker knows when a role is blocked.
+//!
+//! The code of one service cannot replay a session alone. For its check, the frames are relayed to an agent of the cluster instead.
 
 mod pipe;
+mod relay;
 mod trials;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +19,7 @@ use futures::{Stream, stream};
 use rekindle_console::apps::{snapshot, verdicts};
 use rekindle_node::apps::{Exported, service_revision};
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use serde::Deserialize;
 use serde_json::json;
@@ -45,6 +49,7 @@ pub struct Candidate {
     pub spec: Arc<RevisionSpec>,
     /// Its roles, if other services have the rest.
     roles: BTreeSet<String>,
+    revision: v1::DeployRequest,
     files: Vec<(PathBuf, bytes::Bytes)>,
 }
 
@@ -61,7 +66,21 @@ impl Candidate {
         };
         let spec = service_revision(&manifest, &roles, |path| sources.get(path).cloned());
         let spec = trials::in_one_process(&spec.map_err(anyhow::Error::msg)?).with_recovery_tables();
-        Ok(Candidate { spec: Arc::new(spec), roles, files })
+        let revision = v1::DeployRequest { manifest, sources: sources.into_iter().collect(), ..<_>::default() };
+        Ok(Candidate { spec: Arc::new(spec), roles, revision, files })
+    }
+
+    pub fn is_one_service(&self) -> bool {
+        !self.roles.is_empty()
+    }
+
+    /// Has the cluster replay its sessions in this worker and in those of the other services. The inner error says why it cannot.
+    pub async fn replay_in_cluster(
+        &self,
+        pipe: &mut Pipe,
+        client: &Client,
+    ) -> Result<Result<v1::DeployCheckReply, String>> {
+        relay::check(client, pipe, self.revision.clone(), self.roles.iter().cloned().collect()).await
     }
 
     /// Replays the sessions, and lists each in the result.

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
-use crate::secret::{SECRET_HEADER, TOKEN_HEADER, mark_uncertified};
+use crate::secret::{Credential, SECRET_HEADER, TOKEN_HEADER, mark_uncertified};
 
 /// A worker's connection begins with this byte, and neither HTTP nor TLS does.
 pub const FIRST_BYTE: u8 = 0;
@@ -57,6 +57,24 @@ pub struct Origin {
 }
 
 impl Attach {
+    /// The frame with which the holder of a credential attaches to an agent. The caller adds what the worker serves.
+    pub fn new(protocol: u32, agent: &str, credential: &Credential) -> Self {
+        let mut call = tonic::Request::new(());
+        credential.sign(&mut call);
+        let values = |name: &'static str| -> Vec<String> {
+            call.metadata().get_all(name).iter().filter_map(|value| value.to_str().ok()).map(str::to_owned).collect()
+        };
+        let (authorization, secrets) = (values(TOKEN_HEADER).pop(), values(SECRET_HEADER));
+        Attach {
+            kind: "attach".to_owned(),
+            protocol,
+            agent: agent.to_owned(),
+            authorization,
+            secrets,
+            ..Attach::default()
+        }
+    }
+
     /// Reads exactly this frame.
     pub async fn read(io: &mut (impl AsyncRead + Unpin), is_uncertified: bool) -> Result<Self, Close> {
         let header = timeout(ATTACH_TIMEOUT, read_header(io)).await;

@@ -56,6 +56,7 @@ macro_rules! long_calls {
 
 long_calls! {
     check_deploy(v1::DeployCheckRequest) -> v1::DeployCheckReply;
+    check_candidate(v1::CandidateRequest) -> v1::DeployCheckReply;
     control(v1::AppControlRequest) -> v1::AppControlReply;
     rewind(v1::AppRewindRequest) -> v1::AppRewindReply;
     repair(v1::AppRepairRequest) -> v1::AppRewindReply;
@@ -94,6 +95,19 @@ impl Client {
     /// Replays the app's unfinished sessions against a revision, without deploying it.
     pub async fn check_deploy(&self, revision: v1::DeployRequest) -> Result<v1::DeployCheckReply, ClientError> {
         Ok(self.persist(v1::DeployCheckRequest { revision: Some(revision) }).await?.1)
+    }
+
+    /// Prepares a worker to attach as a candidate. Nothing is stored.
+    pub async fn register_candidate(
+        &self,
+        request: v1::CandidateRequest,
+    ) -> Result<v1::RegisterCandidateReply, ClientError> {
+        self.call_apps_within(DEPLOY_ATTEMPT_TIMEOUT, None, request, rpc!(register_candidate)).await
+    }
+
+    /// Replays the app's unfinished sessions in an attached candidate and in the workers of the other services.
+    pub async fn check_candidate(&self, request: v1::CandidateRequest) -> Result<v1::DeployCheckReply, ClientError> {
+        Ok(self.persist(request).await?.1)
     }
 
     pub async fn control_schedule(

@@ -47,3 +47,10 @@ pub enum ClientError {
     #[error("no endpoint given: name at least one node as host:port")]
     NoEndpoint,
 }
+
+impl ClientError {
+    /// Whether the cluster's release lacks the call.
+    pub fn is_unimplemented(&self) -> bool {
+        matches!(self, ClientError::Refused { code: tonic::Code::Unimplemented, .. })
+    }
+}

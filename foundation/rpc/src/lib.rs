@@ -36,7 +36,7 @@ use futures::Stream;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::relaying::disable_relay;
 use rekindle_net::secret::{ClusterSecret, Credential};
-use rekindle_net::transport::{Dialer, Transport};
+use rekindle_net::transport::{ByteStream, Dialer, Transport};
 use rekindle_statemachine::ids::RequestId;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::metadata::MetadataMap;
@@ -181,6 +181,16 @@ impl Client {
     /// The seed endpoints that the client was created with.
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
         self.seeds.iter().map(String::as_str)
+    }
+
+    /// The credential that each call presents.
+    pub fn credential(&self) -> &Credential {
+        &self.dialer.credential
+    }
+
+    /// Connects to a node or an agent at `host:port` with the client's transport, for a protocol other than gRPC.
+    pub async fn open(&self, address: &str) -> std::io::Result<Box<dyn ByteStream>> {
+        timeout(ATTEMPT_TIMEOUT, self.dialer.transport.open(address)).await?
     }
 
     /// Probes all endpoints concurrently, in rounds, until it finds the leader among them or among the nodes that they name.

@@ -64,6 +64,8 @@ pub(crate) enum Resource<'a> {
     App(&'a str),
     /// The app of an attached worker. The handler checks access to it and to the roles.
     Worker(Cow<'a, str>),
+    /// The app of a candidate. The handler checks access to it and to the roles.
+    Candidate(Cow<'a, str>),
     /// The agents to which the workers of this app attach.
     Agents(&'a str),
     /// A resource that all sessions share. A token that is limited to some sessions may not change it.
@@ -80,7 +82,7 @@ impl Resource<'_> {
             | Resource::App(name)
             | Resource::Agents(name)
             | Resource::Shared(name) => name,
-            Resource::Other(name) | Resource::Worker(name) => name,
+            Resource::Other(name) | Resource::Worker(name) | Resource::Candidate(name) => name,
         }
     }
 }
@@ -183,6 +185,7 @@ asked! {
     Read AppLogsRequest None, |asked| Resource::Session(&asked.id);
     Operate DeployRequest Some("deploy an app"), |asked| deployed(Some(asked));
     Operate RegisterWorkerRequest Some("register a worker"), |asked| Resource::Worker(deployed(asked.revision.as_ref()).name().to_owned().into());
+    Operate CandidateRequest Some("check a service's new code"), |asked| Resource::Candidate(deployed(asked.revision.as_ref()).name().to_owned().into());
     Read LocateAgentsRequest None, |asked| Resource::Agents(&asked.app);
     Operate AttendRunRequest None, |asked| Resource::Session(&asked.id);
     Operate DeleteAppRequest Some("delete an app"), |asked| Resource::App(&asked.app);
@@ -457,7 +460,10 @@ impl Caller {
             return Err(RequestError::Forbidden { message });
         }
         if let Some(change) = asked.change()
-            && !matches!(asked.resource(), Resource::Session(_) | Resource::AppStart(..) | Resource::Worker(_))
+            && !matches!(
+                asked.resource(),
+                Resource::Session(_) | Resource::AppStart(..) | Resource::Worker(_) | Resource::Candidate(_)
+            )
         {
             self.refuse_worker(change)?;
         }
@@ -484,7 +490,7 @@ impl Caller {
                 );
                 Err(RequestError::Forbidden { message })
             }
-            Resource::Shared(_) | Resource::Worker(_) | Resource::Other(_) => Ok(()),
+            Resource::Shared(_) | Resource::Worker(_) | Resource::Candidate(_) | Resource::Other(_) => Ok(()),
         }
     }
 

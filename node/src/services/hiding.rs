@@ -46,7 +46,8 @@ const FIELDS: &str = "
     Change revision session app_event
     AppEvent kind app generation at_ms agent role outcome
     ListAppsReply apps
-    AppInfo name revisions active queued schedules deleted max_concurrent queued_since_ms sessions workflows limits workers
+    AppInfo name revisions active queued schedules deleted max_concurrent queued_since_ms sessions workflows limits workers releases
+    ServiceRelease roles released versions
     AppInfo.SessionsEntry key value
     AppWorker name version roles agents revisions token leaving
     AppWorkflow name sessions max_concurrent max_concurrent_per_key

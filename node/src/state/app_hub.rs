@@ -229,15 +229,23 @@ impl AppHub {
 
     /// The services that have a worker which takes sessions, once for each agent.
     pub(crate) fn services(&self) -> Vec<Arc<Service>> {
+        let mut services = self.services_for_trials();
+        services.retain(|service| service.candidate.is_none());
+        services
+    }
+
+    /// Like [`AppHub::services`], but with the candidates.
+    pub(crate) fn services_for_trials(&self) -> Vec<Arc<Service>> {
         lock(&self.hosts).values().flat_map(|mailbox| mailbox.connections().services().to_vec()).collect()
     }
 
-    /// Every attached worker, once for each of its agents.
+    /// Every attached worker that is not a candidate, once for each of its agents.
     pub(crate) fn workers(&self) -> Vec<(Host, Worker)> {
         let mut workers = Vec::new();
         for (host, mailbox) in &*lock(&self.hosts) {
             workers.extend(mailbox.connections().workers().values().map(|worker| (host.clone(), worker.clone())));
         }
+        workers.retain(|(_, worker)| worker.service.candidate.is_none());
         workers
     }
 

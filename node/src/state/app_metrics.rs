@@ -16,6 +16,8 @@ use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::apps::{Apps, Retrying};
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
+use super::app_workers::OutdatedServices;
+
 /// Bounds label cardinality, because step names may contain data such as a URL. An app's further names share the label [`OTHER_STEPS`].
 const MAX_STEP_NAMES: usize = 100;
 const OTHER_STEPS: &str = "(other)";
@@ -38,6 +40,7 @@ fn by_status(app: &str, workflow: &str, status: Status) -> Labels<3> {
 pub(crate) struct AppMetrics {
     unfinished: Family<Labels<2>, Gauge>,
     stranded: Family<Labels<1>, Gauge>,
+    outdated_services: Family<Labels<3>, Gauge>,
     workers_absent: Family<Labels<1>, Gauge>,
     retry_age: Family<Labels<1>, Gauge>,
     queue_wait: Histograms<1>,
@@ -59,6 +62,7 @@ impl AppMetrics {
         let metrics = AppMetrics {
             unfinished: Family::default(),
             stranded: Family::default(),
+            outdated_services: Family::default(),
             workers_absent: Family::default(),
             retry_age: Family::default(),
             queue_wait: Family::new_with_constructor(durations),
@@ -77,6 +81,9 @@ impl AppMetrics {
         registry.register("sessions_unfinished", "Unfinished sessions, by app and status", metrics.unfinished.clone());
         let help = "Sessions that have no workers and cannot move to the latest revision; reported by the leader";
         registry.register("app_sessions_stranded", help, metrics.stranded.clone());
+        let help =
+            "Stranded sessions that wait for a service to get the protocol of a revision; reported by the leader";
+        registry.register("app_service_outdated", help, metrics.outdated_services.clone());
         let help =
             "1 while an app lacks a worker for its latest revision or for a ready session; reported by the leader";
         registry.register("app_workers_absent", help, metrics.workers_absent.clone());
@@ -150,6 +157,15 @@ impl AppMetrics {
         }
     }
 
+    /// Precedes [`AppMetrics::observe`] in a scrape.
+    pub(crate) fn observe_services(&self, outdated: OutdatedServices) {
+        self.outdated_services.clear();
+        for ((app, service, revision), count) in outdated {
+            let labels = [("app", app), ("service", service), ("revision", revision.to_string())];
+            self.outdated_services.get_or_create(&labels).set(count);
+        }
+    }
+
     /// Updates the gauges before a scrape.
     pub(crate) fn observe(&self, state: &StateMachine, stranded: &BTreeMap<String, i64>, unserved: &BTreeSet<String>) {
         self.stranded.clear();
@@ -176,6 +192,8 @@ impl AppMetrics {
             // Prometheus sees no increase in a series' first sample, so these exist before anything is counted.
             let labels = [("app", app.clone())];
             self.stranded.get_or_create(&labels).set(stranded.get(app).copied().unwrap_or(0));
+            let no_service = [("app", app.clone()), ("service", String::new()), ("revision", String::new())];
+            drop(self.outdated_services.get_or_create(&no_service));
             self.workers_absent.get_or_create(&labels).set(i64::from(unserved.contains(app)));
             drop(self.queue_wait.get_or_create(&labels));
             drop(self.recoveries.get_or_create(&labels));

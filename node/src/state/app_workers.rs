@@ -26,7 +26,7 @@ pub(crate) struct Worker {
 #[derive(Default)]
 pub(crate) struct Connections {
     workers: BTreeMap<ConnectionId, Worker>,
-    /// The distinct services of the workers that are not leaving.
+    /// The distinct services of the workers that are not leaving, including candidates.
     services: Arc<[Arc<Service>]>,
 }
 
@@ -52,7 +52,7 @@ impl Connections {
     }
 }
 
-/// A session without workers that has failed to move.
+/// A session without workers that cannot move.
 #[derive(Clone)]
 pub(crate) struct Stranded {
     pub(crate) app: String,
@@ -62,9 +62,21 @@ pub(crate) struct Stranded {
     pub(crate) reason: String,
     /// A trial has run, and has stopped at a difference.
     pub(crate) differs: bool,
+    /// Set if no trial can run, because the services have different protocols.
+    pub(crate) halt: Option<Halt>,
     pub(crate) failed: Instant,
     pub(crate) retry_delay: Duration,
 }
+
+/// The services whose workers lack the protocol of the revision with this number.
+#[derive(Clone)]
+pub(crate) struct Halt {
+    pub(crate) revision: u64,
+    pub(crate) services: Vec<String>,
+}
+
+/// The numbers of stranded sessions by app, by a service that they wait for, and by the revision whose protocol that service needs.
+pub(crate) type OutdatedServices = BTreeMap<(String, String, u64), i64>;
 
 #[derive(Default)]
 pub(crate) struct Rollouts {
@@ -106,6 +118,17 @@ impl Rollouts {
     pub(crate) fn stranded_by_app(&self) -> BTreeMap<String, i64> {
         let mut counts = BTreeMap::new();
         self.stranded().values().for_each(|stranded| *counts.entry(stranded.app.clone()).or_default() += 1);
+        counts
+    }
+
+    pub(crate) fn outdated_services(&self) -> OutdatedServices {
+        let mut counts = BTreeMap::new();
+        for stranded in self.stranded().values() {
+            let Some(Halt { revision, services }) = &stranded.halt else { continue };
+            for service in services {
+                *counts.entry((stranded.app.clone(), service.clone(), *revision)).or_default() += 1;
+            }
+        }
         counts
     }
 

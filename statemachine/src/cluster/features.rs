@@ -123,6 +123,10 @@ pub enum Feature {
     InheritedValues,
     /// A protocol can declare a role external, and an on-demand role may wait for a message after its last one.
     SharedProtocols,
+    /// A session records that it has moved to a protocol which may differ before its checkpoints.
+    UncheckedPasts,
+    /// A worker can attach only for the trials that check its service's release.
+    Candidates,
 }
 
 impl Feature {
@@ -166,7 +170,11 @@ impl Feature {
             | Feature::ExactReplay
             | Feature::Moves
             | Feature::Repairs => Level(10),
-            Feature::Provenance | Feature::InheritedValues | Feature::SharedProtocols => Level(11),
+            Feature::Provenance
+            | Feature::InheritedValues
+            | Feature::SharedProtocols
+            | Feature::UncheckedPasts
+            | Feature::Candidates => Level(11),
         }
     }
 }

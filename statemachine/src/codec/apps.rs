@@ -10,7 +10,7 @@ use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
     Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
-    LastTick, Lifecycle, Note, Placement, Record, Recovery, RevisionSpec, RoleSettings, Saved, Signals, Start,
+    LastTick, Lifecycle, Move, Note, Placement, Record, Recovery, RevisionSpec, RoleSettings, Saved, Signals, Start,
     Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
@@ -42,7 +42,12 @@ layout! {
 
 layout! {
     Service: app, version, roles, manifest, machines, consents;
-    extension: run, limits, rank;
+    extension: run, limits, rank, candidate if is_set;
+}
+
+layout! {
+    Move: id, tried_at, revision, network, places, versions, resize;
+    extension: doubt;
 }
 
 layout! {
@@ -61,7 +66,7 @@ layout! {
 layout! {
     Saved: app, network, seed, input, started, roles, timers, signals, signalled, steps, past_steps, version, external;
     extension: stable_keys, rollbacks, workflow, inbox, flow, apps, earlier if is_set, keeps_blobs if is_set,
-        starts_fork if is_set, provenance if is_set, sessions if is_set;
+        starts_fork if is_set, provenance if is_set, sessions if is_set, has_unchecked_past if is_set;
 }
 
 layout! {
@@ -82,12 +87,12 @@ layout! {
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
-        deaths if is_set, grants if is_set, posts if is_set, provenance if is_set;
+        deaths if is_set, grants if is_set, posts if is_set, provenance if is_set, has_unchecked_past if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, provenance, apps, roles,
         steps, rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding,
-        outgoing_signals: posts,
+        outgoing_signals: posts, has_unchecked_past,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
@@ -147,9 +152,18 @@ impl<'de> Deserialize<'de> for Workflow {
 type Uses = fn(&AppCommand) -> bool;
 
 /// The features of level 11 that a command can need. They are tested before those of lower levels.
-const LEVEL_11: &[(Feature, Uses)] = &[(Feature::Provenance, AppCommand::uses_provenance)];
+const LEVEL_11: &[(Feature, Uses)] =
+    &[(Feature::Provenance, AppCommand::uses_provenance), (Feature::UncheckedPasts, AppCommand::uses_unchecked_pasts)];
 
 impl AppCommand {
+    fn uses_unchecked_pasts(&self) -> bool {
+        match self {
+            AppCommand::Move(command) => command.is_extended(),
+            AppCommand::Restore(restore) => restore.saved.has_unchecked_past,
+            _ => false,
+        }
+    }
+
     fn uses_provenance(&self) -> bool {
         matches!(self, AppCommand::Restore(restore) if restore.saved.provenance.is_some())
     }

@@ -55,6 +55,8 @@ impl Trial {
         });
         self.difference.get_or_insert(if rolls_back {
             Finding::Unchecked(format!("it would roll back, because of {difference}"))
+        } else if env.spec.has_candidate() && env.spec.candidate_for(name).is_none() {
+            Finding::Unchecked(format!("another service has failed: {difference}"))
         } else {
             Finding::Differs(difference)
         });

@@ -32,19 +32,32 @@ pub(super) async fn in_worker(mut worker: Command, client: &Client) -> Result<v1
     let (input, output) = tokio::net::UnixStream::from_std(own)?.into_split();
     let mut pipe = Pipe::new(input, output);
     let candidate = Candidate::receive(&mut pipe).await?;
+    check_access(client, &candidate.spec.app).await?;
+    if candidate.is_one_service() {
+        match candidate.replay_in_cluster(&mut pipe, client).await? {
+            Ok(checked) => return Ok(checked),
+            Err(why) => {
+                say(&format!("warning: the other services take no part in this check: {}", text::with_hints(&why)));
+            }
+        }
+    }
     let ids = unfinished(client, &candidate.spec.app).await?;
     let copies = stream::iter(ids).map(|id| copy(client, id)).buffer_unordered(CONCURRENCY);
     candidate.replay(&mut pipe, copies.try_filter_map(|copy| std::future::ready(Ok(copy)))).await
 }
 
-async fn unfinished(client: &Client, app: &str) -> Result<Vec<String>> {
-    // The list is empty for a token of another app, which must not pass for an approval.
+/// A token of another app sees no sessions, which must not pass for an approval.
+async fn check_access(client: &Client, app: &str) -> Result<()> {
     match client.app_schemas(app).await {
         Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_APP" => {
             say(&format!("warning: this cluster has no app {}", shown(app)));
         }
         outcome => drop(outcome?),
     }
+    Ok(())
+}
+
+async fn unfinished(client: &Client, app: &str) -> Result<Vec<String>> {
     let filter = SessionFilter { app: Some(app.to_owned()), ..SessionFilter::default() };
     let sessions = list::matches(client, &filter, &UNFINISHED, u32::MAX).await?.apps.sessions;
     Ok(sessions.into_iter().map(|session| session.id).collect())
@@ -58,8 +71,13 @@ async fn copy(client: &Client, id: String) -> Result<Option<Exported>> {
     }
 }
 
-/// Prints the verdicts, and fails if a session cannot move.
-pub(super) fn report(checked: &v1::DeployCheckReply, last_line: &str, output: &Output) -> Result<ExitCode> {
+/// Prints the verdicts, and fails if a session cannot move or, if `is_strict`, is unchecked.
+pub(super) fn report(
+    checked: &v1::DeployCheckReply,
+    last_line: &str,
+    is_strict: bool,
+    output: &Output,
+) -> Result<ExitCode> {
     output.value(&verdicts::json(checked), |_| format!("{}\n{last_line}", verdicts::text(checked)))?;
     if checked.changed > 0 {
         say(&format!(
@@ -68,5 +86,9 @@ pub(super) fn report(checked: &v1::DeployCheckReply, last_line: &str, output: &O
             text::sessions(checked.changed)
         ));
     }
-    Ok(if checked.incompatible == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let unchecked = if is_strict { checked.unchecked + checked.unverified } else { 0 };
+    if unchecked > 0 {
+        say(&format!("error: --strict allows no unchecked session, and the check has found {unchecked}"));
+    }
+    Ok(if checked.incompatible + unchecked == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -32,7 +32,7 @@ pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<Exi
         let client = client(global)?;
         if args.check {
             let checked = with_bundle(&app, async |request| check(&client, request).await).await?;
-            return report_check(&checked, output);
+            return report_check(&checked, args.strict, output);
         }
         let deployed = with_bundle(&app, async |request| upload(&client, request, global).await).await?;
         let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
@@ -56,8 +56,8 @@ async fn check(client: &Client, request: v1::DeployRequest) -> Result<v1::Deploy
     Ok(client.check_deploy(request).await?)
 }
 
-fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitCode> {
-    let status = super::check::report(checked, "nothing was deployed", output)?;
+fn report_check(checked: &v1::DeployCheckReply, is_strict: bool, output: &Output) -> Result<ExitCode> {
+    let status = super::check::report(checked, "nothing was deployed", is_strict, output)?;
     if output.is_text() && checked.compatible > 0 {
         say(&format!(
             "hint: after `rekindle deploy`, `rekindle session upgrade --app {}` moves those that can",

@@ -16,8 +16,8 @@ mod timeline;
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use rekindle_console::apps::snapshot;
 use rekindle_console::apps::views::{self, status_name};
+use rekindle_console::apps::{snapshot, verdicts};
 use rekindle_console::runtime::signalled;
 use rekindle_console::terminal::output::{Output, Tone, shell_word, shown};
 use rekindle_console::terminal::stderr_log::say;
@@ -125,9 +125,10 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
             AppSession::Upgrade { session, force, why, .. } => {
                 let id = session.as_deref().unwrap_or_default();
                 let request = control_request(id, AppAction::Upgrade, why.reason.as_deref());
+                let services = releases_for(&client, id).await;
                 let reply = client.control_app_session(v1::AppControlRequest { force: *force, ..request }).await?;
                 rewind::warn_of_trial(id, &reply.unchecked, &reply.warning);
-                confirm_upgrade(id, &reply, output)?;
+                confirm_upgrade(id, &reply, &services, output)?;
             }
             AppSession::Export { session, to, .. } => {
                 let id = session.as_deref().unwrap_or_default();
@@ -232,13 +233,32 @@ pub(super) fn control_request(id: &str, action: AppAction, reason: Option<&str>)
     v1::AppControlRequest { id: id.to_owned(), action: action.into(), reason, ..Default::default() }
 }
 
-fn confirm_upgrade(id: &str, reply: &v1::AppControlReply, output: &Output) -> Result<()> {
+/// The services that have to release the newest protocol of a session's app. An error is left to the upgrade itself.
+async fn releases_for(client: &Client, id: &str) -> Vec<v1::ServiceRelease> {
+    let mut apps = client.list_apps().await.unwrap_or_default();
+    apps.retain(|app| !app.releases.is_empty());
+    if apps.is_empty() {
+        return Vec::new();
+    }
+    let own = client.get_app_session(id).await.map(|session| session.app).unwrap_or_default();
+    apps.into_iter().filter(|app| app.name == own).flat_map(|app| app.releases).collect()
+}
+
+fn confirm_upgrade(
+    id: &str,
+    reply: &v1::AppControlReply,
+    services: &[v1::ServiceRelease],
+    output: &Output,
+) -> Result<()> {
     let (off, label) = (&reply.patches_off, Some(&reply.loop_label).filter(|label| !label.is_empty()));
     let when = label.map(|label| format!(" from the head of loop `{}`", shown(label))).unwrap_or_default();
     let without =
         if off.is_empty() { String::new() } else { format!(", with these patches off: {}", shown(&off.join(", "))) };
-    let value = json!({"session": id, "outcome": "upgraded", "upgraded": true, "patches_off": off, "loop": label});
-    output.value(&value, |_| format!("session {} is upgraded to the latest revision{when}{without}", shown(id)))
+    let mut value = json!({"session": id, "outcome": "upgraded", "upgraded": true, "patches_off": off, "loop": label});
+    value["services"] = services.iter().map(verdicts::release_json).collect();
+    let releases: String = services.iter().map(|service| verdicts::release_text(service) + "\n").collect();
+    output
+        .value(&value, |_| format!("{releases}session {} is upgraded to the latest revision{when}{without}", shown(id)))
 }
 
 async fn control(client: &Client, request: v1::AppControlRequest, output: &Output) -> Result<()> {

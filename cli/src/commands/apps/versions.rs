@@ -1,8 +1,8 @@
-//! `rekindle app workers`
+//! `rekindle app workers`, and the services that have yet to release a protocol.
 
 use anyhow::Result;
-use rekindle_console::apps::views;
-use rekindle_console::terminal::output::{Output, tabulate};
+use rekindle_console::apps::{verdicts, views};
+use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::revision::unknown_app;
@@ -27,8 +27,19 @@ pub(super) async fn list(client: &Client, only: Option<&str>, output: &Output) -
             &["APP", "WORKER", "VERSION", "ROLES", "REVISIONS", "AGENTS", "STATUS"],
             apps.iter().flat_map(workers),
         );
-        format!("{}\n\n{workers}", versions.trim_end())
+        let mut text = format!("{}\n\n{}", versions.trim_end(), workers.trim_end());
+        for app in &apps {
+            for release in app.releases.iter().filter(|release| !release.released) {
+                text += &format!("\napp {}: {}", shown(&app.name), verdicts::release_text(release));
+            }
+        }
+        text
     })
+}
+
+/// The services that have to release the newest protocol of the apps that `is_wanted` accepts.
+pub(super) async fn releases(client: &Client, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<v1::ServiceRelease>> {
+    Ok(client.list_apps().await?.into_iter().filter(|app| is_wanted(&app.name)).flat_map(|app| app.releases).collect())
 }
 
 fn versions(app: &v1::AppInfo) -> impl Iterator<Item = Vec<String>> {

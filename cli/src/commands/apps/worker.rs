@@ -41,7 +41,7 @@ pub(crate) fn run(args: &Worker, global: &Global, output: &Output) -> Result<Exi
     if args.check {
         command.arg("--trial");
         let checked = block_on(async { check::in_worker(command, &global.worker_client()?).await })?;
-        return check::report(&checked, "nothing was registered", output);
+        return check::report(&checked, "nothing was registered", args.strict, output);
     }
     Err(command.as_std_mut().exec()).context("cannot start the worker")
 }

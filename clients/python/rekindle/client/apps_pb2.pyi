@@ -222,6 +222,36 @@ class WorkerAgent(_message.Message):
     address: str
     def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
 
+class CandidateRequest(_message.Message):
+    __slots__ = ("revision", "roles", "id")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    revision: DeployRequest
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    id: int
+    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., id: _Optional[int] = ...) -> None: ...
+
+class RegisterCandidateReply(_message.Message):
+    __slots__ = ("app", "registration", "agents")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    REGISTRATION_FIELD_NUMBER: _ClassVar[int]
+    AGENTS_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    registration: str
+    agents: _containers.RepeatedCompositeFieldContainer[WorkerAgent]
+    def __init__(self, app: _Optional[str] = ..., registration: _Optional[str] = ..., agents: _Optional[_Iterable[_Union[WorkerAgent, _Mapping]]] = ...) -> None: ...
+
+class ServiceRelease(_message.Message):
+    __slots__ = ("roles", "released", "versions")
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_FIELD_NUMBER: _ClassVar[int]
+    VERSIONS_FIELD_NUMBER: _ClassVar[int]
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    released: bool
+    versions: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, roles: _Optional[_Iterable[str]] = ..., released: _Optional[bool] = ..., versions: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class DeployCheckRequest(_message.Message):
     __slots__ = ("revision",)
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -229,7 +259,7 @@ class DeployCheckRequest(_message.Message):
     def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ...) -> None: ...
 
 class DeployCheckReply(_message.Message):
-    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions", "affected_roles", "unaffected_roles", "changed", "unverified", "changed_sessions", "unverified_sessions", "same_sessions", "patches_off", "loops", "suggested_patches")
+    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions", "affected_roles", "unaffected_roles", "changed", "unverified", "changed_sessions", "unverified_sessions", "same_sessions", "patches_off", "loops", "suggested_patches", "services")
     APP_FIELD_NUMBER: _ClassVar[int]
     COMPATIBLE_FIELD_NUMBER: _ClassVar[int]
     INCOMPATIBLE_FIELD_NUMBER: _ClassVar[int]
@@ -246,6 +276,7 @@ class DeployCheckReply(_message.Message):
     PATCHES_OFF_FIELD_NUMBER: _ClassVar[int]
     LOOPS_FIELD_NUMBER: _ClassVar[int]
     SUGGESTED_PATCHES_FIELD_NUMBER: _ClassVar[int]
+    SERVICES_FIELD_NUMBER: _ClassVar[int]
     app: str
     compatible: int
     incompatible: int
@@ -262,7 +293,8 @@ class DeployCheckReply(_message.Message):
     patches_off: _containers.RepeatedCompositeFieldContainer[SessionGroup]
     loops: _containers.RepeatedCompositeFieldContainer[SessionGroup]
     suggested_patches: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., affected_roles: _Optional[_Iterable[str]] = ..., unaffected_roles: _Optional[_Iterable[str]] = ..., changed: _Optional[int] = ..., unverified: _Optional[int] = ..., changed_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unverified_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., same_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., patches_off: _Optional[_Iterable[_Union[SessionGroup, _Mapping]]] = ..., loops: _Optional[_Iterable[_Union[SessionGroup, _Mapping]]] = ..., suggested_patches: _Optional[_Iterable[str]] = ...) -> None: ...
+    services: _containers.RepeatedCompositeFieldContainer[ServiceRelease]
+    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., affected_roles: _Optional[_Iterable[str]] = ..., unaffected_roles: _Optional[_Iterable[str]] = ..., changed: _Optional[int] = ..., unverified: _Optional[int] = ..., changed_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unverified_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., same_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., patches_off: _Optional[_Iterable[_Union[SessionGroup, _Mapping]]] = ..., loops: _Optional[_Iterable[_Union[SessionGroup, _Mapping]]] = ..., suggested_patches: _Optional[_Iterable[str]] = ..., services: _Optional[_Iterable[_Union[ServiceRelease, _Mapping]]] = ...) -> None: ...
 
 class SessionGroup(_message.Message):
     __slots__ = ("name", "count", "sessions")
@@ -293,7 +325,7 @@ class ListAppsReply(_message.Message):
     def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
 
 class AppInfo(_message.Message):
-    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workflows", "limits", "workers")
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workflows", "limits", "workers", "releases")
     class SessionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -313,6 +345,7 @@ class AppInfo(_message.Message):
     WORKFLOWS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     WORKERS_FIELD_NUMBER: _ClassVar[int]
+    RELEASES_FIELD_NUMBER: _ClassVar[int]
     name: str
     revisions: _containers.RepeatedCompositeFieldContainer[AppRevision]
     active: int
@@ -325,7 +358,8 @@ class AppInfo(_message.Message):
     workflows: _containers.RepeatedCompositeFieldContainer[AppWorkflow]
     limits: _containers.RepeatedCompositeFieldContainer[AppLimit]
     workers: _containers.RepeatedCompositeFieldContainer[AppWorker]
-    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workflows: _Optional[_Iterable[_Union[AppWorkflow, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[AppLimit, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ...) -> None: ...
+    releases: _containers.RepeatedCompositeFieldContainer[ServiceRelease]
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workflows: _Optional[_Iterable[_Union[AppWorkflow, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[AppLimit, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ..., releases: _Optional[_Iterable[_Union[ServiceRelease, _Mapping]]] = ...) -> None: ...
 
 class AppWorker(_message.Message):
     __slots__ = ("name", "version", "roles", "agents", "revisions", "token", "leaving")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_proto::v1::{CheckedSession, DeployCheckReply, SessionGroup};
+use rekindle_proto::v1::{CheckedSession, DeployCheckReply, ServiceRelease, SessionGroup};
 use serde_json::{Value as Json, json};
 
 use crate::terminal::output::shown;
@@ -54,14 +54,41 @@ pub fn json(checked: &DeployCheckReply) -> Json {
         "suggested_patches": checked.suggested_patches,
         "affected_roles": checked.affected_roles,
         "unaffected_roles": checked.unaffected_roles,
+        "services": checked.services.iter().map(release_json).collect::<Vec<_>>(),
     })
 }
 
-pub fn text(checked: &DeployCheckReply) -> String {
-    let total = checked.compatible + checked.incompatible + checked.unchecked;
+pub fn release_json(release: &ServiceRelease) -> Json {
+    json!({"roles": release.roles, "released": release.released, "versions": release.versions})
+}
+
+/// Names a service that has to release a new protocol, and says whether it has.
+pub fn release_text(ServiceRelease { roles, released, versions }: &ServiceRelease) -> String {
+    let (name, running) = (shown(&roles.join(", ")), shown(&versions.join("`, `")));
+    match (released, versions.is_empty()) {
+        (true, _) => format!("service `{name}` has released the new protocol, in version `{running}`"),
+        (false, true) => format!("service `{name}` must release the new protocol, and has no worker yet"),
+        (false, false) => format!("service `{name}` must release the new protocol, which version `{running}` lacks"),
+    }
+}
+
+/// The first line. It counts an unchecked session as such, even if that can move.
+fn summary(checked: &DeployCheckReply) -> String {
+    let DeployCheckReply { app, compatible, incompatible, unchecked, unverified, .. } = checked;
+    let total = compatible + incompatible + unchecked;
     let noun = if total == 1 { "session" } else { "sessions" };
-    let mut lines =
-        vec![format!("{} of {total} {noun} of app {} can move to this code", checked.compatible, shown(&checked.app))];
+    let mut line = format!("{compatible} of {total} {noun} of app {} can move to this code", shown(app));
+    if *unverified > 0 {
+        line += &format!(", {unverified} of them unchecked");
+    }
+    if *unchecked > 0 {
+        line += &format!("; {unchecked} could not be checked, and may or may not move");
+    }
+    line
+}
+
+pub fn text(checked: &DeployCheckReply) -> String {
+    let mut lines = vec![summary(checked)];
     for group in &checked.patches_off {
         lines.push(format!("{} would run with patch `{}` off: {}", group.count, shown(&group.name), members(group)));
     }
@@ -72,7 +99,7 @@ pub fn text(checked: &DeployCheckReply) -> String {
     }
     let groups = [
         (checked.changed, &checked.changed_sessions, "of them changed, and would take the outcome of another request"),
-        (checked.unverified, &checked.unverified_sessions, "of them replayed with unchecked calls"),
+        (checked.unverified, &checked.unverified_sessions, "of them replayed with unchecked calls or messages"),
         (checked.incompatible, &checked.incompatible_sessions, "cannot move"),
         (checked.unchecked, &checked.unchecked_sessions, "could not be checked"),
     ];
@@ -103,6 +130,7 @@ pub fn text(checked: &DeployCheckReply) -> String {
             lines.push(format!("the services of these roles {verdict}: {}", shown(&roles.join(", "))));
         }
     }
+    lines.extend(checked.services.iter().map(release_text));
     lines.join("\n")
 }
 

@@ -72,6 +72,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
         "sessions": app.sessions.iter().collect::<BTreeMap<_, _>>(),
         "revisions": revisions.collect::<Vec<_>>(), "schedules": schedules.collect::<Vec<_>>(),
         "workers": workers.collect::<Vec<_>>(),
+        "releases": app.releases.iter().map(super::verdicts::release_json).collect::<Vec<_>>(),
     })
 }
 

@@ -40,7 +40,7 @@ use self::scheduler::placement::Placement;
 use self::sessions::{
     callbacks, exports, follow, interface, lookup, repairs, resolutions, rewinds, search, signals, snapshots, waiting,
 };
-use self::workers::{acceptance, registration, runs, status};
+use self::workers::{acceptance, candidates, registration, runs, status};
 use super::Answer;
 use super::authorization::{Caller, Export};
 use super::cluster::ClusterService;
@@ -152,6 +152,18 @@ impl v1::applications_server::Applications for AppsService {
         self.cluster.consensus.leading()?;
         let commit = |command| self.commit(&caller, None, command);
         Ok(Response::new(registration::register(&self.cluster, &caller, request, commit).await?))
+    }
+
+    async fn register_candidate(&self, request: Request<v1::CandidateRequest>) -> Answer<v1::RegisterCandidateReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.leading()?;
+        Ok(Response::new(candidates::register(&self.cluster, &caller, request).await?))
+    }
+
+    async fn check_candidate(&self, request: Request<v1::CandidateRequest>) -> Answer<v1::DeployCheckReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.leading()?;
+        Ok(Response::new(candidates::check(&self.cluster, &caller, request).await?))
     }
 
     async fn locate_agents(&self, request: Request<v1::LocateAgentsRequest>) -> Answer<v1::LocateAgentsReply> {

@@ -1,11 +1,14 @@
-//! The leader's side of attached workers: their registration and admission, and the rollout of their versions.
+//! The leader's side of attached workers: their registration and admission, and the check and the rollout of their versions.
 
 pub(super) mod acceptance;
 pub(super) mod adoption;
 mod borrowing;
+pub(super) mod candidates;
 pub(super) mod claims;
+mod halts;
 pub(super) mod promotion;
 pub(super) mod registration;
+pub(super) mod releases;
 mod rounds;
 pub(super) mod runs;
 pub(crate) mod status;

@@ -116,6 +116,8 @@ impl Observer {
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
         let leads = consensus.leading().is_ok();
         let stranded = if leads { replica.apps().rollouts.stranded_by_app() } else { <_>::default() };
+        let outdated = if leads { replica.apps().rollouts.outdated_services() } else { <_>::default() };
+        replica.metrics().apps().observe_services(outdated);
         let unserved = if leads { apps_without_workers(replica) } else { <_>::default() };
         let (applied, view, apps, active) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);

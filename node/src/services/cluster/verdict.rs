@@ -23,8 +23,17 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// How many apps a problem names.
 const NAMED_APPS: usize = 5;
 /// The codes of all problems.
-pub(super) const CODES: [&str; 8] =
-    ["no_quorum", "disk", "commits_stalled", "history_full", "no_agent", "node_absent", "mixed_keys", "workers_absent"];
+pub(super) const CODES: [&str; 9] = [
+    "no_quorum",
+    "disk",
+    "commits_stalled",
+    "history_full",
+    "no_agent",
+    "node_absent",
+    "mixed_keys",
+    "workers_absent",
+    "service_outdated",
+];
 
 /// Remembers when the first uncommitted entry was first seen.
 #[derive(Default)]
@@ -105,8 +114,20 @@ fn of_sessions(node: &Observed, caller: Option<&Access>, leads: bool, now: Insta
         let apps = apps_without_workers(&node.replica);
         let named: Vec<&String> = apps.iter().filter(|app| caller.is_some_and(|it| it.manages(app))).collect();
         problems.extend((!apps.is_empty()).then(|| workers_absent(&named, apps.len())));
+        let outdated = node.replica.apps().rollouts.outdated_services();
+        let visible = outdated.iter().filter(|((app, ..), _)| caller.is_none_or(|it| it.manages(app)));
+        problems.extend(visible.take(NAMED_APPS).map(|(need, count)| service_outdated(caller.and(Some(need)), *count)));
     }
     problems
+}
+
+/// `need` has the app, the service and the revision, if the caller may see them.
+fn service_outdated(need: Option<&(String, String, u64)>, sessions: i64) -> v1::ClusterProblem {
+    let cause = need.map_or("a service needs another protocol".to_owned(), |(app, service, revision)| {
+        format!("service `{service}` of app `{app}` needs the protocol of revision {revision}")
+    });
+    let hint = "release all services with the same protocol; `rekindle session list --stranded` names the versions";
+    warning("service_outdated", format!("sessions are stranded ({sessions}): {cause}"), hint)
 }
 
 fn workers_absent(named: &[&String], total: usize) -> v1::ClusterProblem {

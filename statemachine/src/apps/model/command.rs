@@ -334,7 +334,7 @@ pub struct Adoption {
 }
 
 /// Moves a session that has run to another protocol at once. It replaces a pending upgrade.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     pub id: SessionId,
     /// The session's generation, epoch and revision when the leader compared it.
@@ -348,6 +348,8 @@ pub struct Move {
     pub versions: BTreeMap<String, String>,
     /// The same protocol at the sizes of a resize that stays pending.
     pub resize: Option<Shared<Network>>,
+    /// The warning about the messages before the session's checkpoints. Empty if there is none.
+    pub doubt: String,
 }
 
 /// Where a role's journal lies in its new machine.

@@ -297,6 +297,9 @@ pub struct Attached {
     /// In a revision's spec: the workflows that it has taken from other revisions, whose workers run them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub borrowed: BTreeSet<String>,
+    /// Only in a copy for the check of one service's release: that service's worker, and the roles that it runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub candidate: Option<(attached::CandidateId, BTreeSet<String>)>,
 }
 
 /// How a role recovers.

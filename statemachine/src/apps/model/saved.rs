@@ -17,6 +17,7 @@ use crate::reply::Refusal;
 use crate::shared::Shared;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent, and each is stored by its name")]
 pub struct Saved {
     pub app: String,
     pub network: Shared<Network>,
@@ -36,6 +37,8 @@ pub struct Saved {
     pub external: Vec<String>,
     /// See [`AppSession::stable_keys`].
     pub stable_keys: bool,
+    /// See [`AppSession::has_unchecked_past`].
+    pub(crate) has_unchecked_past: bool,
     /// Absent in a copy from before level 6.
     pub rollbacks: Option<Box<Rollbacks>>,
     pub workflow: String,
@@ -91,6 +94,7 @@ impl Saved {
             apps: session.apps.clone(),
             sessions: session.session_prefix().to_owned(),
             stable_keys: session.stable_keys,
+            has_unchecked_past: session.has_unchecked_past,
             rollbacks: session
                 .placement
                 .level

@@ -53,6 +53,8 @@ pub struct AppSession {
     /// Whether the session began at level 6 or later. If so, a checkpoint changes the keys that a role generates, such as step keys, only
     /// if the role has used one since its previous checkpoint.
     pub stable_keys: bool,
+    /// It has moved to a protocol that may differ in the messages before its checkpoints.
+    pub has_unchecked_past: bool,
     pub(crate) input: Payload,
     pub labels: BTreeMap<String, String>,
     pub provenance: Option<Box<Provenance>>,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::apps::model::revision::attached::{Mismatch, RunId, Service};
+pub use crate::apps::model::revision::attached::{CandidateId, Mismatch, RunId, Service};
 use crate::cluster::access::TokenDigest;
 use crate::ids::TokenName;
 

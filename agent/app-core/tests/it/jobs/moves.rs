@@ -51,6 +51,7 @@ fn switch(run: &mut Run, specs: &[RevisionSpec; 2], counts: &mut Renumbered) {
         places,
         versions: <_>::default(),
         resize: None,
+        doubt: String::new(),
     };
     run.cluster.apply(AppCommand::Move(Box::new(command))).expect("moved");
 }

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
+use rekindle_console::apps::verdicts;
 use rekindle_console::apps::views::status_name;
 use rekindle_console::exit;
 use rekindle_console::runtime::signalled;
@@ -14,13 +15,13 @@ use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_console::terminal::progress_bar::ProgressBar;
 use rekindle_proto::v1::{self, AppAction, AppStatus};
 use rekindle_rpc::{Client, ClientError};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::deletion::{self, Left};
 use super::{export, list, rewind};
 use crate::args::apps::{AppSession, Bulk, SessionFilter, Stop};
 use crate::args::{Global, ResumeFrom, Session};
-use crate::commands::apps::text;
+use crate::commands::apps::{text, versions};
 use crate::commands::{Interrupts, block_on, client};
 
 /// Maximum number of requests in flight.
@@ -84,9 +85,16 @@ struct Report<'a> {
     /// By loop: the sessions whose upgrade takes effect at its head.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     loops: BTreeMap<String, Vec<&'a str>>,
+    /// For an upgrade: the services that have to release the newest protocol.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "write_releases")]
+    services: Vec<v1::ServiceRelease>,
     /// Set for a deletion.
     #[serde(skip_serializing_if = "Option::is_none")]
     left: Option<Left>,
+}
+
+fn write_releases<S: Serializer>(services: &[v1::ServiceRelease], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(services.iter().map(verdicts::release_json))
 }
 
 #[derive(Serialize)]
@@ -203,6 +211,11 @@ fn run(
         }
         let mut report =
             Report { outcome: scope.done, dry_run: bulk.dry_run, matched: selected.len(), left, ..Report::default() };
+        if scope.only_outdated {
+            let is_named = |app: &str| bulk.filter.app.as_deref().is_none_or(|name| name == app);
+            let is_wanted = |app: &str| is_named(app) || selected.iter().any(|it| it.app.as_deref() == Some(app));
+            report.services = versions::releases(&client, is_wanted).await?;
+        }
         if bulk.dry_run {
             report.sessions = selected.iter().collect();
             return output.value(&report, Report::text).and(Ok(ExitCode::SUCCESS));
@@ -318,6 +331,10 @@ impl<'a> Report<'a> {
     }
 
     fn text(&self) -> String {
+        self.services.iter().map(verdicts::release_text).chain([self.outcomes()]).collect::<Vec<_>>().join("\n")
+    }
+
+    fn outcomes(&self) -> String {
         let (changed, done) = (text::sessions(self.sessions.len() as u64), self.outcome);
         if self.matched == 0 {
             return format!("no matching session can be {done}");
@@ -353,8 +370,12 @@ impl<'a> Report<'a> {
             ));
         }
         let unanswered = self.matched - self.sessions.len() - self.skipped.len() - self.failed.len();
-        let others =
-            [(self.skipped.len(), "had changed meanwhile"), (self.failed.len(), "failed"), (unanswered, "left")];
+        let others = [
+            (self.unchecked.len(), "of them without a replay"),
+            (self.skipped.len(), "had changed meanwhile"),
+            (self.failed.len(), "failed"),
+            (unanswered, "left"),
+        ];
         let others: String =
             others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}")).collect();
         lines.extend(hints);

@@ -239,7 +239,7 @@ def test_a_protocol_change_needs_only_the_services_that_it_affects(team: Team, c
     first = client.start(team.app)
     assert first.status().reason == "waiting for a worker of role `bank`"
     assert team.status()["revisions"][0]["absent_roles"] == ["bank"]
-    assert "other services have" in team.check(team.write_service("bank"), "--role", "bank").stdout
+    assert "1 of 1 session" in team.check(team.write_service("bank"), "--role", "bank", "--strict").stdout
     bank = team.service("bank")
     assert first.result(TIMEOUT) == "receipt"
 

@@ -2,12 +2,14 @@
 //!
 //! The replay runs on an agent because only agents have the app's dependencies, settings and large values.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
+use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::directive::{Assignment, Finding};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
@@ -20,12 +22,14 @@ use rekindle_statemachine::shared::Shared;
 use super::verdicts::{Prospects, Verdict, count_verdict};
 use super::{inputs, machines, sizes};
 use crate::services::apps::scheduler::placement::Placement;
+use crate::services::apps::workers::releases;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
 /// The error reason for a rejected upgrade.
 pub(crate) const INCOMPATIBLE: &str = "INCOMPATIBLE";
 pub(crate) const OTHER_SERVICES: &str = "other services have the code of some of its roles";
+const CANDIDATE_HINT: &str = "`rekindle worker --check --role ROLE` replays them with the workers of those services";
 /// Maximum number of sessions that one check replays concurrently.
 const CONCURRENT_TRIALS: usize = 128;
 /// A reply lists at most this many sessions of each kind; the rest are only counted.
@@ -40,18 +44,42 @@ pub(crate) async fn check_revision(
     spec.check()?;
     cluster.consensus.read_barrier().await?;
     let (apps, access) = (cluster.replica.state().apps().clone(), caller.access()?);
-    // A temporary id. The top bit avoids collisions with deployed revisions, whose ids are log indexes.
-    let target = (RevisionId(rand::random::<u64>() | (1 << 63)), Arc::new(spec));
+    let target = (temporary_id(), Arc::new(spec));
+    let app = &target.1.app;
+    let checks = sessions_of(&apps, app, &access).into_iter().map(|it| check(cluster, &apps, it, &target)).collect();
+    let mut reply = report(app, checks).await?;
+    if let Some((_, latest)) = apps.latest(app).filter(|(_, latest)| latest.spec.is_attached()) {
+        let machines = machines::compiled(cluster, &target.1).await?;
+        (reply.affected_roles, reply.unaffected_roles) = machines::changes(&latest.spec, &machines);
+        if latest.spec.has_several_services() {
+            let services = cluster.replica.apps().services();
+            reply.services = releases::needed(&cluster.replica.state(), (app, &machines), &BTreeSet::new(), &services);
+        }
+    }
+    Ok(reply)
+}
+
+/// The id of a revision that exists only for a check. The top bit avoids collisions with deployed ones, whose ids are log indexes.
+pub(crate) fn temporary_id() -> RevisionId {
+    RevisionId(rand::random::<u64>() | (1 << 63))
+}
+
+/// The unfinished sessions of an app that a caller may see, newest first.
+pub(crate) fn sessions_of<'a>(apps: &'a Apps, app: &str, access: &Access) -> Vec<&'a AppSession> {
     let is_own = |session: &&AppSession| {
         let spec = apps.spec_of(session);
-        spec.app == target.1.app && access.covers_app_session((&spec.app, &spec.workflow), &session.id.0)
+        spec.app == app && access.covers_app_session((&spec.app, &spec.workflow), &session.id.0)
     };
-    let checks = apps.sessions_from(Generation(u64::MAX)).filter(is_own).map(|it| check(cluster, &apps, it, &target));
-    let mut verdicts = stream::iter(checks.collect::<Vec<_>>()).buffered(CONCURRENT_TRIALS);
-    let mut reply = v1::DeployCheckReply { app: target.1.app.clone(), ..Default::default() };
-    if let Some((_, latest)) = apps.latest(&reply.app).filter(|(_, latest)| latest.spec.is_attached()) {
-        (reply.affected_roles, reply.unaffected_roles) = machines::changes(cluster, &latest.spec, &target.1).await?;
-    }
+    apps.sessions_from(Generation(u64::MAX)).filter(is_own).collect()
+}
+
+/// Runs the checks of an app's sessions, each of which returns an id and a verdict.
+pub(crate) async fn report<F: Future<Output = Result<(String, Verdict), RequestError>>>(
+    app: &str,
+    checks: Vec<F>,
+) -> Result<v1::DeployCheckReply, RequestError> {
+    let mut verdicts = stream::iter(checks).buffered(CONCURRENT_TRIALS);
+    let mut reply = v1::DeployCheckReply { app: app.to_owned(), ..Default::default() };
     while let Some((id, verdict)) = verdicts.next().await.transpose()? {
         count_verdict(&mut reply, id, verdict, LISTED_SESSIONS);
     }
@@ -71,7 +99,7 @@ async fn check(
     };
     // If a running session has no loop head at which to switch revisions, it is checked as if it were paused first.
     let verdict = match prospects.at_loop().filter(|_| session.host().is_some()) {
-        _ if spec.has_several_services() => prospects.untried(OTHER_SERVICES),
+        _ if spec.has_several_services() => prospects.untried(&format!("{OTHER_SERVICES}; hint: {CANDIDATE_HINT}")),
         Some(at_loop) => at_loop,
         None => decide(cluster, session, (*revision, target), prospects).await?,
     };
@@ -187,7 +215,7 @@ pub(crate) async fn replay(
     if let Some(finding) = unreplayable(workflow).filter(|_| !has_result) {
         return Ok(if is_new { Finding::Compatible } else { finding });
     }
-    let services = cluster.replica.apps().services();
+    let services = cluster.replica.apps().services_for_trials();
     let host = {
         let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
         if !state.level().has(Feature::Extensions) {

@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::revision::{App, Revision, Schedule};
 use rekindle_statemachine::apps::summary::Summary;
 
 use crate::services::apps::schedules::{Times, blocker};
-use crate::services::apps::workers::status;
+use crate::services::apps::workers::{releases, status};
 use crate::state::replica::Replica;
 
 pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
@@ -59,6 +59,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             name: name.clone(),
             revisions: revisions.collect(),
             workers,
+            releases: releases::of_newest_version(&state, name, &services),
             active: index.active(name),
             queued: index.queue(name).map_or(0, |queue| queue.len() as u64),
             schedules: apps.latest(name).iter().flat_map(|(_, latest)| &latest.spec.schedules).map(schedule).collect(),

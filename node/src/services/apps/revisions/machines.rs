@@ -11,6 +11,9 @@ use rekindle_statemachine::shared::Shared;
 use super::sizes::{self, Sizes};
 use crate::services::cluster::ClusterService;
 
+/// The digests of the machines in a revision's protocols, by workflow and role.
+pub(crate) type Machines = BTreeMap<(String, String), u64>;
+
 /// The digest of each role's machine. It also covers the machine with the patches off, because the role's code has to follow both.
 pub(crate) async fn of(cluster: &ClusterService, spec: &RevisionSpec) -> Result<BTreeMap<String, u64>, RequestError> {
     let newest = typical(cluster, spec, BTreeSet::new()).await?;
@@ -49,21 +52,31 @@ async fn typical(
     sizes::with_patches_off(cluster, spec, spec.network.sizes(), off).await
 }
 
-/// The roles of `new` whose machines are not those in the attached revision `old`, and the other roles.
-pub(crate) async fn changes(
-    cluster: &ClusterService,
-    old: &RevisionSpec,
-    new: &RevisionSpec,
-) -> Result<(Vec<String>, Vec<String>), RequestError> {
-    let known = Service::of(old).machines;
-    let (mut changed, mut all) = (BTreeSet::new(), BTreeSet::new());
-    let protocols: Vec<_> = new.protocols().filter(|spec| !spec.is_plain).collect();
+/// The digests of a revision that no worker has registered.
+pub(crate) async fn compiled(cluster: &ClusterService, revision: &RevisionSpec) -> Result<Machines, RequestError> {
+    let mut machines = Machines::new();
+    let protocols: Vec<_> = revision.protocols().filter(|spec| !spec.is_plain).collect();
     for spec in protocols {
-        for (role, machine) in of(cluster, spec).await? {
-            changed.extend((!known.contains_key(&machine)).then(|| role.clone()));
-            all.insert(role);
-        }
+        machines.extend(of(cluster, spec).await?.into_iter().map(|(role, it)| ((spec.workflow.clone(), role), it)));
     }
-    let same = all.difference(&changed).cloned().collect();
-    Ok((changed.into_iter().collect(), same))
+    Ok(machines)
+}
+
+/// The digests of an attached revision.
+pub(crate) fn stored(revision: &RevisionSpec) -> Machines {
+    let mut machines = Machines::new();
+    for spec in revision.protocols().filter(|spec| !spec.is_plain) {
+        let own = spec.attached.iter().flat_map(|attached| &attached.machines);
+        machines.extend(own.map(|(role, machine)| ((spec.workflow.clone(), role.clone()), *machine)));
+    }
+    machines
+}
+
+/// The roles of `new` whose machines are not those in the attached revision `old`, and the other roles.
+pub(crate) fn changes(old: &RevisionSpec, new: &Machines) -> (Vec<String>, Vec<String>) {
+    let known = Service::of(old).machines;
+    let unknown = new.iter().filter(|(_, machine)| !known.contains_key(machine));
+    let changed: BTreeSet<&String> = unknown.map(|((_, role), _)| role).collect();
+    let all: BTreeSet<&String> = new.keys().map(|(_, role)| role).collect();
+    all.into_iter().cloned().partition(|role| changed.contains(role))
 }

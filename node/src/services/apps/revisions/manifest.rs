@@ -199,7 +199,7 @@ fn without_needless_sources(mut revision: RevisionSpec) -> RevisionSpec {
     revision
 }
 
-async fn with_sources(
+pub(crate) async fn with_sources(
     cluster: &ClusterService,
     caller: &Caller,
     request: v1::DeployRequest,

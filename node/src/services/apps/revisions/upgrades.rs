@@ -17,7 +17,8 @@ use super::sizes;
 use super::verdicts::{Prospects, Route, Verdict};
 use crate::services::cluster::ClusterService;
 
-/// The command that moves a session to the latest revision, and what the client has to know about it. `force` skips the trial.
+/// The command that moves a session to the latest revision, and what the client has to know about it. `force` skips the trial, and
+/// overrides a miscount.
 pub(crate) async fn prepare(
     cluster: &ClusterService,
     id: SessionId,
@@ -35,8 +36,11 @@ pub(crate) async fn prepare(
     let upgraded = session.with_binding(session.binding.without_versions());
     let mut prospects = compatibility::prospects(cluster, &upgraded, (spec, &target.spec)).await?;
     prospects = prospects.with_old_code(has_old_code);
+    if force {
+        prospects.force();
+    }
     let verdict = if session.placement.epoch.0 > 0 && sizes::is_resized(session.network(spec), network) {
-        at_loop_with_sizes(session, (spec, network), has_old_code)
+        at_loop_with_sizes(session, (spec, network), &prospects, has_old_code)
     } else if session.host().is_some() {
         while_running(session, &prospects)?
     } else if force || compatibility::is_paused_by_replay(session) {
@@ -48,10 +52,11 @@ pub(crate) async fn prepare(
     let patches_off = verdict.patches_off.into_iter().collect();
     match (verdict.route, verdict.finding) {
         (Route::Misfit, Finding::Differs(reason)) => {
-            Err(misfit(id, number, &reason, verdict.suggested_patch.as_deref()))
+            Err(misfit(id, number, &reason, verdict.suggested_patch.as_deref(), verdict.can_force))
         }
-        (Route::AtLoop(loop_label), _) => {
-            Ok((command, v1::AppControlReply { patches_off, loop_label, ..<_>::default() }))
+        (Route::AtLoop(loop_label), finding) => {
+            let reply = v1::AppControlReply { patches_off, loop_label, ..compatibility::reply(id, number, finding)? };
+            Ok((command, reply))
         }
         (route, finding) => {
             let reply = v1::AppControlReply { patches_off, ..compatibility::reply(id, number, finding)? };
@@ -62,15 +67,14 @@ pub(crate) async fn prepare(
     }
 }
 
-fn at_loop_with_sizes(session: &AppSession, (spec, network): (&RevisionSpec, &Network), has_old_code: bool) -> Verdict {
-    let reason = match reshaping::open_border(session, spec, network) {
-        Some(border) if has_old_code => {
-            return Verdict {
-                route: Route::AtLoop(border),
-                patches_off: network.patches_off(),
-                ..Finding::Compatible.into()
-            };
-        }
+fn at_loop_with_sizes(
+    session: &AppSession,
+    (spec, network): (&RevisionSpec, &Network),
+    prospects: &Prospects,
+    has_old_code: bool,
+) -> Verdict {
+    let reason = match prospects.at_first_of(&reshaping::open_borders(session, spec, network)) {
+        Some(verdict) if has_old_code => return Verdict { patches_off: network.patches_off(), ..verdict },
         Some(_) => {
             "its old code has to take it to the head of a loop first, and no worker has that code\
              ; hint: start a worker of its version, which `rekindle session show` names"
@@ -102,7 +106,7 @@ fn without_trial(mut prospects: Prospects) -> Verdict {
     prospects.last_resort()
 }
 
-fn misfit(id: &SessionId, number: u64, reason: &str, patch: Option<&str>) -> RequestError {
+fn misfit(id: &SessionId, number: u64, reason: &str, patch: Option<&str>, can_force: bool) -> RequestError {
     let patch = patch.map(|patch| patch.split_whitespace().collect::<Vec<_>>().join(" "));
     let (problem, hint) = match (reason.split_once("; hint: "), patch) {
         (Some((problem, hint)), _) => (problem, hint.to_owned()),
@@ -112,6 +116,7 @@ fn misfit(id: &SessionId, number: u64, reason: &str, patch: Option<&str>) -> Req
             "let it finish on its revision, or put the change under the `patch` that `--check` prints".to_owned(),
         ),
     };
-    let message = format!("session `{id}` cannot move to revision {number}: {problem}\nhint: {hint}");
+    let force = if can_force { "; --force upgrades it anyway" } else { "" };
+    let message = format!("session `{id}` cannot move to revision {number}: {problem}\nhint: {hint}{force}");
     RequestError::Unfit { reason: INCOMPATIBLE, message }
 }

@@ -1,15 +1,15 @@
 //! Decides whether and how a session can move to a revision. Checks, upgrades and rollouts all follow this verdict.
 //!
 //! The session tries the revision's new patches first, then its protocol without them. If neither fits and passes its trial, its old
-//! code may still take it to the head of a loop.
+//! code may still take it to the head of a loop. Either move has a warning, or is refused, if the change may concern messages that a checkpoint hides.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rekindle_proto::v1;
-use rekindle_protocol::fit::Past;
+use rekindle_protocol::fit::{Doubt, Past};
 use rekindle_protocol::network::{Network, declared_name};
-use rekindle_statemachine::apps::command::{Move, Places};
+use rekindle_statemachine::apps::command::Move;
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::AppSession;
@@ -17,7 +17,7 @@ use rekindle_statemachine::apps::{moves, reshaping};
 use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::shared::Shared;
 
-use super::changes::{Change, Variant};
+use super::changes::{Change, Position, Variant};
 
 const OTHER_PROTOCOL: &str = "the protocol has changed";
 const SKIPS_PATCHES: &str = "skips the new patches, even if it has yet to reach them\
@@ -30,24 +30,42 @@ pub(crate) struct Candidate {
     pub(crate) compiled: Shared<Network>,
     /// With the session's role ids.
     pub(crate) network: Shared<Network>,
-    places: Vec<Places>,
+    position: Position,
     /// The session after the move, if that changes more than its revision.
     pub(crate) moved: Option<AppSession>,
-    /// It turns new patches on, which only a trial without any remark allows.
-    is_optional: bool,
+    patches: NewPatches,
+    /// The feature level lets the session record a doubt.
+    stores_doubt: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum NewPatches {
+    /// The protocol has none, or they stay off.
+    Absent,
+    /// Only a trial without any remark turns them on.
+    Optional,
+    /// The session already follows them, so they are on unless its trial differs.
+    Late,
 }
 
 /// Why a session does not fit.
 #[derive(Clone, Default)]
 struct Obstacle {
-    /// Empty unless it concerns the messages of one role.
-    role: String,
+    /// The roles whose messages it concerns, if any.
+    roles: Vec<String>,
     text: String,
 }
 
 impl From<String> for Obstacle {
     fn from(text: String) -> Self {
-        Obstacle { role: String::new(), text }
+        Obstacle { roles: Vec::new(), text }
+    }
+}
+
+impl From<&Doubt> for Obstacle {
+    fn from(doubt: &Doubt) -> Self {
+        let roles = [&doubt.role].into_iter().chain(&doubt.miscounted_by).cloned().collect();
+        Obstacle { roles, text: format!("{OTHER_PROTOCOL}: {doubt}") }
     }
 }
 
@@ -56,10 +74,13 @@ pub(crate) struct Prospects {
     change: Arc<Change>,
     /// The preferred one is first.
     candidates: VecDeque<Candidate>,
+    /// The candidate with which the session could send a message too often or too seldom.
+    miscounted: Option<Candidate>,
     obstacle: Obstacle,
-    /// A loop whose head the session can still reach.
-    border: Option<String>,
+    /// The loops whose heads the session can still reach.
+    borders: Vec<String>,
     has_old_code: bool,
+    is_forced: bool,
     /// The role whose checkpoint rules out the new patches, which the session's messages fit.
     hiding_role: Option<String>,
 }
@@ -79,11 +100,13 @@ pub struct Verdict {
     pub(crate) patches_off: BTreeSet<String>,
     /// The `patch` blocks with which a session that does not fit could move.
     pub(crate) suggested_patch: Option<String>,
+    /// The session does not fit, but an operator can force its move.
+    pub(crate) can_force: bool,
 }
 
 impl From<Finding> for Verdict {
     fn from(finding: Finding) -> Self {
-        Verdict { finding, route: Route::None, patches_off: BTreeSet::new(), suggested_patch: None }
+        Verdict { finding, route: Route::None, patches_off: BTreeSet::new(), suggested_patch: None, can_force: false }
     }
 }
 
@@ -95,36 +118,56 @@ impl Prospects {
         specs: (&RevisionSpec, &RevisionSpec),
         level: Level,
     ) -> Self {
-        let (mut candidates, mut obstacle, mut border) = (VecDeque::new(), Obstacle::default(), None);
+        let (mut candidates, mut obstacle, mut borders) = (VecDeque::new(), Obstacle::default(), Vec::new());
         let has_run = session.placement.epoch.0 > 0;
         let unpatched = change.unpatched.as_ref().map_err(Clone::clone);
         let last = change.patched.as_ref().filter(|_| !has_run).map_or(unpatched, Ok);
-        let mut hiding_role = None;
+        let (mut hiding_role, mut miscounted) = (None, None);
         if let Some(variant) = change.patched.as_ref().filter(|_| has_run)
             && check_protocol(session, specs, variant).is_ok()
         {
             let fitting = |past| candidate(&change, (variant, past), session, specs, level).ok();
-            match moves::past(session, specs.0).without_checkpoints() {
-                Ok(past) => candidates.extend(fitting(Some(past))),
-                Err(role) => hiding_role = fitting(None).map(|it| declared_name(it.network.role_name(role)).to_owned()),
+            if level.has(Feature::UncheckedPasts) && change.is_late(session.has_unchecked_past) {
+                candidates.extend(fitting(None).map(|it| Candidate { patches: NewPatches::Late, ..it }));
+            } else {
+                let name = |it: Candidate, role| declared_name(it.network.role_name(role)).to_owned();
+                match moves::past(session, specs.0).without_checkpoints() {
+                    Ok(past) => candidates.extend(fitting(Some(past))),
+                    Err(role) => hiding_role = fitting(None).map(|it| name(it, role)),
+                }
             }
         }
         match last.and_then(|variant| check_protocol(session, specs, variant).map(|()| variant)) {
             Ok(variant) => {
                 let is_same = reshaping::has_same_machines(&variant.renumbered, session.network(specs.0));
                 if has_run && (!is_same || session.host().is_some()) {
-                    border = reshaping::open_border(session, specs.0, &variant.renumbered);
+                    borders = reshaping::open_borders(session, specs.0, &variant.renumbered);
                 }
                 match candidate(&change, (variant, None), session, specs, level) {
-                    Ok(candidate) => candidates.push_back(candidate),
-                    Err(Obstacle { role, text }) => {
-                        obstacle = Obstacle { role, text: format!("{OTHER_PROTOCOL}: {text}") }
+                    Ok(candidate) => match candidate.position.doubt.as_ref().filter(|doubt| doubt.is_miscount()) {
+                        Some(doubt) => {
+                            obstacle = doubt.into();
+                            miscounted = Some(candidate);
+                        }
+                        None => candidates.push_back(candidate),
+                    },
+                    Err(Obstacle { roles, text }) => {
+                        obstacle = Obstacle { roles, text: format!("{OTHER_PROTOCOL}: {text}") }
                     }
                 }
             }
             Err(text) => obstacle = text.into(),
         }
-        Prospects { change, candidates, obstacle, border, has_old_code: true, hiding_role }
+        Prospects {
+            change,
+            candidates,
+            miscounted,
+            obstacle,
+            borders,
+            has_old_code: true,
+            is_forced: false,
+            hiding_role,
+        }
     }
 
     /// Rules out the head of a loop, to which only the session's old code could take it.
@@ -133,11 +176,31 @@ impl Prospects {
         Prospects { has_old_code, ..self }
     }
 
+    /// Allows the moves after which the session could send a message too often or too seldom.
+    pub(crate) fn force(&mut self) {
+        self.candidates.extend(self.miscounted.take());
+        self.is_forced = true;
+    }
+
     /// The verdict for a session that keeps running, if it can move at the head of a loop.
     pub(crate) fn at_loop(&self) -> Option<Verdict> {
-        let border = self.border.clone().filter(|_| self.has_old_code)?;
+        let verdict = self.has_old_code.then(|| self.at_first_of(&self.borders)).flatten();
+        verdict.filter(|verdict| matches!(verdict.route, Route::AtLoop(_)))
+    }
+
+    /// The verdict on a move at whichever of these loops the session reaches first. `None` if there are none.
+    pub(crate) fn at_first_of(&self, borders: &[String]) -> Option<Verdict> {
+        let route = Route::AtLoop(borders.first()?.clone());
+        let doubt = self.doubt_at(borders);
+        if let Some(doubt) = doubt.as_ref().filter(|doubt| doubt.is_miscount() && !self.is_forced) {
+            return Some(Verdict { can_force: true, ..self.misfit(Obstacle::from(doubt).text) });
+        }
         let patches_off = self.change.unpatched.as_ref().map(|it| it.compiled.patches_off()).unwrap_or_default();
-        Some(Verdict { route: Route::AtLoop(border), patches_off, ..Finding::Compatible.into() })
+        Some(Verdict { route, patches_off, ..with_doubt(Finding::Compatible, doubt.as_ref()).into() })
+    }
+
+    fn doubt_at(&self, borders: &[String]) -> Option<Doubt> {
+        Doubt::worst(borders.iter().filter_map(|border| self.change.doubt_at_loop(border)))
     }
 
     /// The candidate whose trial is next. Without one, [`Prospects::last_resort`] is the verdict.
@@ -145,15 +208,26 @@ impl Prospects {
         self.candidates.front()
     }
 
-    /// The role whose messages do not fit.
-    pub(crate) fn misfit_role(&self) -> &str {
-        &self.obstacle.role
+    /// Whether the session fits, or fails to fit because of a role that `is_own` accepts. The empty name stands for no role.
+    pub(crate) fn concerns(&self, is_own: impl Fn(&str) -> bool) -> bool {
+        let roles = &self.obstacle.roles;
+        self.candidate().is_some()
+            || roles.iter().any(|role| is_own(declared_name(role)))
+            || roles.is_empty() && is_own("")
     }
 
     /// Takes the finding of the candidate's trial. `None` if the next candidate has to be tried.
     pub(crate) fn judge(&mut self, finding: Finding) -> Option<Verdict> {
-        let candidate = self.candidates.pop_front().filter(|it| !it.is_optional || finding == Finding::Compatible)?;
-        let at_loop = self.at_loop().filter(|_| !candidate.places.is_empty());
+        let candidate = self.candidates.pop_front()?;
+        let is_declined = match candidate.patches {
+            NewPatches::Absent => false,
+            NewPatches::Optional => finding != Finding::Compatible,
+            NewPatches::Late => matches!(finding, Finding::Differs(_)) && !self.candidates.is_empty(),
+        };
+        if is_declined {
+            return None;
+        }
+        let at_loop = self.at_loop().filter(|_| !candidate.position.places.is_empty());
         Some(match (finding, at_loop) {
             (Finding::Differs(_) | Finding::Unchecked(_), Some(at_loop)) => at_loop,
             (finding @ Finding::Differs(_), None) => finding.into(),
@@ -179,35 +253,56 @@ impl Prospects {
     /// The verdict for a session that cannot move at once.
     pub(crate) fn last_resort(&self) -> Verdict {
         self.at_loop().unwrap_or_else(|| {
-            let hint = self.border.as_ref().map(|border| {
+            let is_miscount = self.doubt_at(&self.borders).is_some_and(|doubt| doubt.is_miscount());
+            let hint = self.borders.first().filter(|_| !is_miscount).map(|border| {
                 format!(
                     "; hint: while a worker of its version runs, `rekindle session upgrade` moves it at loop `{border}`"
                 )
             });
-            let finding = Finding::Differs(format!("{}{}", self.obstacle.text, hint.unwrap_or_default()));
-            let is_misfit = self.obstacle.text.starts_with(OTHER_PROTOCOL);
-            let suggested_patch = is_misfit.then(|| self.change.suggested_patch()).flatten();
-            Verdict { route: Route::Misfit, suggested_patch, ..finding.into() }
+            let reason = format!("{}{}", self.obstacle.text, hint.unwrap_or_default());
+            Verdict { can_force: self.miscounted.is_some(), ..self.misfit(reason) }
         })
+    }
+
+    fn misfit(&self, reason: String) -> Verdict {
+        let suggested_patch = reason.starts_with(OTHER_PROTOCOL).then(|| self.change.suggested_patch()).flatten();
+        Verdict { route: Route::Misfit, suggested_patch, ..Finding::Differs(reason).into() }
     }
 }
 
 impl Candidate {
     /// `None` if only the session's revision changes. `session` has the binding that it is to get.
     pub(crate) fn command(self, session: &AppSession, (revision, target): (RevisionId, &RevisionSpec)) -> Option<Move> {
+        let Position { places, doubt } = self.position;
+        let doubt = doubt.filter(|_| self.stores_doubt).map(|doubt| doubt.to_string()).unwrap_or_default();
         self.moved.is_some().then(|| Move {
             id: session.id.clone(),
             tried_at: (session.generation, session.placement.epoch, session.revision),
             revision,
             network: Some(self.compiled).filter(|network| *network != target.network),
-            places: self.places,
+            places,
             versions: session.binding.versions.clone(),
             resize: None,
+            doubt,
         })
     }
 
     fn into_verdict(self, finding: Finding) -> Verdict {
+        let finding = with_doubt(finding, self.position.doubt.as_ref());
         Verdict { patches_off: self.compiled.patches_off(), route: Route::Now(Box::new(self)), ..finding.into() }
+    }
+}
+
+/// Adds a doubt to the finding with which a session moves. A reason may end with a hint, so the doubt comes first.
+fn with_doubt(finding: Finding, doubt: Option<&Doubt>) -> Finding {
+    let Some(doubt) = doubt else { return finding };
+    let both = |reason: &str| if reason.is_empty() { doubt.to_string() } else { format!("{doubt}; {reason}") };
+    match finding {
+        Finding::Compatible => Finding::Unverified(both("")),
+        Finding::Unverified(reason) => Finding::Unverified(both(&reason)),
+        Finding::Changed(reason) => Finding::Changed(both(&reason)),
+        Finding::Unchecked(reason) => Finding::Unchecked(both(&reason)),
+        finding @ (Finding::Differs(_) | Finding::Rehearsed(_)) => finding,
     }
 }
 
@@ -246,9 +341,10 @@ fn candidate(
     let unchanged = |network: &Shared<Network>| Candidate {
         compiled: compiled.clone(),
         network: network.clone(),
-        places: Vec::new(),
+        position: Position::default(),
         moved: None,
-        is_optional: false,
+        patches: NewPatches::Absent,
+        stores_doubt: level.has(Feature::UncheckedPasts),
     };
     if session.placement.epoch.0 == 0 {
         return Ok(unchanged(&compiled));
@@ -263,15 +359,15 @@ fn candidate(
         )
         .into());
     }
-    let is_optional = restarted.is_some();
-    let places = if !is_optional && reshaping::has_same_machines(&variant.renumbered, current) {
-        Vec::new()
+    let patches = if restarted.is_some() { NewPatches::Optional } else { NewPatches::Absent };
+    let position = if restarted.is_none() && reshaping::has_same_machines(&variant.renumbered, current) {
+        Position::default()
     } else {
-        let places = change.places(variant, &restarted.unwrap_or_else(|| moves::past(session, specs.0)));
-        places.map_err(|misfit| Obstacle { text: misfit.to_string(), role: misfit.role })?
+        let position = change.position(variant, &restarted.unwrap_or_else(|| moves::past(session, specs.0)));
+        position.map_err(|it| Obstacle { text: it.to_string(), roles: [vec![it.role], it.others].concat() })?
     };
-    let moved = moves::moved(session, specs, &compiled, &places)?;
-    Ok(Candidate { places, moved: Some(moved), is_optional, ..unchanged(&variant.renumbered) })
+    let moved = moves::moved(session, specs, &compiled, &position.places)?;
+    Ok(Candidate { position, moved: Some(moved), patches, ..unchanged(&variant.renumbered) })
 }
 
 /// Adds a session's verdict to a reply, which lists at most `limit` sessions of each kind.

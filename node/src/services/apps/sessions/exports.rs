@@ -7,7 +7,6 @@ use rekindle_proto::payload::Format;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_protocol::network::declared_name;
 use rekindle_statemachine::apps::directive::{Assignment, Finding};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
@@ -127,7 +126,7 @@ impl Exported {
         let prospects = Prospects::new(change, &self.session, (&spec, workflow), Level::HIGHEST).with_old_code(false);
         if !roles.is_empty() && !workflow.is_plain {
             // A service's copy of the protocol may be outdated where it concerns only other roles.
-            let is_own = prospects.candidate().is_some() || roles.contains(declared_name(prospects.misfit_role()));
+            let is_own = prospects.concerns(|role| roles.contains(role));
             return Err(if is_own { Box::new(prospects.untried(OTHER_SERVICES)) } else { shared() });
         }
         let unreplayable = compatibility::unreplayable(workflow);

@@ -18,7 +18,7 @@ use crate::state::app_workers::Stranded;
 
 const REPLAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Does nothing unless the session is stranded. Returns false if it has moved and has no change to accept.
+/// Does nothing unless the session has failed to move. Returns false if it has moved and has no change to accept.
 pub(crate) async fn prepare<F: Future<Output = Result<AppReply, RequestError>>>(
     cluster: &ClusterService,
     id: &SessionId,
@@ -53,7 +53,7 @@ pub(crate) async fn prepare<F: Future<Output = Result<AppReply, RequestError>>>(
 fn stranded(cluster: &ClusterService, id: &SessionId) -> Option<Stranded> {
     let (session, _) = cluster.replica.state().apps().share(id)?;
     let stranded = cluster.replica.apps().rollouts.stranded().get(&session.generation).cloned();
-    stranded.filter(|stranded| stranded.tried_at == (session.placement.epoch, session.revision))
+    stranded.filter(|it| it.halt.is_none() && it.tried_at == (session.placement.epoch, session.revision))
 }
 
 async fn replay_stops(cluster: &ClusterService, id: &SessionId) -> Result<bool, RequestError> {

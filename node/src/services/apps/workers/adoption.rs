@@ -17,6 +17,7 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::halts;
 use super::promotion::propose;
 use super::rounds::{REST, Round};
 use crate::runtime::threads::run_blocking;
@@ -54,7 +55,8 @@ pub(crate) async fn run(cluster: &ClusterService) {
         let overdue = absent_since.iter().filter(|(_, since)| started - **since >= ABSENCE_TIMEOUT);
         let orphans: BTreeSet<_> = overdue.map(|(session, _)| *session).collect();
         rollouts.stranded().retain(|session, _| orphans.contains(session));
-        paced(cluster, orphans).for_each_concurrent(CONCURRENT_TRIALS, |session| adopt(cluster, session)).await;
+        let adopt = |session| adopt(cluster, session, absent_since.get(&session).copied().unwrap_or(started));
+        paced(cluster, orphans).for_each_concurrent(CONCURRENT_TRIALS, adopt).await;
         if unserved.is_none() {
             // The sender lives as long as the replica.
             let _ = applied.changed().await;
@@ -103,20 +105,22 @@ fn earlier_versions(cluster: &ClusterService) -> (Apps, Vec<RevisionId>) {
 }
 
 /// Tries to move one session, and records a failure. It reads the state anew, because a rollout may be undone during a round.
-async fn adopt(cluster: &ClusterService, generation: Generation) {
+async fn adopt(cluster: &ClusterService, generation: Generation, absent_since: Instant) {
     tokio::task::consume_budget().await;
     let hub = cluster.replica.apps();
     let apps = cluster.replica.state().apps().clone();
     let Some(session) = apps.session(generation).filter(|session| session.host().is_none()) else { return };
     let spec = apps.spec_of(session);
-    let Some(target) = destination(&apps, session, &hub.services(), cluster.replica.now()) else { return };
+    let Some(target) = destination(&apps, session, &hub.services(), cluster.replica.now()) else {
+        return halts::note(hub, &apps, session, absent_since);
+    };
     let Some(revision) = apps.revision(target.0) else { return };
     let tried_at = (session.placement.epoch, session.revision);
     let last = hub
         .rollouts
         .stranded()
         .get(&generation)
-        .filter(|last| last.tried_at == tried_at && last.target == target)
+        .filter(|last| last.halt.is_none() && last.tried_at == tried_at && last.target == target)
         .cloned();
     if last.as_ref().is_some_and(|last| last.failed.elapsed() < last.retry_delay) {
         return;
@@ -151,6 +155,7 @@ async fn adopt(cluster: &ClusterService, generation: Generation) {
             target,
             reason,
             differs,
+            halt: None,
             failed: Instant::now(),
             retry_delay,
         },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rekindle_net::secret::same;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::attachment::{Bearer, RunId, Service, WorkerClaim, WorkerRefusal};
+use rekindle_statemachine::apps::attachment::{Bearer, CandidateId, RunId, Service, WorkerClaim, WorkerRefusal};
 use rekindle_statemachine::apps::limits::{LABEL_BYTES, VERSION_BYTES};
 use rekindle_statemachine::apps::model::{Limit, Policy};
 use rekindle_statemachine::features::Feature;
@@ -35,6 +35,8 @@ struct RegisteredService {
     consents: BTreeSet<u64>,
     #[serde(default)]
     run: Option<RunId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    candidate: Option<CandidateId>,
     #[serde(default)]
     limits: BTreeMap<String, Limit>,
     #[serde(skip)]
@@ -61,6 +63,7 @@ pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim, now_ms: u64) -> Re
             && service.version.len() <= VERSION_BYTES
             && service.check_limits().is_ok()
             && (state.level().has(Feature::Bindings) || (service.run.is_none() && service.limits.is_empty()))
+            && (state.level().has(Feature::Candidates) || service.candidate.is_none())
     };
     let Registration { service, revision } =
         serde_json::from_str(&claim.registration).ok().filter(fits).ok_or_else(|| {

@@ -193,7 +193,7 @@ pub(super) fn revision_of_run(apps: &Apps, run: &Service, services: &[Arc<Servic
     own.max_by_key(|(_, revision)| is_complete(&revision.spec, services)).map(|(id, _)| id)
 }
 
-fn is_complete(revision: &RevisionSpec, services: &[Arc<Service>]) -> bool {
+pub(super) fn is_complete(revision: &RevisionSpec, services: &[Arc<Service>]) -> bool {
     revision.protocols().all(|spec| spec.is_served_by(services))
 }
 
@@ -214,7 +214,7 @@ pub(super) async fn propose(cluster: &ClusterService, command: AppCommand) -> Re
 }
 
 /// The revisions whose leading service is present, oldest version first. A changed manifest does not make an old version new.
-fn led<'a>(apps: &'a Apps, app: &'a str, services: &[Arc<Service>]) -> Vec<(RevisionId, &'a RevisionSpec)> {
+pub(super) fn led<'a>(apps: &'a Apps, app: &'a str, services: &[Arc<Service>]) -> Vec<(RevisionId, &'a RevisionSpec)> {
     let candidates =
         apps.promotable(app).map(|(id, revision)| (id, &*revision.spec)).filter(|(_, spec)| !spec.borrows_workflows());
     let mut led: Vec<_> = candidates.filter(|(_, spec)| services.iter().any(|service| service.leads(spec))).collect();
@@ -245,7 +245,7 @@ fn successor<'a>(
 }
 
 /// A new revision with the recovery policies that other services declare for their roles, which the leading service does not know.
-fn with_policies(newest: &RevisionSpec, services: &[Arc<Service>]) -> Option<RevisionSpec> {
+pub(super) fn with_policies(newest: &RevisionSpec, services: &[Arc<Service>]) -> Option<RevisionSpec> {
     let mut derived = newest.clone();
     for (spec, old) in derived.protocols_mut().into_iter().zip(newest.protocols()) {
         for role in old.roles_with_code() {

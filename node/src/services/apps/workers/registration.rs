@@ -38,10 +38,10 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     request: v1::RegisterWorkerRequest,
     commit: impl FnOnce(AppCommand) -> F,
 ) -> Result<v1::RegisterWorkerReply, RequestError> {
-    await_level(cluster).await?;
+    await_level(cluster, Feature::AttachedWorkers, "attached workers").await?;
     let has_bindings = cluster.replica.state().level().has(Feature::Bindings);
     let run = (has_bindings && request.run != 0).then_some(RunId(request.run));
-    let own = revision(cluster, caller, request).await?;
+    let own = revision(cluster, caller, request, false).await?;
     let own = if run.is_some() { own.into_run() } else { own };
     let limits = if has_bindings { own.limits.clone() } else { <_>::default() };
     let service = Service { run, limits, ..Service::of(&own) };
@@ -89,26 +89,28 @@ fn ignored_option(cluster: &ClusterService, revision: &RevisionSpec) -> Option<S
     is_ignored.then(|| format!("app `{}`: `stall_timeout` has no effect on an embedded cluster", revision.app))
 }
 
-async fn await_level(cluster: &ClusterService) -> Result<(), RequestError> {
+/// `users` names what needs the feature.
+pub(super) async fn await_level(cluster: &ClusterService, feature: Feature, users: &str) -> Result<(), RequestError> {
     let mut applied = cluster.replica.applied();
     let level = || cluster.replica.state().level();
-    let raised = async { while !level().has(Feature::AttachedWorkers) && applied.changed().await.is_ok() {} };
+    let raised = async { while !level().has(feature) && applied.changed().await.is_ok() {} };
     timeout(LEVEL_TIMEOUT, raised).await.map_err(|_| {
         let message = format!(
-            "attached workers need feature level {}, and the cluster is at {}\n\
+            "{users} need feature level {}, and the cluster is at {}\n\
              hint: finish the upgrade; `rekindle cluster level` shows why the level is not raised",
-            Feature::AttachedWorkers.since(),
+            feature.since(),
             level()
         );
         RequestError::Unfit { reason: "LEVEL", message }
     })
 }
 
-/// The revision that the worker's own manifest describes.
-async fn revision(
+/// The revision that the worker's own manifest describes. A check `keeps_sources`, from which it derives the patch to write.
+pub(super) async fn revision(
     cluster: &ClusterService,
     caller: &Caller,
     request: v1::RegisterWorkerRequest,
+    keeps_sources: bool,
 ) -> Result<RevisionSpec, RequestError> {
     let roles: BTreeSet<String> = request.roles.into_iter().collect();
     let mut deployment = request.revision.unwrap_or_default();
@@ -118,7 +120,11 @@ async fn revision(
     "/".clone_into(&mut deployment.directory);
     let schemas = std::mem::take(&mut deployment.schemas);
     let coverage = if roles.is_empty() { Coverage::Whole } else { Coverage::Roles(&roles) };
-    let mut spec = manifest::revision(cluster, caller, deployment, coverage).await?;
+    let mut spec = if keeps_sources {
+        manifest::with_sources(cluster, caller, deployment, coverage).await?
+    } else {
+        manifest::revision(cluster, caller, deployment, coverage).await?
+    };
     let access = caller.access()?;
     if let Some(message) = serving_refusal(&access, &spec.app, &roles) {
         return Err(RequestError::Forbidden { message });
@@ -146,12 +152,12 @@ fn protocol_roles(revision: &RevisionSpec) -> impl Iterator<Item = &str> {
 }
 
 /// The role whose service registers the app's revisions.
-fn leading_role(revision: &RevisionSpec) -> Option<&str> {
+pub(super) fn leading_role(revision: &RevisionSpec) -> Option<&str> {
     protocol_roles(revision).next()
 }
 
 /// Whether the service's roles have the same machines in this revision.
-fn has_machines(revision: &RevisionSpec, service: &Service) -> bool {
+pub(super) fn has_machines(revision: &RevisionSpec, service: &Service) -> bool {
     let machines = revision.protocols().flat_map(|spec| &spec.attached).flat_map(|attached| &attached.machines);
     revision.is_attached()
         && machines
@@ -160,7 +166,7 @@ fn has_machines(revision: &RevisionSpec, service: &Service) -> bool {
 }
 
 /// `latest` with those protocols of another service that leave the leading service's machines as they are; `None` if there are none.
-async fn with_protocols(
+pub(super) async fn with_protocols(
     cluster: &ClusterService,
     latest: &RevisionSpec,
     other: &RevisionSpec,
@@ -186,7 +192,7 @@ async fn with_protocols(
     Ok((derived != *latest).then(|| run_blocking(|| derived.with_exposures())))
 }
 
-fn encode(service: &Service, revision: u64) -> Result<String, RequestError> {
+pub(super) fn encode(service: &Service, revision: u64) -> Result<String, RequestError> {
     let text = serde_json::to_string(&Registration { service: service.clone(), revision }).ok();
     text.filter(|text| text.len() <= MAX_REGISTRATION_BYTES)
         .ok_or_else(|| RequestError::invalid("the app's workflows have too many roles for one worker; split the app"))

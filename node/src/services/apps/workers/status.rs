@@ -67,7 +67,7 @@ pub(crate) fn stranded_warning(replica: &Replica, access: &Access, app: &str) ->
     )
 }
 
-fn absence(spec: &RevisionSpec, binding: &Binding, role: &str, services: &[Arc<Service>]) -> Option<String> {
+pub(super) fn absence(spec: &RevisionSpec, binding: &Binding, role: &str, services: &[Arc<Service>]) -> Option<String> {
     let kind = if spec.is_plain { "workflow" } else { "role" };
     let mut detail = String::new();
     for service in services {

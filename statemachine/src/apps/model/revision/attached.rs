@@ -21,6 +21,10 @@ const DEFAULT_TAKEOVER_MS: u64 = 60_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunId(pub u64);
 
+/// Identifies a worker that has attached only for the trials that check its service's release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CandidateId(pub u64);
+
 /// What the workers of one codebase and version can run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Service {
@@ -36,6 +40,8 @@ pub struct Service {
     pub consents: BTreeSet<u64>,
     /// Set if its only worker is a call of `app.run`.
     pub run: Option<RunId>,
+    /// Set if its only worker is a candidate. It runs only the roles that a revision's copy reserves for it.
+    pub candidate: Option<CandidateId>,
     pub limits: BTreeMap<String, Limit>,
     /// In a grant: higher for a newer version of the service.
     pub rank: u64,
@@ -86,7 +92,7 @@ impl Service {
         let attached = spec.attached.as_ref().filter(|_| spec.app == self.app).ok_or(Mismatch::Role)?;
         let has_role =
             if spec.is_plain { self.roles.is_empty() || self.roles == attached.roles } else { self.has_role(role) };
-        if !has_role {
+        if !has_role || self.candidate != spec.candidate_for(role) {
             return Err(Mismatch::Role);
         }
         let version = spec.version_of(role);
@@ -114,6 +120,17 @@ impl RevisionSpec {
     /// How long an attached worker has to be silent before a step whose repeat is harmful may run elsewhere.
     pub fn takeover_ms(&self) -> u64 {
         self.takeover_ms.unwrap_or(DEFAULT_TAKEOVER_MS)
+    }
+
+    /// The only worker that may run this role, if the spec is a copy for the check of the role's service.
+    pub fn candidate_for(&self, role: &str) -> Option<CandidateId> {
+        let (id, roles) = self.attached.as_ref()?.candidate.as_ref()?;
+        roles.contains(declared_name(role)).then_some(*id)
+    }
+
+    /// Whether the spec is a copy for the check of one service's release.
+    pub fn has_candidate(&self) -> bool {
+        self.attached.as_ref().is_some_and(|attached| attached.candidate.is_some())
     }
 
     pub fn is_from_run(&self) -> bool {

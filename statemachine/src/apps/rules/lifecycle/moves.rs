@@ -290,6 +290,11 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, command: &Move) -> Result<Ap
     let off: Vec<String> = compiled.patches_off().iter().map(|name| format!("`{name}`")).collect();
     let off = if off.is_empty() { String::new() } else { format!(", with these patches off: {}", off.join(", ")) };
     moved.log_line(RoleId(0), "info", format!("the session has moved to revision {number}{off}"), context.now);
+    if !command.doubt.is_empty() {
+        moved.has_unchecked_past = true;
+        let text = format!("the session's past could not be checked against its new protocol: {}", command.doubt);
+        moved.log_line(RoleId(0), "warning", text, context.now);
+    }
     let before = session.revisions();
     context.index.networks.share(&mut moved);
     context.change(generation, |session, _, effects| {

@@ -34,6 +34,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         reshape: _,
         seed: _,
         stable_keys: _,
+        has_unchecked_past: _,
         input: _,
         labels: _,
         provenance: _,

@@ -127,10 +127,12 @@ pub(super) fn changed_meanwhile(session: &AppSession) -> Refusal {
     Refusal::Invalid(format!("session `{}` has run since it was checked\nhint: repeat the command", session.id))
 }
 
-/// The first of the [`borders`] whose head every role can still reach.
-pub fn open_border(session: &AppSession, spec: &RevisionSpec, to: &Network) -> Option<String> {
+/// The [`borders`] whose head every role can still reach.
+pub fn open_borders(session: &AppSession, spec: &RevisionSpec, to: &Network) -> Vec<String> {
     let (network, rollbacks) = (session.network(spec), session.peek_rollbacks());
-    borders(network, to).next().filter(|_| session.lifecycle.stop.is_none())?;
+    if borders(network, to).next().is_none() || session.lifecycle.stop.is_some() {
+        return Vec::new();
+    }
     let journals: Vec<&Journal> = session.roles.iter().map(|role| &role.journal).collect();
     let states = Trace::of(spec, network, &journals).states;
     let is_open = |border: &&String| {
@@ -142,14 +144,14 @@ pub fn open_border(session: &AppSession, spec: &RevisionSpec, to: &Network) -> O
             },
         )
     };
-    borders(network, to).find(is_open).cloned()
+    borders(network, to).filter(is_open).cloned().collect()
 }
 
 /// Ends the pending upgrade of a released session that has left every loop at which it could take effect.
 pub(crate) fn end_hopeless_upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some(session) = context.state.session(generation).filter(|_| context.level.has(Feature::Moves)) else { return };
     let Some(pending) = session.reshape.as_ref().filter(|it| it.revision != session.revision) else { return };
-    if open_border(session, context.state.spec_of(session), &pending.network).is_some() {
+    if !open_borders(session, context.state.spec_of(session), &pending.network).is_empty() {
         return;
     }
     let (target, now) = (pending.revision, context.now);
@@ -211,6 +213,10 @@ pub(crate) fn complete(
     for role in joined {
         empty_channels(&mut session.roles, role);
     }
+    // The leader has not compared the messages that the session sent on its way to the loop.
+    session.has_unchecked_past |= session.placement.level.has(Feature::UncheckedPasts)
+        && reshape.revision != session.revision
+        && reshape.network.roles != old.roles;
     (session.revision, session.network) = (reshape.revision, Some(reshape.network));
     session.measure();
 }

@@ -69,6 +69,7 @@ impl Saved {
             outputs: Outputs::default(),
         };
         session.roles = self.roles.iter().map(role).collect();
+        session.has_unchecked_past = self.has_unchecked_past;
         session.timers.clone_from(&self.timers);
         session.signals.buffered.clone_from(&self.signals);
         session.signals.inbox.clone_from(&self.inbox);

@@ -250,7 +250,8 @@ impl Script {
             latest.spec.source.load().expect("valid").with_patches_off(arguments.word("off").into_iter().collect());
         let network = program.compile_network(None, &<_>::default()).expect("valid");
         let (old, past) = (session.network(spec), moves::past(session, spec));
-        let places = moves::places(&past, &fit(old, &network.renumbered(old), &past).expect("it fits"));
+        let fit = fit(old, &network.renumbered(old), &past).expect("it fits");
+        let places = moves::places(&past, &fit);
         AppCommand::Move(Box::new(Move {
             id: session.id.clone(),
             tried_at: (session.generation, epoch, session.revision),
@@ -259,6 +260,7 @@ impl Script {
             places,
             versions: <_>::default(),
             resize: None,
+            doubt: fit.doubt.map(|doubt| doubt.to_string()).unwrap_or_default(),
         }))
     }
 

@@ -1,0 +1,105 @@
+"""A team checks the release of its service, with the running workers of another team."""
+
+import contextlib
+
+import pytest
+from helpers.rollouts import Releases, stop, verdicts
+
+from tools.cluster import TIMEOUT, until
+
+PROTOCOL = """global protocol Loan(role shop, role bank on demand, role person) { rec Round {
+  score() from shop to bank; risk() from bank to shop; review() from shop to person;
+  choice at person { yes() from person to shop; } or { no() from person to shop; } %s } }"""
+MORE = "more() from person to shop; continue Round;"
+OLD, NAIVE, PATCHED = (PROTOCOL % it for it in (f"or {{ {MORE} }}", "", f"or {{ patch once {{ }} else {{ {MORE} }} }}"))
+SHOP = """
+app.external("person")
+@app.role("shop")
+async def shop(ctx):
+    while True:
+        await ctx.ask("bank", "score")
+        if (await ctx.ask("person", "review")).label != "more":
+            return
+"""
+BANK = """
+app.external("person")
+@app.role("bank")
+async def bank(ctx):
+    async for _ in ctx.messages("shop"):
+        await note(f"score {ctx.session}")
+        await ctx.send("shop", "risk")
+"""
+BROKEN_BANK = BANK.replace("await note(", "await ctx.step('rate', str); await note(")
+
+
+@pytest.fixture
+def loans(cluster, client, tmp_path, request):
+    """Two services, with one session in its first round and one in its second."""
+    with contextlib.closing(Releases(cluster, tmp_path, request.param)) as loans:
+        loans.shop = loans.serve(loans.write("shop1", OLD, SHOP), "--role", "shop")
+        loans.bank = loans.serve(loans.write("bank1", OLD, BANK), "--role", "bank")
+        loans.sessions = [client.start(loans.name, id=f"{loans.name}-{round}") for round in (1, 2)]
+        loans.sessions[1].signal("person", "more")
+        until(lambda: len(loans.effects()) == 3 and all(it.status().status == "waiting" for it in loans.sessions))
+        yield loans
+
+
+@pytest.mark.parametrize("loans", ["loans"], indirect=True)
+def test_a_check_replays_with_the_other_service_once_that_has_released(loans, cluster):
+    first, second = (session.id for session in loans.sessions)
+    before = loans.describe()
+    broken = loans.check(loans.write("broken", OLD, BROKEN_BANK), "--role", "bank", status=1)
+    assert verdicts(broken) == {first: "differs", second: "differs"}
+
+    naive = loans.check(loans.write("naive", NAIVE, SHOP), "--role", "shop", status=1)
+    assert verdicts(naive) == {first: "unchecked", second: "differs"}
+    assert "`more()`" in naive["incompatible_sessions"][0]["reason"] and naive["suggested_patches"]
+
+    shop = loans.write("shop2", PATCHED, SHOP)
+    early = cluster.run("worker", shop, "--role", "shop", "--check", "--strict")
+    assert early.returncode == 1 and "can move to this code; 2 could not be checked" in early.stdout, early
+    assert "service `bank` must release the new protocol, which version `bank1` lacks" in early.stdout
+    assert loans.describe() == before
+
+    loans.serve(loans.write("bank2", PATCHED, BANK), "--role", "bank")
+    report = loans.check(shop, "--role", "shop", "--strict")
+    assert verdicts(report) == {first: "same", second: "same"}
+    assert report["services"] == [{"roles": ["bank"], "released": True, "versions": ["bank2"]}]
+    assert len(loans.effects()) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loans", ["failing"], indirect=True)
+def test_a_session_is_unchecked_if_the_other_service_is_down_or_fails(loans):
+    shop = loans.write("shop2", OLD, SHOP)
+    assert loans.check(loans.write("bank2", OLD, BANK), "--role", "bank", "--strict")["verdicts"]["same"] == 2
+    lone = loans.check(loans.write("bank3", PATCHED, BANK), "--role", "bank")
+    assert lone["services"] == [{"roles": ["shop"], "released": False, "versions": ["shop1"]}]
+    stop(loans.bank)
+    reasons = [each["reason"] for each in loans.check(shop, "--role", "shop")["unchecked_sessions"]]
+    assert reasons == ["role `bank` has no worker"] * 2
+    loans.serve(loans.write("broken", OLD, BROKEN_BANK), "--role", "bank")
+    report = loans.check(shop, "--role", "shop")
+    assert report["unchecked"] == 2 and "another service has failed: role `bank`" in report["sessions"][0]["reason"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loans", ["halted"], indirect=True)
+def test_a_halted_rollout_names_the_service_that_needs_the_protocol(loans, cluster):
+    loans.serve(loans.write("shop2", PATCHED, SHOP), "--role", "shop")
+    upgrade = cluster.cli("session", "upgrade", "--app", loans.name).stdout
+    assert "service `bank` must release the new protocol" in upgrade
+    stop(loans.shop)
+    until(lambda: all(session.status().stranded for session in loans.sessions))
+    need = "needs the protocol of revision 2"
+    assert f"service `bank` {need}" in loans.sessions[0].status().reason
+    assert f"service `bank` of app `halted` {need}" in cluster.run("cluster", "status").stdout
+    assert cluster.metrics(1)['rekindle_app_service_outdated{app="halted",service="bank",revision="2"}'] == 2
+
+    stop(loans.bank)
+    until(lambda: not any(session.status().stranded for session in loans.sessions))
+    loans.serve(loans.write("bank2", PATCHED, BANK), "--role", "bank")
+    for session in loans.sessions:
+        session.signal("person", "yes")
+        session.result(TIMEOUT)
+    assert len(loans.effects()) == 3

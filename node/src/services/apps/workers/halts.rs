@@ -1,0 +1,68 @@
+//! Marks a session as stranded if each of its roles has workers, but no combination of them has one protocol that it could follow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::attachment::Service;
+use rekindle_statemachine::apps::session::{AppSession, Binding};
+use tokio::time::Instant;
+
+use super::releases;
+use crate::state::app_hub::AppHub;
+use crate::state::app_workers::{Halt, Stranded};
+
+/// How long a session must lack workers. The services of one release do not start at the same moment.
+const HALT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Updates the record of a session that has had no workers since `absent_since`, and no revision to move to.
+pub(super) fn note(hub: &AppHub, apps: &Apps, session: &AppSession, absent_since: Instant) {
+    if absent_since.elapsed() < HALT_TIMEOUT {
+        return;
+    }
+    let (generation, found) = (session.generation, diagnose(apps, session, &hub.services()));
+    let mut stranded = hub.rollouts.stranded();
+    let last = stranded.get(&generation).filter(|last| last.halt.is_some());
+    if last.map(|last| &last.reason) == found.as_ref().map(|found| &found.reason) {
+        return;
+    }
+    if let Some(found) = found {
+        let (app, id, reason) = (&found.app, &found.id.0, &found.reason);
+        tracing::warn!(app, session = id, reason, "the services of a session have different protocols");
+        stranded.insert(generation, found);
+    } else {
+        stranded.remove(&generation);
+    }
+    drop(stranded);
+    hub.touch(generation);
+}
+
+/// `None` if a service is down, or if the session only waits to move back to an earlier version.
+fn diagnose(apps: &Apps, session: &AppSession, services: &[Arc<Service>]) -> Option<Stranded> {
+    let spec = apps.spec_of(session);
+    let has_workers = |role| !releases::workers_of(&spec.app, role, services).is_empty();
+    if spec.is_plain || session.binding.holder().is_some() || !spec.roles_with_code().all(has_workers) {
+        return None;
+    }
+    let (id, latest) = apps.latest(&spec.app)?;
+    let next = latest.spec.workflow(&session.workflow).filter(|next| next.has_several_services())?;
+    let (revision, attached) = (latest.number, next.attached.as_ref()?);
+    let leader = attached.roles.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+    let protocol =
+        format!("the protocol of revision {revision}, which `{leader}` has in version `{}`", attached.version);
+    let obstacles = releases::obstacles(next, &Binding::default(), services, &protocol);
+    (!obstacles.is_empty() && !session.binding.is_served(spec, services)).then(|| Stranded {
+        app: spec.app.clone(),
+        id: session.id.clone(),
+        tried_at: (session.placement.epoch, session.revision),
+        target: (id, Binding::default()),
+        reason: obstacles.join("; "),
+        differs: false,
+        halt: Some(Halt {
+            revision,
+            services: releases::outdated(next, services).iter().map(releases::name).collect(),
+        }),
+        failed: Instant::now(),
+        retry_delay: Duration::ZERO,
+    })
+}
