@@ -85,6 +85,7 @@ files! {
     "/apps/parts.js" SCRIPT "apps/parts.js";
     "/apps/rollbacks.js" SCRIPT "apps/rollbacks.js";
     "/apps/search.js" SCRIPT "apps/search.js";
+    "/apps/services.js" SCRIPT "apps/services.js";
     "/apps/session.js" SCRIPT "apps/session.js";
     "/apps/signal.js" SCRIPT "apps/signal.js";
     "/apps/timeline.js" SCRIPT "apps/timeline.js";

@@ -46,11 +46,13 @@ import { Problem, call } from "../calls.js";
  *   places: {state: number, roles: string[], next: string[]}[]}} Graph
  * @typedef {{entries: Entry[], omitted: number, graphs: Graph[], model_usage?: ModelUsage, operations?: Operation[]}} Timeline
  * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[],
- *   version: string | null}} Revision
+ *   version: string | null, absent_roles: string[]}} Revision
  * @typedef {{name: string, cron: string, timezone: string, next_ms: number, paused: boolean, blocked_by: ?{id: string, status: string}}} Schedule
  * @typedef {{name: string, active: number, queued: number, max_concurrent: number, queued_since_ms: number,
  *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[], workflows: Workflow[],
- *   limits: Limit[]}} App
+ *   limits: Limit[], workers: Worker[], releases: Release[]}} App
+ * @typedef {{name: string, version: string, roles: string[], revisions: number[], leaving: boolean}} Worker
+ * @typedef {{roles: string[], released: boolean, versions: string[]}} Release
  * @typedef {{session: string, protocol: string, phase: string, started_at_ms: number, recoveries: number,
  *   reason?: string}} DeploymentSession
  * @typedef {{number: number, payload: unknown, payload_content_type?: string}} Output

@@ -1,4 +1,4 @@
-// One app, with the recovery table of its newest revision.
+// One app, with its services and the recovery table of its newest revision.
 
 import { html } from "../elements.js";
 import { table } from "../words.js";
@@ -6,6 +6,7 @@ import { get, listApps } from "./api.js";
 import { Notice } from "./notice.js";
 import { card } from "./overview.js";
 import { note } from "./parts.js";
+import { services } from "./services.js";
 
 /**
  * @typedef {{workflow: string, role: string, state: string, resumes: Record<string, string[]>, untouched: string[],
@@ -46,7 +47,8 @@ export class AppPage {
     const heading = html("h1", {}, "App");
     if (!this.#app) return [heading, note(`There is no app “${this.title}”.`)];
     const rows = table(HEADINGS, this.#rows.map(cells), "No role has code.");
-    return [heading, this.#notice.draw(), card(this.#app, this.#notice.performer(act)), html("section", { id: "recovery-table" }, html("h2", {}, "Recovery table"), rows)];
+    const recovery = html("section", { id: "recovery-table" }, html("h2", {}, "Recovery table"), rows);
+    return [heading, this.#notice.draw(), card(this.#app, this.#notice.performer(act)), services(this.#app), recovery];
   }
 }
 
