@@ -13,7 +13,17 @@ from typing import Any
 from tools.cluster import TIMEOUT, ClusterError, until
 
 from ..scratch import LONG_LEASE, Scratch, scratch
-from . import app_sessions, ledger_sessions, node_files, plan_sessions, services, sessions, stop_sessions, workflow_sessions
+from . import (
+    app_sessions,
+    ledger_sessions,
+    node_files,
+    plan_sessions,
+    repair_sessions,
+    services,
+    sessions,
+    stop_sessions,
+    workflow_sessions,
+)
 
 DIRECTORY = Path(__file__).parents[3] / "statemachine/tests/formats/releases"
 # Raft's own entries have no command.
@@ -74,6 +84,7 @@ def write(commit: str, binary: Path) -> None:
         _workflows(cluster, recorder)
         _attached(cluster, recorder, ledger_sessions.python(commit))
         _stops(cluster, recorder)
+        _repairs(cluster, recorder)
         _protocols(cluster, recorder.snapshot)
         recorder.restart_node("--archive-after=1s")
         node_files.wait_until_archived(cluster)
@@ -215,6 +226,21 @@ def _stops(cluster: Scratch, recorder: _Recorder) -> None:
     sessions.start(cluster, "stays.supplied", "supplied-copy", "--from=supplied.json")
     recorder.snapshot()
     if broken := [text for text, holds in stop_sessions.complete(cluster).items() if not holds]:
+        raise ClusterError(f"expected: {broken}")
+
+
+def _repairs(cluster: Scratch, recorder: _Recorder) -> None:
+    """Takes a snapshot with the sessions of level 10, restricted tokens, and an unnamed schedule that has changed its position."""
+    cluster.query("cluster", "token", "create", "support", "support-token", "--no-values", "--expires-in=1h")
+    repair_sessions.create(cluster)
+    cluster.query("session", "snapshot", "tours.timed", "timed.json")
+    sessions.start(cluster, "tours.timed", "timed-copy", "--from=timed.json")
+    for name in ("Ada", "Bob"):
+        schedule = f'\n    return name\n\n\napp.schedule("0 3 29 2 *", workflow=erased, input="{name}")\n'
+        workflow_sessions.deploy_edited(cluster, "tours", "\n    return name\n", schedule)
+        cluster.query("schedule", "pause", "tours", "schedule-1")
+    recorder.snapshot()
+    if broken := [text for text, holds in repair_sessions.complete(cluster, recorder.web).items() if not holds]:
         raise ClusterError(f"expected: {broken}")
 
 

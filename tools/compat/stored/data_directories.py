@@ -41,12 +41,12 @@ def write(commit: str, binary: Path) -> None:
     """Has the binary of a release write its archive."""
     # A session runs in the directory of its deployment file, so that has to exist on every machine.
     with (
-        _reserve_endpoint(),
+        reserve_endpoint(),
         scratch(binary) as cluster,
         NamedTemporaryFile("w", dir="/tmp", suffix=".toml") as file,
         NamedTemporaryFile("w", dir="/tmp", suffix=".scr") as protocol,
     ):
-        _prepare(cluster, commit)
+        prepare(cluster, commit)
         Path(protocol.name).write_text((WORKLOAD / "loop.scr").read_text())
         retention = "" if commit == FIRST_RELEASE else 'retention = "durable"'
         Path(file.name).write_text(deployment(top=retention, protocol=Path(protocol.name)))
@@ -95,8 +95,8 @@ def pack(cluster: Scratch, names: list[str], file: Path) -> None:
 
 def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
     """Opens the archive of a release, completes its running session, and describes what went wrong."""
-    with _reserve_endpoint(), scratch(binary) as cluster:
-        _prepare(cluster, commit)
+    with reserve_endpoint(), scratch(binary) as cluster:
+        prepare(cluster, commit)
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
             archive.extractall(cluster.directory)
         if encrypts:
@@ -136,7 +136,7 @@ def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
 
 
-def _reserve_endpoint() -> socket.socket:
+def reserve_endpoint() -> socket.socket:
     """Waits for the other checks on this machine. The lock is an abstract socket, because a file would belong to one user."""
     lock = socket.socket(socket.AF_UNIX)
     while True:
@@ -162,7 +162,8 @@ def _start_with_archived_sessions(cluster: Scratch, web: str) -> list[subprocess
     return [cluster.add_node("--web", web, LONG_LEASE), agent]
 
 
-def _prepare(cluster: Scratch, commit: str) -> None:
+def prepare(cluster: Scratch, commit: str) -> None:
+    """Gives the cluster the fixed address, and the Python environment of the apps."""
     cluster.endpoints = [_ENDPOINT]
     app_sessions.prepare(cluster)
     workflow_sessions.prepare(cluster)

@@ -90,6 +90,16 @@ def deploy(cluster: Scratch, app: str, *flags: str) -> None:
     cluster.environment = usual
 
 
+def deploy_edited(cluster: Scratch, app: str, old: str, new: str) -> None:
+    """Replaces text in the copy of an app that `deploy` has made, and deploys that copy."""
+    source = cluster.directory / f"front-desk/{app}.py"
+    source.write_text(source.read_text().replace(old, new))
+    usual = cluster.environment
+    cluster.environment = usual | {"REKINDLE_PYTHON": str(cluster.directory / "python/bin/python3")}
+    cluster.query("deploy", f"front-desk/{app}.py")
+    cluster.environment = usual
+
+
 def create_finished(cluster: Scratch, session: str) -> None:
     """Runs a workflow of `desk` to its end."""
     sessions.start(cluster, "desk.booking", session)

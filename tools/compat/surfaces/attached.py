@@ -1,4 +1,4 @@
-"""What feature levels 7 to 9 show to programs: the protocol of attached workers, versions, orphans, forks, callbacks, exports and stops."""
+"""What feature levels 7 to 10 show to programs: attached workers, versions, orphans, forks, callbacks, exports, stops, repairs and erasure."""
 
 import json
 import subprocess
@@ -42,6 +42,7 @@ def observe(binary: Path, recorded: set[str]) -> set[str]:
         tour.note_close("a drain", worker)
         tour.grants()
         tour.stops()
+        tour.repairs()
         return tour.finish()
 
 
@@ -131,6 +132,26 @@ class _AttachedTour(AppTour):
         self.facts.update(f"fate of `{step['name']}` in `stay`: {step['fate']}" for step in shown["orphaned_steps"])
         self.call("GET", "/sessions/stay/timeline")
         self.note("session delete stay --descendants")
+
+    def repairs(self) -> None:
+        """Uses the worker of `stops`."""
+        self.note("session start --app inn.stay --session mended --label guest=ada")
+        self.wait_until("session show mended", r'"questions":\[\{')
+        self.note("session repair mended --step quote --result 7 --dry-run --force")
+        self.note("session repair mended --step missing")
+        self.call("POST", "/sessions/mended/repair", {"step": "quote", "dry_run": True, "force": True})
+        self.note("session erase mended")
+        self.note("session cancel mended")
+        self.note("session result mended")
+        self.note("session list --app inn --orphaned")
+        self.note("session resolve mended unlock --reason unlocked")
+        self.call("POST", "/sessions/mended/resolve", {"reason": "checked"})
+        self.note("session show mended")
+        self.note("session erase --label guest=ada --dry-run")
+        self.note("session erase mended --receipt receipt.json")
+        self.facts.update(json_facts("receipt ", json.loads((self.cluster.directory / "receipt.json").read_text())))
+        self.note("session result mended", label="erased")
+        self.call("GET", "/sessions/mended", label="erased")
 
     def _rpc(self, method: str, request: bytes) -> bytes:
         with grpc.insecure_channel(self.cluster.endpoints[0], [("grpc.enable_http_proxy", 0)]) as channel:

@@ -5,7 +5,7 @@ import pytest
 
 from tools.cluster import binary
 from tools.compat import record
-from tools.compat.stored import data_directories, embedded_directories
+from tools.compat.stored import data_directories, embedded_directories, encrypted_directories
 
 BINARY = binary()
 
@@ -29,4 +29,11 @@ def test_the_stored_sessions_of_a_release_finish(release, encrypts):
 @pytest.mark.parametrize("release", embedded_directories.releases())
 def test_the_embedded_sessions_of_a_release_finish(release):
     breaks = embedded_directories.check(release, BINARY)
+    assert not breaks, "\n".join(breaks)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", encrypted_directories.releases())
+def test_the_encrypted_sessions_of_a_release_finish(release):
+    breaks = encrypted_directories.check(release, BINARY)
     assert not breaks, "\n".join(breaks)

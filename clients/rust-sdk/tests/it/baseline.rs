@@ -1,4 +1,5 @@
-//! The public items of releases 9339f13e, be91d4be, fe7b329e, acd68799 and 4e215796. A change that stops this file from compiling breaks programs.
+//! The public items of releases 9339f13e, be91d4be, fe7b329e, acd68799, 4e215796 and cad44a49. A change that stops this file
+//! from compiling breaks programs.
 //!
 //! Add the items of a new release; never change or remove one. Struct patterns are exhaustive where a program's may be.
 
@@ -585,6 +586,38 @@ const _: fn(&Context, Step<u8>, Report<u8>, rekindle_sdk::testing::Outcome) = |c
         (outcome.result, outcome.orphaned_steps) => (Payload, Vec<String>);
     }
     futures! { ctx.cleanup(step) => Res<u8>; }
+};
+
+const _: fn(&Context, &Child, &Handle, rekindle_sdk::client::Repair) = |ctx, child, handle, repair| {
+    use rekindle_sdk::client::Repair;
+
+    types! {
+        Filter::orphaned => fn(Filter) -> Filter;
+        Filter::until => fn(Filter, SystemTime) -> Filter;
+        Rewind::reason => fn(Rewind, &str) -> Rewind;
+        Repair::from(Rewind::default()) => Repair;
+        [Repair::keep, Repair::ask_again] => [fn(Repair, &str) -> Repair; 2];
+        Retry::jitter => fn(Retry, bool) -> Retry;
+        Retry::then_pause => fn(Retry) -> Retry;
+        Step::heartbeat_timeout => WithDuration;
+        rekindle_sdk::remaining_time => fn() -> Option<Duration>;
+        rekindle_sdk::heartbeat => fn() -> rekindle_sdk::Heartbeat;
+        rekindle_sdk::heartbeat().report(&1) => Res<()>;
+        rekindle_sdk::heartbeat().last() => Res<Option<u8>>;
+        Kit::patches_off => fn(Kit, &[&str]) -> Kit;
+        Box::pin(ctx.messages("peer", Some("end"))) => BoxStream<'_, Res<Message>>;
+    }
+    futures! {
+        ctx.ask("peer", "label", &1) => Res<Message>;
+        ctx.link("peer", "label", &1) => Res<String>;
+        ctx.send_signal("session", "name", &1) => Res<()>;
+        ctx.send_signal_to("session", "role", "name", &1) => Res<()>;
+        ctx.cancel_child("id") => Res<()>;
+        child.send("name", &1) => Res<()>;
+        child.cancel() => Res<()>;
+        handle.repair(repair) => Res<Rollback>;
+        handle.resolve(Some("step"), "reason") => Res<()>;
+    }
 };
 
 // Programs also name the items that the macro generates.

@@ -20,7 +20,7 @@ use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::ids::NodeId;
 
 /// Each release, with the app commands that it has.
-const RELEASES: [(&str, &str); 5] = [
+const RELEASES: [(&str, &str); 6] = [
     (
         "9339f13e",
         "Control Delegation DeleteApp Deploy Expire Place Report Reshape Restore Signal Start StartChild Tick Wake",
@@ -45,6 +45,12 @@ const RELEASES: [(&str, &str); 5] = [
         // `Operate` wraps the commands of operators.
         "Adopt Archive Callback Delegation DeleteApp Deploy Expire Operate Place Promote Rebind Relocate Report Restore \
          Rollout Schedule Send Signal Start StartChild Tick Vacated Wake",
+    ),
+    (
+        "cad44a49",
+        // It also wraps `Move` and `Resolve`.
+        "Adopt Archive Callback Delegation DeleteApp Deploy Erase Expire Operate Place Promote Rebind Relocate Report \
+         Restore Rollout Schedule Send Signal Start StartChild Tick Vacated Wake",
     ),
 ];
 /// The releases that have `segments`, `digests`, and the history's index in the store.
@@ -189,6 +195,10 @@ fn the_history_records_of_a_release_are_read() {
             let Some(generation) = history::summary_generation(key) else { continue };
             let summary: Summary = history::decode(value).expect("a summary");
             let details_key = history::details_key(generation);
+            if summary.labels.contains_key("erased") {
+                assert!(!store.contains_key(&details_key), "{release}: a tombstone has details");
+                continue;
+            }
             let details: Details = match segment(release, &store[&details_key]) {
                 Some(segment) => segment.details(generation).expect("details").expect("a session of the segment"),
                 None => history::decode(&store[&details_key]).expect("details"),
@@ -232,6 +242,10 @@ fn the_index_of_a_release_leads_to_segments_with_the_records_that_they_replaced(
             let finished: Finished =
                 history::decode(&after[&history::finished_key(&summary.id)]).expect("an index entry");
             assert_eq!(finished.generation, generation);
+            if summary.labels.contains_key("erased") {
+                assert!(matches!(finished.kind, Kind::Erased { .. }), "{release}: {finished:?}");
+                continue;
+            }
             assert!(matches!(finished.kind, Kind::Archived { .. }), "{release}: {finished:?}");
 
             let details_key = history::details_key(generation);
