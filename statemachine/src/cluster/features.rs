@@ -127,6 +127,8 @@ pub enum Feature {
     UncheckedPasts,
     /// A worker can attach only for the trials that check its service's release.
     Candidates,
+    /// The snapshot of an app session has version 5, which earlier releases refuse by its number.
+    SnapshotVersion5,
 }
 
 impl Feature {
@@ -174,7 +176,8 @@ impl Feature {
             | Feature::InheritedValues
             | Feature::SharedProtocols
             | Feature::UncheckedPasts
-            | Feature::Candidates => Level(11),
+            | Feature::Candidates
+            | Feature::SnapshotVersion5 => Level(11),
         }
     }
 }

@@ -92,11 +92,11 @@ def test_level_6_refuses_the_settings_and_the_session_files_of_level_7(cluster, 
 
     with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=6"]) as held:
         # Release 0.3.0 reads only version 1.
-        assert (export(held, tmp_path / "6.json"), export(cluster, tmp_path / "9.json")) == (1, 4)
+        assert (export(held, tmp_path / "6.json"), export(cluster, tmp_path / "11.json")) == (1, 5)
         start = ("session", "start", "--app", "levelled", "--from")
-        assert "the snapshot needs feature level 9" in held.run(*start, tmp_path / "9.json").stderr
+        assert "the snapshot needs feature level 11" in held.run(*start, tmp_path / "11.json").stderr
         cluster.cli(*start, tmp_path / "6.json")
-        cluster.cli(*start, tmp_path / "9.json")
+        cluster.cli(*start, tmp_path / "11.json")
         for name, value in [("on_orphan", "pause"), ("claim_timeout", "1s"), ("keep_checkpoints", 2)]:
             assert f"`{name}` needs feature level 7" in held.run("deploy", "--check", app(f"{name}={value!r}")).stderr
         held.deploy(app("on_orphan='report'"))

@@ -26,9 +26,12 @@ const STATE: Format = Format::file("snapshot of an app session", 1);
 const LEDGER_STATE: Format = Format::file("snapshot of an app session", 2);
 /// Likewise from [`Feature::Matching`] on.
 const MATCHING_STATE: Format = Format::file("snapshot of an app session", 3);
-/// Likewise from [`Feature::Stops`] on.
+/// Likewise from [`Feature::Stops`] on. At level 10 it may also hold what that level has added, which release 0.6.0 cannot decode.
 const STOPS_STATE: Format = Format::file("snapshot of an app session", 4);
-const FORMATS: [(Format, Feature); 4] = [
+/// Likewise from [`Feature::SnapshotVersion5`] on.
+const LEVEL_11_STATE: Format = Format::file("snapshot of an app session", 5);
+const FORMATS: [(Format, Feature); 5] = [
+    (LEVEL_11_STATE, Feature::SnapshotVersion5),
     (STOPS_STATE, Feature::Stops),
     (MATCHING_STATE, Feature::Matching),
     (LEDGER_STATE, Feature::Ledger),
