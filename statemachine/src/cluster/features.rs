@@ -129,6 +129,8 @@ pub enum Feature {
     Candidates,
     /// The snapshot of an app session has version 5, which earlier releases refuse by its number.
     SnapshotVersion5,
+    /// Several similar unnamed schedules keep their states when a release edits them.
+    EditedSchedules,
 }
 
 impl Feature {
@@ -177,7 +179,8 @@ impl Feature {
             | Feature::SharedProtocols
             | Feature::UncheckedPasts
             | Feature::Candidates
-            | Feature::SnapshotVersion5 => Level(11),
+            | Feature::SnapshotVersion5
+            | Feature::EditedSchedules => Level(11),
         }
     }
 }

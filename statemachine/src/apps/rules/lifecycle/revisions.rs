@@ -8,7 +8,6 @@ use super::schedule_states;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::{App, AppEffect, Revision, RevisionId, RevisionSpec, Rollout, limits};
 use crate::apps::rules::context::ApplyContext;
-use crate::cluster::features::Feature;
 use crate::reply::{AppReply, Refusal};
 
 pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -> Result<AppReply, Refusal> {
@@ -88,9 +87,8 @@ fn idle_versions(context: &ApplyContext<'_>, app: Option<&str>) -> Vec<RevisionI
 fn make_latest(context: &mut ApplyContext<'_>, id: RevisionId, spec: &RevisionSpec) {
     let previous = context.state.latest(&spec.app);
     let before = context.state.app(&spec.app).cloned().unwrap_or_default();
-    let follows_unnamed = context.level.has(Feature::UnnamedSchedules);
     let previous = (previous.map(|(_, latest)| &*latest.spec), &before);
-    let ticks = schedule_states::carry_over(previous, spec, context.now, follows_unnamed);
+    let ticks = schedule_states::carry_over(previous, spec, context.now, context.level);
     let app = App { latest: Some(id), deployed: before.deployed, max_concurrent: spec.max_concurrent, ticks };
     context.state.apps.insert(spec.app.clone(), app);
     context.effects.push(AppEffect::RevisionsChanged);

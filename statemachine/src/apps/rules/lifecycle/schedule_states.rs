@@ -2,17 +2,22 @@
 //! which ids its sessions get.
 //!
 //! The SDKs name an unnamed schedule by its position, which changes when another one is declared above it. So such a schedule is
-//! recognised by what it starts and when.
+//! recognised by what it starts and when. If a release edits several similar ones, they keep their order, unless their inputs suggest
+//! another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apps::model::{App, LastTick, PAUSED, RevisionSpec, Schedule};
+use crate::cluster::features::{Feature, Level};
 use crate::encoding::bytes;
 use crate::ids::EntryTime;
 
 /// What two schedules must have in common, from the most to the least: the workflow, the input and the times.
 const LIKENESSES: [[bool; 3]; 5] =
     [[true, true, true], [true, true, false], [true, false, true], [true, false, false], [false, true, true]];
+
+/// Only so much of an input is compared word by word.
+const COMPARED_BYTES: usize = 1024;
 
 /// A schedule with the workflow that it starts.
 type Job<'a> = (&'a Schedule, &'a str);
@@ -22,8 +27,9 @@ pub(super) fn carry_over(
     (previous, app): (Option<&RevisionSpec>, &App),
     next: &RevisionSpec,
     now: EntryTime,
-    follows_unnamed: bool,
+    level: Level,
 ) -> BTreeMap<String, LastTick> {
+    let (follows_unnamed, follows_edits) = (level.has(Feature::UnnamedSchedules), level.has(Feature::EditedSchedules));
     let is_named = |schedule: &Schedule| !(follows_unnamed && is_positional(&schedule.name));
     let fresh = |series: &str, new: &Schedule| {
         let series = (!is_named(new) && series != new.name).then(|| series.to_owned());
@@ -51,7 +57,10 @@ pub(super) fn carry_over(
             let olds: Vec<_> = unnamed.extract_if(.., |job| is_like(*job, first, likeness)).collect();
             if olds.is_empty() {
                 unmatched.extend(news);
-            } else if likeness == LIKENESSES[0] || (olds.len(), news.len()) == (1, 1) {
+            } else if likeness == LIKENESSES[0]
+                || (olds.len(), news.len()) == (1, 1)
+                || (follows_edits && keep_their_order(&olds, &news, likeness))
+            {
                 states
                     .extend(olds.iter().zip(&news).map(|((old, _), (new, _))| (new.name.clone(), continued(old, new))));
                 unmatched.extend(news.iter().skip(olds.len()));
@@ -71,6 +80,27 @@ pub(super) fn carry_over(
     }
     states.extend(open.into_iter().map(|job @ (new, _)| (new.name.clone(), fresh(&unused_series(app, job), new))));
     states
+}
+
+/// Whether the first old schedule has become the first new one, and so on. That holds unless another pairing has more words of the
+/// inputs in common. A tie is enough only if no schedule was added or removed, and each has kept its input or its times.
+fn keep_their_order(olds: &[Job<'_>], news: &[Job<'_>], likeness: [bool; 3]) -> bool {
+    let (olds, news): (Vec<_>, Vec<_>) = (olds.iter().map(words).collect(), news.iter().map(words).collect());
+    let common =
+        |old: usize, new: usize| olds.get(old).zip(news.get(new)).map_or(0, |(old, new)| old.intersection(new).count());
+    let (paired, all) = (olds.len().min(news.len()), olds.len().max(news.len()));
+    let accepts_tie = paired == all && (likeness[1] || likeness[2]);
+    (0..paired).all(|one| {
+        (one + 1..all).all(|other| {
+            let (kept, swapped) = (common(one, one) + common(other, other), common(one, other) + common(other, one));
+            kept > swapped || (accepts_tie && kept == swapped)
+        })
+    })
+}
+
+fn words<'a>(&(schedule, _): &Job<'a>) -> BTreeSet<&'a [u8]> {
+    let input = &schedule.input.data[..schedule.input.data.len().min(COMPARED_BYTES)];
+    input.split(|byte| byte.is_ascii() && !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect()
 }
 
 /// The schedule's name, with a suffix if another schedule has had that series. It is the same whenever the schedule is added again.
