@@ -63,19 +63,19 @@ def serve_killable(
 
 @contextlib.contextmanager
 def serve_editions(
-    binary: Path, app: Path, directory: Path, python_sdk: Path, editions: Iterable[int | None]
-) -> Iterator[list[str]]:
-    """Like `serve`, with an app for each edition. These apps evict no session and kill no slow worker."""
+    binary: Path, app: Path, directory: Path, python_sdk: Path, files: Iterable[tuple[str, int | None]]
+) -> Iterator[Cluster]:
+    """Deploys files of the app's directory, each with an edition. The interpreters then evict no session and kill no slow worker."""
     # A deployment installs the binary's TypeScript SDK only if the project has none.
     project = shutil.copytree(app.parent, directory / "app", ignore=shutil.ignore_patterns("node_modules", ".*", "__pycache__"))
     cluster = Cluster(directory, nodes=1, program=binary)
     cluster.environment["PYTHONPATH"] = str(python_sdk)
     with cluster:
         cluster.wait_for_agent()
-        for edition in editions:
+        for file, edition in files:
             cluster.environment["GENERATOR_EDITION"] = str(edition or "none")
-            cluster.deploy(project / app.name)
-        yield cluster.endpoints
+            cluster.deploy(project / file)
+        yield cluster
 
 
 def edition_app(language: str, edition: int | None) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from .. import programs
 from ..dice import Dice
 from ..programs import Booking, Child, Ending, Op, Program, Purchase, Round, Sleep, Step, Tasks
+from . import scenarios
 
 HOLDERS = {
     "python": ("argument", "keyword", "partial", "closure", "variable", "receiver", "loop", "default", "result"),
@@ -21,11 +22,19 @@ _HOUR_MS = 3_600_000
 
 @dataclass
 class Case:
-    """A program, and the edition of its app."""
+    """A program or the name of a scenario, and the edition of its app. Scenarios have negative seeds."""
 
     seed: int
     edition: int | None
     program: Program
+    scenario: str | None = None
+
+
+def of_scenarios() -> list[Case]:
+    """Each workflow in each edition, and the schedules."""
+    named = [(name, edition) for name in scenarios.WORKFLOWS for edition in dict.fromkeys(EDITIONS)]
+    named += [(name, None) for name in scenarios.SCHEDULES]
+    return [Case(-number, edition, Program([]), name) for number, (name, edition) in enumerate(named, 1)]
 
 
 def generate(seed: int, language: str, has_editions: bool = True) -> Case:

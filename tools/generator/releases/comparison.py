@@ -11,8 +11,8 @@ from pathlib import Path
 from tools.cluster.commands import Commands
 
 from .. import interpreters
-from . import intended, runs
-from .cases import HOLDERS, Case, generate
+from . import intended, runs, scenarios
+from .cases import HOLDERS, Case, generate, of_scenarios
 from .outcomes import Outcome, describe
 from .recordings import Recording, RecordingError
 
@@ -47,12 +47,17 @@ def check_arguments(parser: argparse.ArgumentParser, options: argparse.Namespace
 
 
 def record(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
-    """Writes the recording, unless a program hangs."""
+    """Writes the recording, unless a program hangs or a scenario does not complete."""
     seeds = dict.fromkeys(options.seeds or range(options.seed, options.seed + options.programs))
     cases = [generate(seed, options.language, has_editions=not options.basic) for seed in seeds]
+    if options.language == "python" and not (options.seeds or options.basic):
+        cases += of_scenarios()
     played = list(zip(cases, _play(cases, options, binary, app, directory)))
     if hanging := [case.seed for case, outcome in played if not _ENDS.issuperset(outcome.statuses.values())]:
         print(f"nothing was recorded, because the seeds {hanging} did not end within --timeout\n  events: {directory}")
+        return False
+    if broken := [case.scenario for case, outcome in played if case.scenario and outcome.statuses["main"] != "completed"]:
+        print(f"nothing was recorded, because the scenarios {broken} did not complete\n  events: {directory}")
         return False
     release = Commands(program=binary).cli("--version").stdout.split()[1]
     Recording(release, options.language, played).write(options.record)
@@ -73,7 +78,7 @@ def compare(options: argparse.Namespace, binary: Path, app: Path, directory: Pat
             counts[f"with {difference.name}"] += 1
         else:
             counts["unlisted"] += 1
-            print(f"seed {case.seed}, edition {case.edition or 'none'}:\n{describe(old, new)}")
+            print(f"seed {case.seed}{f' ({case.scenario})' if case.scenario else ''}, edition {case.edition or 'none'}:\n{describe(old, new)}")
     print(f"{len(chosen)} programs of {recording.release}: " + ", ".join(f"{n} {it}" for it, n in counts.items()))
     if counts["unlisted"]:
         print(f"events: {directory}\nhint: explain an intended difference in {intended.GUIDE}, and list it in {intended.__file__}")
@@ -82,6 +87,6 @@ def compare(options: argparse.Namespace, binary: Path, app: Path, directory: Pat
 
 def _play(cases: list[Case], options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> list[Outcome]:
     warnings.filterwarnings("ignore", ".* has orphaned steps")
-    editions, lanes = {case.edition for case in cases}, options.concurrency or _LANES
-    with interpreters.serve_editions(binary, app, directory, options.python_sdk.absolute(), editions) as endpoints:
-        return asyncio.run(runs.play(cases, options.language, endpoints, directory, lanes, options.timeout))
+    files = {(scenarios.APP_FILE if case.scenario else app.name, case.edition) for case in cases}
+    with interpreters.serve_editions(binary, app, directory, options.python_sdk.absolute(), files) as cluster:
+        return asyncio.run(runs.play(cases, options.language, cluster, directory, options.concurrency or _LANES, options.timeout))

@@ -1,11 +1,10 @@
-"""The intended differences between the previous release and this build."""
+"""The intended differences between the previous release and this build. Each replaces a wrong outcome by the right one."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
-from ..programs import Booking, walk
+from . import scenarios
 from .cases import Case
 from .outcomes import Outcome
 from .recordings import Recording
@@ -15,41 +14,31 @@ GUIDE = "docs/guides/operating/upgrades.md"
 
 @dataclass(frozen=True)
 class Difference:
-    """A change of behaviour since `release`.
+    """A correction since `release`.
 
     Attributes:
+        scenarios: Those that show it. A difference in a generated program needs a scenario, which defines the right outcome.
         line: Its text in that release's section of the upgrade guide.
-        explains: Whether it accounts for everything that differs between the old outcome and the new one.
     """
 
     name: str
     release: str
-    language: str
+    scenarios: tuple[str, ...]
     line: str
-    explains: Callable[[Case, Outcome, Outcome], bool]
 
 
 def find(recording: Recording, case: Case, old: Outcome, new: Outcome) -> Difference | None:
-    """The listed difference that leads from the old outcome to the new one."""
-    listed = (it for it in DIFFERENCES if (it.release, it.language) == (recording.release, recording.language))
-    return next((it for it in listed if it.explains(case, old, new)), None)
-
-
-def _books_to_the_right_tenant(case: Case, old: Outcome, new: Outcome) -> bool:
-    """A booking that the old release has left on the default tenant is now on that of its first step."""
-    private = {op.id for op in walk(case.program.ops) if isinstance(op, Booking) and op.memory in ("number", "list")}
-    ledger = old.ledgers.get("main", [])
-    first = {id: value for event, id, value in reversed(ledger) if event == "book" and id in private}
-    corrected = [[event, id, first[id] if event == "book" and id in first else value] for event, id, value in ledger]
-    return case.edition != 3 and replace(old, ledgers=old.ledgers | {"main": corrected}) == new
+    """The listed difference that leads from a wrong outcome to the right one."""
+    if case.scenario is None or not old != new == scenarios.right_outcome(case.scenario):
+        return None
+    return next((it for it in DIFFERENCES if it.release == recording.release and case.scenario in it.scenarios), None)
 
 
 DIFFERENCES = [
-    Difference(
-        "a private attribute left alone",
-        release="0.6.0",
-        language="python",
-        line="In editions 1 and 2, a Python replay no longer restores the private attributes of an object that holds a connection.",
-        explains=_books_to_the_right_tenant,
-    ),
+    Difference("a full wait", "0.7.0", ("fixed_backoff",), "Jitter no longer shortens a wait"),
+    Difference("a real clock", "0.7.0", ("loop_time",), "`loop.time()` no longer runs ahead"),
+    Difference("a finished cleanup", "0.7.0", ("draining_task", "sleeping_cleanup"), "waits for a task that still works"),
+    Difference("restored data", "0.7.0", ("locked_cart",), "A lock is not a connection"),
+    Difference("a committed transaction", "0.7.0", ("frozen_transaction",), "may hold a frozen dict"),
+    Difference("kept schedules", "0.7.0", ("edited_schedules", "busy_schedules"), "Edited unnamed schedules keep their order"),
 ]

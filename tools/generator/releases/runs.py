@@ -7,11 +7,13 @@ import contextlib
 from pathlib import Path
 
 import rekindle
+from tools.cluster import Cluster
 
 from .. import interpreters
 from ..driver import Run
 from ..history import Violation, note, read_events
 from ..kills import Killer
+from . import scenarios
 from .cases import Case
 from .outcomes import Outcome, observe
 
@@ -44,15 +46,25 @@ class _FixedRun(Run):
         return []
 
 
-async def play(cases: list[Case], language: str, endpoints: list[str], directory: Path, lanes: int, timeout: float) -> list[Outcome]:
+async def play(cases: list[Case], language: str, cluster: Cluster, directory: Path, lanes: int, timeout: float) -> list[Outcome]:
     """Returns the outcome of each case. Its events stay in `directory`."""
     free, idle_killer = asyncio.Semaphore(lanes), Killer(directory, max_wait=0)
 
     async def play_one(client: rekindle.AsyncClient, case: Case) -> Outcome:
+        if case.scenario in scenarios.SCHEDULES:
+            return await asyncio.to_thread(scenarios.play_schedules, cluster, case.scenario)
+        if case.scenario is not None:
+            workflow = f"{interpreters.edition_app('scenarios', case.edition)}.{case.scenario}"
+            return await scenarios.play_workflow(client, workflow, directory / f"{case.scenario}-{case.edition}", timeout)
         async with free:
             run = _FixedRun(client, idle_killer, case.program, directory / f"seed-{case.seed}.jsonl")
             await run.play(interpreters.edition_app(language, case.edition), timeout)
             return observe(case.program, run.history, run.orphaned_steps)
 
-    async with rekindle.AsyncClient(endpoints, timeout=timeout) as client:
-        return await asyncio.gather(*(play_one(client, case) for case in cases))
+    async with rekindle.AsyncClient(cluster.endpoints, timeout=timeout) as client:
+        outcomes: dict[int, Outcome] = {}
+        # Under the load of the generated programs, a wait that is too short would look long enough.
+        for are_scenarios in (True, False):
+            batch = [case for case in cases if (case.scenario is not None) == are_scenarios]
+            outcomes |= zip((case.seed for case in batch), await asyncio.gather(*(play_one(client, case) for case in batch)))
+        return [outcomes[case.seed] for case in cases]

@@ -14,8 +14,8 @@ from tools.generator import programs
 from tools.generator.__main__ import main
 from tools.generator.history import Event, History
 from tools.generator.programs import Booking, Program, Purchase, Step, Tasks
-from tools.generator.releases import cases, intended
-from tools.generator.releases.outcomes import Outcome, observe
+from tools.generator.releases import cases, intended, scenarios
+from tools.generator.releases.outcomes import observe
 from tools.generator.releases.recordings import Recording
 
 PREVIOUS = Path(__file__).parent / "previous"
@@ -28,7 +28,7 @@ def test_programs_behave_as_on_the_previous_release(capsys):
     status = main([str(binary()), "--compare", str(PREVIOUS / "python.json.xz")])
     printed = capsys.readouterr().out
     assert status == 0, printed
-    unused = [it.name for it in intended.DIFFERENCES if it.language == "python" and it.name not in printed]
+    unused = [it.name for it in intended.DIFFERENCES if it.name not in printed]
     assert not unused
 
 
@@ -90,30 +90,30 @@ def test_an_outcome_keeps_the_order_within_a_task_and_the_equality_of_keys():
     assert effects([1, 2, 3], "abb") != usual
 
 
-BOOKED = [["book", 1, 7], ["call", 2, 0]]
-MISBOOKED = Outcome({"main": [*BOOKED, ["book", 1, 0]]}, {"main": "completed"}, {}, [0], [], [], [])
-CORRECTED = replace(MISBOOKED, ledgers={"main": [*BOOKED, ["book", 1, 7]]})
+RIGHT = scenarios.right_outcome("locked_cart")
+WRONG = replace(RIGHT, ledgers={"main": [["effect", 0, "charge 0"]]})
 
 
-def is_intended(release="0.6.0", language="python", edition=None, memory="number", **changes):
-    case = cases.Case(1, edition, Program([Booking("booking", 1, memory)]))
-    return intended.find(Recording(release, language, []), case, MISBOOKED, replace(CORRECTED, **changes)) is not None
+def is_intended(release="0.7.0", scenario="locked_cart", old=WRONG, new=RIGHT):
+    return intended.find(Recording(release, "python", []), cases.Case(-1, 2, Program([]), scenario), old, new) is not None
 
 
 @pytest.mark.parametrize(
     "change",
     [
-        {"release": "0.5.0"},
-        {"language": "typescript"},
-        {"edition": 3},
-        {"memory": "token"},
-        {"memory": "data"},
-        {"result": [10]},
-        {"statuses": {"main": "paused"}},
-        {"ledgers": {"main": [*BOOKED, ["book", 1, 8]]}},
-        {"ledgers": {"main": [BOOKED[0], ["book", 1, 7]]}},
+        {"release": "0.6.0"},
+        {"scenario": None},
+        {"scenario": "transaction", "new": scenarios.right_outcome("transaction")},
+        {"old": RIGHT, "new": WRONG},
+        {"new": replace(RIGHT, result=[10])},
+        {"new": replace(RIGHT, statuses={"main": "paused"})},
     ],
 )
-def test_only_the_corrected_tenant_is_intended(change):
+def test_only_a_listed_correction_of_a_wrong_outcome_is_intended(change):
     assert is_intended()
     assert not is_intended(**change)
+
+
+def test_the_sample_has_each_scenario():
+    recorded = {(case.scenario, case.edition) for case, _ in Recording.read(PREVIOUS / "python.json.xz").runs}
+    assert recorded >= {(case.scenario, case.edition) for case in cases.of_scenarios()}
