@@ -144,8 +144,8 @@ class Firings:
         """
         self._follow_position()
         own = (self._timers.get((*self._position, 0, ordinal + 1)) for ordinal in range(self._ordinals[0]))
-        if deadlines := [timer.when for timer in own if timer is not None and timer.is_pending]:
-            left_ms = min((min(deadlines) - self._loop.time()) * 1000, _MAX_DELAY_MS)
+        if deadlines := [float(timer.when) for timer in own if timer is not None and timer.is_pending]:
+            left_ms = min((min(deadlines) - time.monotonic()) * 1000, _MAX_DELAY_MS)
             self._memos.tell(_EXPIRY, f"{round(time.time() * 1000 + left_ms)} {key}")
 
     def ask(self, seen: int, takes_seconds: float) -> None:
