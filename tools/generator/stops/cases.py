@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from random import Random
 from typing import Any, Literal
 
@@ -15,24 +15,23 @@ _MAX_ORDERS = 512
 
 @dataclass
 class Case:
-    """A program with the reference of each right course.
-
-    Attributes:
-        flaws: Those of the programs that the seed gave before this one.
-    """
+    """A program with the reference of each right course."""
 
     program: Op
     courses: list[Reference]
     stop: Literal["cancel", "timeout", "none"]
     is_killed: bool = False
-    flaws: list[str] = field(default_factory=list)
+
+    @property
+    def flaw(self) -> str:
+        """Why the reference cannot predict its course, if so."""
+        return self.courses[-1].flaw
 
 
 def generate(seed: int, language: str, is_calm: bool = False) -> Case:
-    """In a calm case, nothing is stopped or abandoned, and each failure of a child is caught."""
+    """In a calm case, nothing is stopped or abandoned, and each failure of a child is caught. It is the first such program of its seed."""
     random = Random(seed)
     is_killed, is_stopped, is_timed = random.random() < 0.2, random.random() < 0.8 and not is_calm, random.random() < 0.1
-    flaws = []
     for attempt in itertools.count():
         program = Writer(f"{seed}/{attempt}", language, is_killed).program()
         stop_at = None
@@ -41,11 +40,10 @@ def generate(seed: int, language: str, is_calm: bool = False) -> Case:
             # Later gates are in cleanups more often, and have more to compensate.
             stop_at = max(random.choices(range(len(gates) or 1), k=2))
         case = schedule(program, language, stop_at, seed)
-        if flaw := case.courses[-1].flaw:
-            flaws.append(flaw)
-        elif case.courses[0].roles and (all(map(_is_calm, case.courses)) or not is_calm):
+        if not is_calm or (case.courses[0].roles and not case.flaw and all(map(_is_calm, case.courses))):
             break
-    case.flaws = flaws
+    if case.flaw:
+        return case
     if is_timed and case.stop == "cancel" and len(case.courses) == 1:
         case.stop = "timeout"
     if is_killed:
@@ -56,6 +54,9 @@ def generate(seed: int, language: str, is_calm: bool = False) -> Case:
 def schedule(program: Op, language: str, stop_at: int | None, seed: int = 0) -> Case:
     """Runs the reference, and writes its gates into the program. Of several courses, the client opens those of the one that occurs."""
     courses = _courses(program.to_json(), language != "python", stop_at, seed)
+    if courses[-1].flaw:
+        # Its gates still lead a run to the stop.
+        courses = courses[-1:]
     for op in program.walk():
         op.watches = any(op.id in it.watchers for it in courses)
         if op.kind == "step" and (own := [it for it in courses if op.id in it.roles]):

@@ -28,6 +28,7 @@ _FIRST_SESSION_TIMEOUT = 3
 _PATIENCE_SHARE = 1 / 5
 _FIRST_DOUBT_SECONDS = 1
 _MAX_DOUBTS = 2
+_QUIET_SECONDS = 3
 
 
 class _Early(Exception):
@@ -70,7 +71,7 @@ class Comparison:
         counts.update(f"listed as `{fate}`" for fate in self._outcome.listed.values())
         counts.update({f"with stop `{self._case.stop}`": 1, "repeats with a longer timeout": self._repeats})
         counts.update({"with several courses": len(self._case.courses) > 1, "lost successes": len(reference.lost)})
-        counts.update(f"replaced because {flaw}" for flaw in self._case.flaws)
+        counts.update([f"judged without a reference, because {self._case.flaw}"] if self._case.flaw else [])
         return counts + Counter({"cleanup steps": len(reference.cleanups), "abandoned steps": len(reference.abandoned)})
 
     async def report(self) -> dict[str, Any]:
@@ -109,7 +110,8 @@ class Comparison:
         job, started = {"op": case.program.to_json(), "path": str(path), "workflow": workflow}, time.time()
         await self._client.start(workflow, job, id=id, timeout=limit)
         ending, watch = asyncio.create_task(self._collect()), asyncio.create_task(self._watch(patience + (limit or 0)))
-        tasks = [ending, watch, asyncio.create_task(self._open_gates()), asyncio.create_task(self._release_abandoned())]
+        drivers = [self._steer()] if case.flaw else [self._open_gates(), self._release_abandoned()]
+        tasks = [ending, watch, *map(asyncio.create_task, drivers)]
         try:
             if limit and limit < patience:
                 await asyncio.wait([ending], timeout=started + limit - time.time())
@@ -154,6 +156,42 @@ class Comparison:
                     await self._client.session(waiter).send(f"signal-{id}")
                 else:
                     note(self._session.ledger.path, "release", id=id)
+
+    async def _steer(self) -> None:
+        """Leads a run that has no reference to its stop, and then lets it take any course. Terminates it where it waits for ever."""
+        ops, gates = {op.id: op for op in self._case.program.walk()}, dict(self._case.courses[0].gates)
+        answered: set[int] = set()
+        while STOP in gates and not (self._has_reached(gates[STOP]) or self._is_quiet()):
+            await self._send_signals({id for id in gates if id in ops and self._has_reached(gates[id])}, answered)
+            await asyncio.sleep(_MAX_POLL_INTERVAL)
+        with contextlib.suppress(rekindle.SessionEnded):
+            if STOP in gates:
+                await self._session.handle.cancel()
+        self._session.note("open")
+        endless = [id for id, op in ops.items() if op.long and op.kind in ("sleep", "step")]
+        while True:
+            await self._send_signals(set(ops), answered)
+            if self._is_quiet() and any(map(self._is_pending, endless)):
+                for session in self._sessions().values():
+                    with contextlib.suppress(rekindle.SessionEnded):
+                        await self._client.session(session).terminate()
+            await asyncio.sleep(_MAX_POLL_INTERVAL)
+
+    async def _send_signals(self, ids: set[int], answered: set[int]) -> None:
+        """Answers each of these operations that is a wait and has begun, once."""
+        waits = {op.id for op in self._case.program.walk() if op.kind == "signal"}
+        self._session.read()
+        for event in list(self._session.evidence.of("begin")):
+            if event.id in (ids & waits) - answered:
+                answered.add(event.id)
+                with contextlib.suppress(rekindle.SessionEnded):
+                    await self._client.session(event.session).send(f"signal-{event.id}")
+
+    def _is_pending(self, id: int) -> bool:
+        return self._has_reached([f"begin {id}"]) and not any(self._has_reached([f"{end} {id}"]) for end in ("cancel", "error"))
+
+    def _is_quiet(self) -> bool:
+        return time.time() - self._session.ledger.path.stat().st_mtime > _QUIET_SECONDS
 
     async def _reach(self, gate: int, courses: list[Reference]) -> list[Reference]:
         """Waits until the run is at this gate of some courses, and returns those.

@@ -32,7 +32,9 @@ class Outcome:
 
 
 def check(case: Case, outcome: Outcome) -> list[Violation]:
-    """Returns the broken rules of the course that the run is closest to."""
+    """Returns the broken rules of the course that the run is closest to. Without a reference, checks only what holds for any course."""
+    if case.flaw:
+        return [Violation(*violation) for violation in _Judge(case, case.courses[0], outcome).any_course()]
     return min((_check(_Judge(case, reference, outcome)) for reference in case.courses), key=len)
 
 
@@ -59,13 +61,38 @@ class _Judge:
     def _later(self, marks: set[str], than: str) -> list[str]:
         return sorted(mark for mark in marks if self._first.get(mark, -1) > self._first[than])
 
+    def _repeats(self) -> Iterator[tuple[str, str]]:
+        for id, keys in self._keys.items():
+            if len(set(keys) if self._ops[id].recovery == "idempotent" else keys) > 1:
+                yield "twice", f"step {id} has acted {len(keys)} times"
+
+    def any_course(self) -> Iterator[tuple[str, str]]:
+        """The run's own marks tell which results were received. A terminated session has neither cleaned up nor listed anything."""
+        yield from self._repeats()
+        statuses = self._outcome.statuses
+        # The walk reaches an inner child last.
+        roles = {op.id: child.id for child in self._case.program.walk() if child.kind == "child" for op in child.walk()}
+        for id in sorted(id for id, status in statuses.items() if status not in ("completed", "failed", "cancelled", "terminated")):
+            yield "status", f"the session of role {id} is {statuses[id]}"
+        # A cleanup may outlast its role, which then notes no end of it.
+        protected = {op.id for it in self._case.program.walk() if it.kind == "cleanup" for op in it.walk()}
+        for id in sorted({*self._keys, *self._undone}):
+            status, is_received = statuses.get(roles[id]), f"return {id}" in self._first
+            is_listed = self._outcome.listed.get((roles[id], f"step-{id}")) not in (None, *_UNDONE)
+            if id in self._undone:
+                if id not in self._keys or (is_received and status == "completed"):
+                    yield "undone", f"step {id} is compensated, but has not acted or must stay"
+            elif is_received and self._ops[id].reversible and status in ("cancelled", "failed"):
+                yield "uncompensated", f"step {id} is not compensated"
+            elif not (is_received or is_listed or id in protected or status == "terminated"):
+                yield "leftover", f"step {id} acted for no caller, and is neither compensated nor listed"
+
     def effects(self) -> Iterator[tuple[str, str]]:
         reference = self._reference
         for id in sorted(reference.effects - self._keys.keys()):
             yield "cleanup" if id in reference.cleanups else "missing", f"step {id} acts in asyncio, but not here"
-        for id, keys in self._keys.items():
-            if len(set(keys) if self._ops[id].recovery == "idempotent" else keys) > 1:
-                yield "twice", f"step {id} has acted {len(keys)} times"
+        yield from self._repeats()
+        for id in self._keys:
             if id in reference.abandoned:
                 if id not in self._undone and self._fate(id) in (None, *_UNDONE):
                     yield "leftover", f"step {id} acted for no caller, and is neither compensated nor listed"

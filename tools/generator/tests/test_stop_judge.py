@@ -138,3 +138,14 @@ def test_a_success_that_is_lost_with_its_block_must_be_listed():
 @pytest.mark.parametrize("language", ["python", "typescript", "rust"])
 def test_a_seed_gives_one_case(language):
     assert all(cases.generate(seed, language) == cases.generate(seed, language) for seed in range(20))
+
+
+def test_a_program_without_a_reference_is_judged_by_its_own_marks():
+    case = case_of(step(1, reversible=True), guarded([step(2)], [Op("sleep", 3, long=True)]), stop_at=1)
+    assert case.flaw == "the cleanup never ends"
+    assert rules(case, [1, "return 1", 2], statuses={ROOT: "terminated"}) == []
+    assert rules(case, [1, "return 1", 2, "undo 1"], {2: "unreceived"}) == []
+    assert rules(case, [1, "return 1", 2, "undo 1"]) == ["leftover"]
+    assert rules(case, [1, "return 1"]) == ["uncompensated"]
+    assert rules(case, ["undo 1"]) == ["undone"]
+    assert rules(case, [], statuses={ROOT: "running"}) == ["status"]
