@@ -107,6 +107,8 @@ impl Blobs {
         let needed = stored.iter().filter(|it| it.cluster().is_none_or(|owner| owner == cluster));
         let keys: BTreeMap<&str, DataKey> =
             needed.filter_map(|it| Some((it.key(), DataKey::open(&it.text).ok()?))).collect();
+        let locked = stored.iter().find(|it| it.cluster() == Some(cluster) && !keys.contains_key(it.key()));
+        let locked = locked.and_then(|it| DataKey::open(&it.text).err());
         for (id, key) in keys {
             let own: Vec<&Wrapping> =
                 stored.iter().filter(|it| it.key() == id && it.cluster() == Some(cluster)).collect();
@@ -124,7 +126,7 @@ impl Blobs {
                 }
             }
         }
-        Ok(())
+        locked.map_or(Ok(()), |error| Err(io::Error::other(format!("a data key cannot be unwrapped: {error}"))))
     }
 
     /// The data key with this id. Any cluster's wrapping will do.

@@ -99,7 +99,7 @@ pub(super) fn mismatch(processes: &[ProcessKey]) -> Option<(String, &'static str
     if by_key.len() <= 1 {
         let ProcessKey { name, problem, .. } = processes.iter().find(|process| !process.problem.is_empty())?;
         let text = format!("agent {name} cannot rewrap the keys of the blob store: {problem}");
-        return Some((text, "repair its access to the store, and keep the earlier keys in the key file until then"));
+        return Some((text, "give it access to the store, and a key file that still has the earlier keys"));
     }
     let group = |(key, names): (&&str, &Vec<String>)| {
         let more = if names.len() > NAMED_PROCESSES { ", …" } else { "" };

@@ -103,6 +103,25 @@ def test_a_session_outlasts_an_agent_that_has_no_key_yet(tmp_path):
         assert handle.result(TIMEOUT) == "text"
 
 
+@pytest.mark.slow
+def test_a_key_that_was_dropped_before_the_store_was_rewrapped_is_reported(tmp_path):
+    with Site(tmp_path / "site", new_key(tmp_path / "key")) as site:
+        site.deploy(PARCELS)
+        site.complete("large", "order", "order")
+        old, _ = site.keys()[1], site.rotate()
+        site.stop("agent")
+        site.restart(1)
+        site.leader()
+        both = site.key.read_text()
+        site.key.write_text(both.split()[0])
+        site.start_agent("new")
+        until(lambda: f"encrypted with key {old}" in site.problems().get("mixed_keys", ""))
+        site.key.write_text(both)
+        site.restart("new")
+        until(lambda: "mixed_keys" not in site.problems())
+        assert site.read("order").startswith("order")
+
+
 class Pair:
     """Two clusters on one store, and the sessions that each must be able to read."""
 
