@@ -22,7 +22,7 @@ use rekindle_os::load::Load;
 
 use crate::groups::{Cgroup, Cgroups};
 use crate::messages::Program;
-use crate::worker::Spawned;
+use crate::spawned::Spawned;
 use crate::{frames, limits, lineage};
 
 /// How long a template or its process may take to answer, per unit of the host's slowdown.

@@ -34,8 +34,9 @@ use crate::oom_kills::OomKills;
 use crate::pacing::Pacer;
 use crate::process_tree::{self, Process};
 use crate::shared_limit::{self, SharedLimit};
+use crate::spawned::Spawned;
 use crate::stopped::Stopped;
-use crate::worker::{self, Spawned, Start};
+use crate::worker::{self, Start};
 
 /// The interval between checks while processes wait to start, and between lease checks on a system without an [`Alarm`].
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);

@@ -63,6 +63,8 @@ mod sentinel;
 #[cfg(target_os = "linux")]
 mod shared_limit;
 #[cfg(target_os = "linux")]
+mod spawned;
+#[cfg(target_os = "linux")]
 mod stage;
 #[cfg(target_os = "linux")]
 mod stopped;

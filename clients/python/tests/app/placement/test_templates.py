@@ -181,6 +181,31 @@ def test_the_template_and_its_workers_end_with_their_agent(tmp_path):
         until(lambda: not any(map(is_alive, [template, *(tmp_path / "pids").read_text().split()])))
 
 
+def is_frozen(pid):
+    """With its cgroup, or by SIGSTOP on a host without cgroups."""
+    if Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "T":
+        return True
+    group = Path(f"/proc/{pid}/cgroup").read_text().rpartition("0::/")[2].strip()
+    events = (Path(root, group, "cgroup.events") for root in ("/sys/fs/cgroup", "/sys/fs/cgroup/unified"))
+    return any("frozen 1" in file.read_text() for file in events if file.exists())
+
+
+@pytest.mark.slow
+def test_a_forked_worker_outlives_neither_its_lease_nor_its_keeper(tmp_path):
+    timing = "--lease-ttl", "5s", "--heartbeat", "200ms", "--election-timeout", "1s"
+    with Cluster(tmp_path, nodes=1, timing=timing) as cluster, cluster.client() as client:
+        deploy(cluster, tmp_path / "app", "leased")
+        sibling = run(cluster, "leased.look")
+        (template,), keeper = templates(sibling, "leased"), sibling["same"]["parent"]
+        client.start("leased.stay", str(tmp_path / "pids"))
+        until((tmp_path / "pids").exists)
+        worker, daemon = (tmp_path / "pids").read_text().split()
+        cluster.processes["agent"].send_signal(signal.SIGSTOP)
+        until(lambda: all(map(is_frozen, [template, worker, daemon])))
+        os.kill(keeper, signal.SIGKILL)
+        until(lambda: not any(map(is_alive, [template, worker, daemon])))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "text", "reason"),
