@@ -148,8 +148,12 @@ impl AppHub {
                 }
                 AppEffect::Changed(session) => {
                     self.touch(session);
-                    if apps.session(session).is_none_or(|it| it.lifecycle.phase == Phase::Paused) {
+                    let phase = apps.session(session).map(|it| &it.lifecycle.phase);
+                    if matches!(phase, None | Some(Phase::Paused)) {
                         self.wake((session, Interest::Halt));
+                    }
+                    if matches!(phase, Some(Phase::Ready | Phase::Running(_))) {
+                        self.rollouts.note_work();
                     }
                 }
                 AppEffect::Event(event) => has_ended |= matches!(event.kind, Kind::Ended { .. }),

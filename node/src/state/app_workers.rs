@@ -1,12 +1,13 @@
 //! What the leader knows about attached workers. None of it is replicated: agents repeat their part on each new stream.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, RunId, Service};
 use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::apps::session::Binding;
+use rekindle_statemachine::apps::session::{AppSession, Binding};
 use rekindle_statemachine::ids::{Epoch, Generation, SessionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -88,6 +89,8 @@ pub(crate) struct Rollouts {
     runs: Mutex<BTreeMap<RunId, Instant>>,
     expected: Mutex<Vec<(Arc<Service>, Instant)>>,
     stranded: Mutex<BTreeMap<Generation, Stranded>>,
+    /// Set when a session has become ready or has advanced.
+    has_work: AtomicBool,
 }
 
 impl Rollouts {
@@ -108,6 +111,27 @@ impl Rollouts {
 
     pub(crate) fn stranded(&self) -> MutexGuard<'_, BTreeMap<Generation, Stranded>> {
         self.stranded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// When the same trial of this session has last failed, and the delay until it is repeated.
+    pub(crate) fn last_failure(
+        &self,
+        session: &AppSession,
+        target: &(RevisionId, Binding),
+    ) -> Option<(Instant, Duration)> {
+        let (stranded, tried_at) = (self.stranded(), (session.placement.epoch, session.revision));
+        let last = stranded.get(&session.generation).filter(|last| last.halt.is_none());
+        let last = last.filter(|last| last.tried_at == tried_at && last.target == *target)?;
+        Some((last.failed, last.retry_delay))
+    }
+
+    pub(super) fn note_work(&self) {
+        self.has_work.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether any session has become ready or has advanced since the last call.
+    pub(crate) fn take_work(&self) -> bool {
+        self.has_work.swap(false, Ordering::Relaxed)
     }
 
     /// When each call of `app.run` that holds sessions was last known to be alive.

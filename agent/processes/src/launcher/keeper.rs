@@ -86,7 +86,7 @@ impl Table {
 
 /// An order that has not been sent to the keeper yet.
 enum Queued {
-    Start(u64, Program, Vec<OwnedFd>),
+    Start(u64, Box<Program>, Vec<OwnedFd>),
     End(Order),
     /// Stands for the latest lease at the time that it is sent.
     Lease,
@@ -188,7 +188,7 @@ impl Keeper {
             Process { name, started: Some(started_sender), ended: Some(ended_sender), hangs: Some(hangs_sender) },
         );
         let files = [their_input, their_output.into(), their_error.into()].into_iter().chain(template);
-        table.enqueue(Queued::Start(number, program, files.collect()));
+        table.enqueue(Queued::Start(number, Box::new(program), files.collect()));
         let (stdout, stderr) = (our_output.into(), our_error.into());
         Ok(Launched { stdout, stderr, started, ended, hangs })
     }
@@ -256,7 +256,7 @@ impl Keeper {
         for (connection, order) in queued {
             let order = match order {
                 Queued::Start(number, program, files) => {
-                    if let Err(error) = connection.launch(number, program, &files) {
+                    if let Err(error) = connection.launch(number, *program, &files) {
                         self.handle_event(Event::NotStarted {
                             number,
                             spawn_error: SpawnError::transient(error.to_string()),

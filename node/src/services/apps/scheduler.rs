@@ -1,6 +1,6 @@
 //! The leader's scheduler for applications. It proposes the commands for timers, timeouts, admission from queues,
 //! assignment to agents, schedules and history expiry, and sleeps until the next one is due or the state changes.
-//! It also runs the [`archive`], and the [`promotion`] and [`adoption`] for attached workers.
+//! It also runs the [`archive`], and the [`promotion`] and [`rollout`] for attached workers.
 //!
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
@@ -28,7 +28,7 @@ use self::children::SizedChild;
 use self::placement::Placement;
 use super::archive;
 use super::schedules::{Times, blocker, session_id};
-use super::workers::{adoption, promotion, runs};
+use super::workers::{promotion, rollout, runs};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::runtime::clock::millis;
 use crate::services::cluster::ClusterService;
@@ -79,7 +79,7 @@ impl Scheduler {
                 () = archive::run(&cluster) => {}
                 () = super::inheritance::run(&cluster) => {}
                 () = promotion::run(&cluster) => {}
-                () = adoption::run(&cluster) => {}
+                () = rollout::run(&cluster) => {}
                 () = runs::run(&cluster) => {}
             }
         }

@@ -1,7 +1,7 @@
 //! The leader's side of attached workers: their registration and admission, and the check and the rollout of their versions.
 
 pub(super) mod acceptance;
-pub(super) mod adoption;
+mod adoption;
 mod borrowing;
 pub(super) mod candidates;
 pub(super) mod claims;
@@ -9,6 +9,8 @@ mod halts;
 pub(super) mod promotion;
 pub(super) mod registration;
 pub(super) mod releases;
-mod rounds;
+pub(super) mod rollout;
 pub(super) mod runs;
 pub(crate) mod status;
+mod trial_queue;
+mod unserved;

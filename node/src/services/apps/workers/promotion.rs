@@ -205,7 +205,7 @@ fn present(cluster: &ClusterService) -> Vec<Arc<Service>> {
 }
 
 /// Commits a command. It is no error if the state has changed meanwhile, because the next round plans again.
-pub(super) async fn propose(cluster: &ClusterService, command: AppCommand) -> Result<(), RequestError> {
+async fn propose(cluster: &ClusterService, command: AppCommand) -> Result<(), RequestError> {
     let mut replies = cluster.consensus.submit(vec![(None, Command::App(command))]).await?;
     match replies.next().await.transpose()? {
         Some(Reply::Rejected(rejection)) if rejection != Rejection::App(Refusal::Stale) => Err(rejection.into()),
