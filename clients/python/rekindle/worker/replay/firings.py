@@ -27,6 +27,7 @@ _EXPIRY = "expiry"
 _MAX_BATCH = 800
 _MAX_DELAY_MS = 1 << 50
 _PRUNING_SLACK = 64
+_THREADS = 100
 # A replay waits for a thread of the role twice as long as the recorded run did, and this much longer.
 _PATIENCE_SECONDS = 5.0
 # In the test kit every frame counts as progress, so a task that polls gets only so many records between two calls.
@@ -94,6 +95,7 @@ class Firings:
         self.is_asking = False
         """An `elapse` has no answer yet."""
         self.clock: ReplayClock | None = None
+        self.count_threads: Callable[[], int] = int
         self._link, self._progress, self._memos, self._loop, self._code = link, progress, memos, loop, code
         self._timers: dict[tuple[int, ...], _Timer] = {}
         """By their names without the delay."""
@@ -103,6 +105,7 @@ class Firings:
         self._ordinals = [0, 0]
         self._repeats: Counter[tuple[int, int]] | None = Counter() if is_in_kit else None
         self._held_since: float | None = None
+        self._threads_since: float | None = None
         self._has_given_up = False
         self._may_lack_timeout = progress.is_restored
 
@@ -158,7 +161,9 @@ class Firings:
         self._due = [timer for timer in self._due if timer.is_pending]
         if self._due and not self.is_asking:
             names = [timer.name for timer in self._due[:_MAX_BATCH]]
-            text = json.dumps([self._position, round(takes_seconds), names, self._code], separators=(",", ":"))
+            # Release 0.7 reads exactly four items, so the number of running threads is a fraction of the seconds.
+            seconds = round(takes_seconds) + min(self.count_threads() + 1, _THREADS - 1) / _THREADS
+            text = json.dumps([self._position, seconds, names, self._code], separators=(",", ":"))
             is_optional = all(name.is_sleep for name in names)
             self.is_asking = True
             self._link.write(json.dumps({"type": "elapse", "timers": text, "seen": seen, "optional": is_optional}))
@@ -177,7 +182,7 @@ class Firings:
         is_set = all(name[:2] != self._position or name.ordinal <= self._ordinals[name.is_sleep] for name in names)
         if self._position >= position and is_set:
             self._has_given_up = False
-            return False
+            return self._awaits_thread(seconds, names)
         are_sleeps = all(name.is_sleep for name in names)
         if (self._has_given_up and are_sleeps) or is_blocked():
             return False
@@ -211,6 +216,17 @@ class Firings:
             self._may_lack_timeout |= not all(name.is_sleep for name in names)
         elif firing == "recorded" and not self._may_lack_timeout and self._repeats is None:
             self._memos.put(_COMPLETE, "", lasting=True)
+
+    def _awaits_thread(self, seconds: float, names: list[Name]) -> bool:
+        """Whether a thread still runs that had ended when the recorded timers fired. It gets the time that the replay has skipped."""
+        recorded = round(seconds % 1 * _THREADS) - 1
+        if self.clock is None or not 0 <= recorded < min(self.count_threads(), _THREADS - 2):
+            self._threads_since = None
+            return False
+        now = time.monotonic()
+        self._threads_since = self._threads_since or now
+        took_seconds = self.clock.skipped + max(name.delay_ms for name in names) / 1000
+        return now < self._threads_since + 2 * took_seconds + _PATIENCE_SECONDS
 
     def _note_due(self, timer: _Timer, wake: Callable[[], None]) -> None:
         if self._link.is_closed and not timer.has_fired:
@@ -268,7 +284,7 @@ class Firings:
             )
 
 
-def _parse(text: str) -> tuple[tuple[int, int], int, list[Name], int]:
+def _parse(text: str) -> tuple[tuple[int, int], float, list[Name], int]:
     """The role's position when the timers were due, the seconds since its last frame, the timers, and the code that set them."""
     (round, calls), seconds, names, code = json.loads(text)
     return (round, calls), seconds, [Name(*name) for name in names], code

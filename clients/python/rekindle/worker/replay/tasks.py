@@ -195,6 +195,10 @@ class Tasks:
         has_waited = introspection.awaited_by(task) is not None
         return has_waited and not introspection.is_woken_by_agent(task, self.running, self._owns)
 
+    def count_threads(self) -> int:
+        """The number of those that wait for a thread."""
+        return sum(map(introspection.waits_for_thread, self.running))
+
     def _owns(self, primitive: object) -> bool:
         """Whether only these tasks can release a lock or queue."""
         return getattr(primitive, primitives.OWNER, None) == self._link.id and not self.awaits_foreign_futures

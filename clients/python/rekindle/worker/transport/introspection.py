@@ -180,6 +180,12 @@ def waits_for_primitive(task: Any) -> bool:
     return any(frame.f_globals.get("__name__") in _PRIMITIVE_MODULES for frame in _frames(task))
 
 
+def waits_for_thread(task: Any) -> bool:
+    """Whether `task` waits for an executor, as in `asyncio.to_thread`."""
+    callbacks = getattr(task._fut_waiter, "_callbacks", None) or ()
+    return any(getattr(callback, "__qualname__", "").startswith("_chain_future.") for callback, _ in callbacks)
+
+
 def waits_for_turn(task: Any) -> bool:
     """Whether `task` waits to acquire a lock or a semaphore."""
     return any(it.f_globals.get("__name__") == "asyncio.locks" and it.f_code.co_name == "acquire" for it in _frames(task))

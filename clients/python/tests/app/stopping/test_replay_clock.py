@@ -2,6 +2,7 @@
 
 import asyncio
 import copy
+import threading
 import time
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from rekindle import codecs
 from rekindle.codecs import exact
 from rekindle.worker.replay.clock import Reading, ReplayClock
-from tools.cluster import until
+from tools.cluster import TIMEOUT, until
 
 HOUR = 3600
 
@@ -68,6 +69,26 @@ def test_a_deadline_that_anyio_has_copied_expires_in_a_replay(make_provider):
         return scope.cancel_called
 
     assert replayed(make_provider(evict_after=0.01), body)
+
+
+@pytest.mark.parametrize("has_loaded", [True, False])
+def test_a_replayed_poll_finds_a_thread_as_the_first_run_did(make_provider, has_loaded):
+    async def body(seconds):
+        gate = threading.Event()
+        loading = asyncio.ensure_future(asyncio.to_thread(gate.wait, TIMEOUT))
+        await asyncio.sleep(0.01)
+        if has_loaded and seconds == HOUR:
+            threading.Timer(0.2, gate.set).start()
+        elif has_loaded:
+            gate.set()
+            await asyncio.wait([loading])
+        await asyncio.sleep(0.01)
+        is_done = loading.done()
+        gate.set()
+        await loading
+        return is_done
+
+    assert replayed(make_provider(evict_after=0.01), body) == has_loaded
 
 
 def test_a_reading_is_stored_and_copied_as_a_number():
