@@ -12,7 +12,7 @@ use super::departure::Departure;
 use super::{Output, external, inheritance, reshaping};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
-use crate::journal::Env;
+use crate::journal::{Env, Reporter};
 use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::effects::compensation;
 use crate::supervisor::{Checkpointer, Lifecycle, Slot, Stores, branches, coded_roles};
@@ -32,6 +32,8 @@ pub(crate) struct Residence {
     pub(crate) has_stragglers: bool,
     /// Whether such code has a permit.
     pub(super) holds_permits: bool,
+    /// The share of a journal's limits, in tenths, that the last warning has named.
+    warned_tenths: u8,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +66,7 @@ impl Residence {
     pub(super) fn decide(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         let must_leave = self.is_draining || (env.rules.ledger && stores.checkpointer.is_leaving);
         self.leaving_since = must_leave.then(|| self.leaving_since.unwrap_or(env.now));
+        self.warn_of_limit(slots, env, &mut stores.reporter);
         let is_at_checkpoint = |slot| stable_line::is_at_checkpoint(slot, &stores.calls);
         let may_leave = stores.checkpointer.is_leaving && slots.iter().all(is_at_checkpoint);
         let is_rolling_back = || {
@@ -95,6 +98,24 @@ impl Residence {
         }
         if self.is_running() && self.departure.as_mut().is_some_and(|it| it.is_ready(slots, env, stores)) {
             self.release(Release::Moved);
+        }
+    }
+
+    /// Logs each further tenth that a journal reaches of its limits, from half of them on.
+    fn warn_of_limit(&mut self, slots: &[Slot], env: &Env, reporter: &mut Reporter) {
+        let Some(longest) = slots.iter().map(|slot| &slot.track).max_by_key(|track| track.len()) else { return };
+        let bytes: usize = slots.iter().map(|slot| slot.track.bytes()).sum();
+        let tenths = (longest.len() / (limits::JOURNAL_EVENTS / 10)).max(bytes / (limits::JOURNAL_BYTES / 10));
+        let tenths = u8::try_from(tenths).unwrap_or(u8::MAX);
+        if std::mem::replace(&mut self.warned_tenths, tenths) < tenths && (5..10).contains(&tenths) {
+            let text = format!(
+                "its journal has reached {tenths}0% of the limit at which the session pauses, with {} events and {} MiB since the \
+                 last checkpoint; hint: call `ctx.checkpoint` at the head of every role's loop, also of one that only polls, \
+                 because each timeout that expires is an event",
+                longest.len(),
+                bytes >> 20
+            );
+            reporter.log(longest.role, "warning", text, env);
         }
     }
 
