@@ -11,6 +11,9 @@ pub const CODE_MEMO: &str = "code";
 pub const PATCH_MEMO: &str = "patch/";
 /// Precedes the key of a timer that the role has cancelled, so that edited code need not return to it.
 pub const CANCELLED_MEMO: &str = "cancelled/";
+/// The key of the memo with the Unix time in milliseconds at which a timeout of the role's language ends its latest wait, and after a space
+/// that wait's key. Each value replaces the last.
+pub const EXPIRY_MEMO: &str = "expiry";
 /// The key of the memo in which a trial's worker names a recorded value that it cannot compare with its type. It is not stored.
 pub const UNCHECKED_MEMO: &str = "unchecked";
 /// The exempt argument of a timer or wait whose digest is its length in milliseconds.

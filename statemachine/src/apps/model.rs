@@ -31,7 +31,7 @@ pub use self::interactions::effects::{Call, Consent, Detail, Effects, Fate, Form
 pub use self::interactions::grants::{GrantChange, StepGrants};
 pub(crate) use self::interactions::inbox::{ADDRESS_SEPARATOR, CALLBACK_PREFIX};
 pub use self::interactions::inbox::{Delivery, Exchange, Inbox, Listener, Note, RequestKey, Signals, Wait};
-pub use self::interactions::ledger::{Decision, Link};
+pub use self::interactions::ledger::{Decision, Link, ReplayNote};
 pub use self::interactions::outgoing_signals::OutgoingSignal;
 pub(crate) use self::interactions::outgoing_signals::OutgoingSignals;
 pub use self::interactions::permits::{Limit, PermitChange, Rate, StepLimit};

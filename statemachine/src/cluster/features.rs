@@ -131,6 +131,8 @@ pub enum Feature {
     SnapshotVersion5,
     /// Several similar unnamed schedules keep their states when a release edits them.
     EditedSchedules,
+    /// A replay that skips an open wait does not act, and one that stands still stops. The agent can replace a memo.
+    SkippedWaits,
 }
 
 impl Feature {
@@ -180,7 +182,8 @@ impl Feature {
             | Feature::UncheckedPasts
             | Feature::Candidates
             | Feature::SnapshotVersion5
-            | Feature::EditedSchedules => Level(11),
+            | Feature::EditedSchedules
+            | Feature::SkippedWaits => Level(11),
         }
     }
 }

@@ -10,8 +10,8 @@ use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
     Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
-    LastTick, Lifecycle, Move, Note, Placement, Record, Recovery, RevisionSpec, RoleSettings, Saved, Signals, Start,
-    Workflow, read_bytes, write_bytes,
+    LastTick, Lifecycle, Move, Note, Placement, Record, Recovery, ReplayNote, RevisionSpec, RoleSettings, Saved,
+    Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -152,8 +152,11 @@ impl<'de> Deserialize<'de> for Workflow {
 type Uses = fn(&AppCommand) -> bool;
 
 /// The features of level 11 that a command can need. They are tested before those of lower levels.
-const LEVEL_11: &[(Feature, Uses)] =
-    &[(Feature::Provenance, AppCommand::uses_provenance), (Feature::UncheckedPasts, AppCommand::uses_unchecked_pasts)];
+const LEVEL_11: &[(Feature, Uses)] = &[
+    (Feature::SkippedWaits, AppCommand::uses_skipped_waits),
+    (Feature::Provenance, AppCommand::uses_provenance),
+    (Feature::UncheckedPasts, AppCommand::uses_unchecked_pasts),
+];
 
 impl AppCommand {
     fn uses_unchecked_pasts(&self) -> bool {
@@ -166,6 +169,14 @@ impl AppCommand {
 
     fn uses_provenance(&self) -> bool {
         matches!(self, AppCommand::Restore(restore) if restore.saved.provenance.is_some())
+    }
+
+    fn uses_skipped_waits(&self) -> bool {
+        let replaces_memo = |record: &Record| {
+            let Record::Rollback(change) = record else { return false };
+            matches!(**change, Change::Ledger(Decision::Replay { note: ReplayNote::Replace { .. }, .. }))
+        };
+        matches!(self, AppCommand::Report(report) if report.records.iter().any(replaces_memo))
     }
 
     fn uses_bindings(&self) -> bool {

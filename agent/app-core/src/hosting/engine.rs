@@ -559,7 +559,7 @@ impl Engine {
             let Notices { version, fired, signals, .. } = assignment.notices.clone();
             notices = Notices { version, fired, signals, ..notices };
         }
-        let generation = assignment.generation;
+        let (generation, fired) = (assignment.generation, assignment.notices.fired.clone());
         if !self.host.sessions.contains_key(&generation) {
             self.host.disown_aborted(generation);
         }
@@ -568,7 +568,7 @@ impl Engine {
             now,
         );
         if let Some(hosted) = self.host.sessions.get_mut(&generation) {
-            hosted.session.begin_trial();
+            hosted.session.begin_trial(fired);
         }
     }
 }

@@ -17,6 +17,7 @@ use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, LinkRequest, Restart, ToWork
 use super::claims::rules::Contests;
 use super::matching::Matcher;
 use super::matching::forecasts::Forecast;
+use super::matching::standstill::Standstill;
 use super::matching::swaps::Swaps;
 use super::steps::permits::Limited;
 use super::steps::places::Places;
@@ -55,6 +56,7 @@ pub(crate) struct Instance {
     pub(crate) due_timers: Option<Box<DueTimers>>,
     /// Until when its replay waits for it to repeat a withdrawal.
     pub(crate) withdrawal_deadline: Option<EntryTime>,
+    pub(crate) standstill: Option<Box<Standstill>>,
     pub(crate) outbox: Outbox,
     /// The credit that the instance has used and that has not been returned.
     pub(crate) spent: u64,
@@ -434,6 +436,11 @@ impl Instance {
         self.sleeps.iter().any(|sleep| sleep.is_admitted && (has_expired(sleep) || had_ended(&sleep.call)))
     }
 
+    /// Whether its worker waits to fire a timer of its language that is more than a sleep.
+    pub(crate) fn has_due_timeout(&self) -> bool {
+        self.due_timers.as_ref().is_some_and(|it| !it.is_optional)
+    }
+
     pub(crate) fn runs_a_step(&self) -> bool {
         self.steps.find(StepTag::Granted).is_some()
     }
@@ -495,7 +502,11 @@ impl Instance {
     }
 
     fn is_quiet(&self) -> bool {
-        self.outbox.idle && !self.held && !self.has_stopped() && !self.runs_a_step()
+        self.outbox.idle
+            && !self.held
+            && !self.has_stopped()
+            && !self.runs_a_step()
+            && self.matcher.hold_deadline().is_none()
     }
 }
 

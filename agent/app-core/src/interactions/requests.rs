@@ -103,7 +103,7 @@ fn queue_matched(
     if let Some(call) = instance.matcher.unchecked.as_ref().filter(|_| calls.findings.unchecked.is_none()) {
         calls.findings.unchecked = Some((track.role, call.clone()));
     }
-    for request in std::mem::take(&mut instance.matcher.ready) {
+    for request in instance.matcher.take_ready(track.progress.position) {
         instance.swaps.check_frame((&request.header, &request.body), |key| calls.call(track.role, key))?;
         queue((track, instance), env, &reporter.timeline, (request.header, request.body), request.assigned)?;
     }

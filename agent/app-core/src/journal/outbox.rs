@@ -18,8 +18,8 @@ pub(crate) struct Outbox {
     /// The count in the instance's last frame, if that was `idle`.
     seen: Option<u64>,
     pub(crate) idle: bool,
-    /// The instance's last frame was `stalled`, so it is idle only while it replays.
-    is_stalled: bool,
+    /// The count in the instance's last frame, if that was `stalled`. It is then idle only while it replays.
+    stalled: Option<u64>,
     /// The number of frames up to the last one that repeats an event.
     replayed: u64,
 }
@@ -109,20 +109,25 @@ impl Outbox {
     /// Updates the idle flag. `seen` is the frame count of an `idle` frame, or `None` for any other frame.
     pub(crate) fn set_idle(&mut self, seen: Option<u64>) {
         self.idle = self.frames.is_empty() && seen == Some(self.written);
-        (self.seen, self.is_stalled) = (seen, false);
+        (self.seen, self.stalled) = (seen, None);
     }
 
-    /// Handles `stalled` during a replay.
-    pub(crate) fn set_stalled(&mut self, seen: u64) {
-        self.set_idle(Some(seen));
-        self.is_stalled = true;
+    /// Handles `stalled`.
+    pub(crate) fn set_stalled(&mut self, seen: u64, is_replaying: bool) {
+        self.set_idle(is_replaying.then_some(seen));
+        self.stalled = Some(seen);
+    }
+
+    /// Whether the instance can make no progress until it gets a frame, or a timeout of its language expires.
+    pub(crate) fn awaits_only_timeouts(&self) -> bool {
+        self.frames.is_empty() && self.stalled == Some(self.written)
     }
 
     /// Notes that the replay has passed an event, and whether that was its last.
     pub(crate) fn note_replayed(&mut self, is_last: bool) {
         self.replayed = self.written + self.frames.len() as u64;
-        if is_last && self.is_stalled {
-            self.set_idle(None);
+        if is_last && self.stalled.is_some() {
+            (self.idle, self.seen) = (false, None);
         }
     }
 

@@ -7,7 +7,9 @@ use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
-use super::{Output, Session, attempts, external, inheritance, launch, relocation, reshaping, residence, runner};
+use super::{
+    Output, Session, attempts, external, inheritance, launch, relocation, reshaping, residence, review, runner,
+};
 use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::effects::{compensation, discrepancies, doubts, unrecorded};
 use crate::supervisor::{Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, dependencies, failures, rollback};
@@ -139,7 +141,9 @@ impl Session {
                     it.lifecycle == Lifecycle::Running && it.compensation.is_none() && !it.grants.is_suspended
                 }) {
                     let id = slot.track.role;
-                    match (runner::advance(slot, &mut self.env, &mut self.stores, before.2), &mut slot.role) {
+                    let outcome = runner::advance(slot, &mut self.env, &mut self.stores, before.2)
+                        .and_then(|()| review::watch(slot, &self.env, &mut self.stores));
+                    match (outcome, &mut slot.role) {
                         (Ok(()), Some(role)) if role.lifecycle == Lifecycle::Finished => {
                             inheritance::send_marks(role, &slot.track, &self.stores.reporter, out);
                             out.push(Output::Ended(id));
@@ -190,7 +194,10 @@ impl Session {
         let held = self.slots.iter().filter(|slot| slot.is_held() || slot.has_stopped());
         let checkpoints = held.filter_map(|slot| slot.candidate.as_ref()?.deadline(self.env.now));
         let evacuations = coded_roles(&self.slots).filter_map(|role| role.instance.evacuation_deadline());
-        let reviews = coded_roles(&self.slots).filter_map(|role| role.instance.matcher.deadline);
+        let reviews = coded_roles(&self.slots).flat_map(|Role { instance, .. }| {
+            let standstill = instance.standstill.as_ref().map(|it| it.next_check);
+            [instance.matcher.deadline, instance.matcher.hold_deadline(), standstill].into_iter().flatten()
+        });
         let stops = coded_roles(&self.slots).flat_map(|Role { instance, .. }| {
             let edition = instance.edition_deadline.filter(|_| !instance.has_shown_edition);
             [

@@ -67,7 +67,7 @@ pub(super) fn accept(
     }
     match header {
         FromWorker::Idle { seen } => instance.outbox.set_idle(Some(seen)),
-        FromWorker::Stalled { seen } if track.recorded().is_some() => instance.outbox.set_stalled(seen),
+        FromWorker::Stalled { seen } => instance.outbox.set_stalled(seen, track.recorded().is_some()),
         _ => instance.outbox.set_idle(None),
     }
     instance.spent += credit_cost(&header, &data);

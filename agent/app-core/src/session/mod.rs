@@ -28,7 +28,7 @@ use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::directive::{Finding, Notices};
-use rekindle_statemachine::apps::journal::{Event, Record, Release, Report};
+use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Release, Report};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
@@ -106,7 +106,9 @@ impl Session {
         self.residence.release_at_checkpoints(&self.slots, &self.env, &mut self.stores.checkpointer);
     }
 
-    pub(crate) fn begin_trial(&mut self) {
+    /// `fired` are the timers that have fired for the real session.
+    pub(crate) fn begin_trial(&mut self, fired: Vec<(RoleId, FiredTimer)>) {
+        self.stores.inbox.withheld = fired;
         self.trial = Some(Box::default());
         self.env.rules.grants = false;
     }

@@ -3,14 +3,20 @@
 //! A changed request takes its record at first, even if the change stops the replay. The rest of the replay has no effect, and shows
 //! whether an argument or the order has changed. So a pause can name the true difference, and all of its occurrences.
 
+use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::ids::EntryTime;
 
+use super::monitor;
+use crate::channels::request_for;
+use crate::interactions::matching::{open_waits, skips, standstill};
 use crate::interactions::{Action, Instance, requests};
 use crate::journal::{Env, Track, Violation};
-use crate::supervisor::Stores;
+use crate::supervisor::{Lifecycle, Slot, Stores};
 
 /// A role that does not block gets so many claim timeouts to return to an effect. It may be slow, and a correct one loses nothing by that.
 const REPETITION_TIMEOUTS: u64 = 6;
+/// And so many to return to a wait, once it has asked for something new.
+const SKIP_TIMEOUTS: u64 = 3;
 
 /// Whether a live instance has yet to return to an effect that had begun.
 fn awaits_repetition(track: &Track, instance: &Instance, env: &Env) -> bool {
@@ -24,7 +30,11 @@ fn awaits_repetition(track: &Track, instance: &Instance, env: &Env) -> bool {
 
 /// Whether the replay has been judged.
 pub(super) fn is_complete(track: &Track, instance: &Instance, env: &Env) -> bool {
-    instance.matcher.held() == 0 && !instance.matcher.has_changes() && !awaits_repetition(track, instance, env)
+    let matcher = &instance.matcher;
+    matcher.held() == 0
+        && !matcher.has_changes()
+        && matcher.hold_deadline().is_none()
+        && !awaits_repetition(track, instance, env)
 }
 
 /// Whether a live instance may take its next action, or get answers. Reports its changes first, or fails for them.
@@ -34,6 +44,10 @@ pub(super) fn admits(
     env: &Env,
     stores: &mut Stores,
 ) -> Result<bool, Violation> {
+    if instance.matcher.held() == 0 && instance.expects.is_none() {
+        let patience_ms = env.claim_timeout_ms().saturating_mul(SKIP_TIMEOUTS);
+        skips::judge((track, instance), (env, patience_ms), (&mut stores.reporter, &mut stores.calls), &stores.inbox)?;
+    }
     let next = instance.actions.front();
     if is_complete(track, instance, env) || matches!(next, Some(Action::Log { .. } | Action::Draw(_))) {
         return Ok(true);
@@ -41,7 +55,7 @@ pub(super) fn admits(
     if instance.matcher.held() > 0 {
         return Ok(false);
     }
-    if awaits_repetition(track, instance, env) {
+    if awaits_repetition(track, instance, env) || instance.matcher.hold_deadline().is_some() {
         // Such an action may have preceded the request, and holds credit.
         let is_repeated = |it: &Action| matches!(it, Action::Stream(_) | Action::Note(_) | Action::Callback { .. });
         return Ok(next.is_some_and(is_repeated) && !instance.matcher.has_changes());
@@ -89,4 +103,36 @@ pub(super) fn settle(
         matcher.note_omissions();
     }
     Ok(true)
+}
+
+/// Follows an instance that cannot advance. Notes the waits of a live one, and stops a replay that has waited too long for its own code.
+pub(super) fn watch(slot: &mut Slot, env: &Env, stores: &mut Stores) -> Result<(), Violation> {
+    let Slot { track, role: Some(role), .. } = slot else { return Ok(()) };
+    if role.lifecycle != Lifecycle::Running || !env.rules.skipped_waits {
+        return Ok(());
+    }
+    let (instance, Stores { reporter, calls, .. }) = (&mut role.instance, stores);
+    let awaits_others = match track.recorded() {
+        None => {
+            if is_complete(track, instance, env) {
+                open_waits::note_unsigned(track, instance, env, reporter, calls);
+                open_waits::note_receive(track, instance, env, reporter, calls);
+            }
+            true
+        }
+        Some(Event::Received { from, .. }) => request_for(&instance.receives, &env.network, *from).is_some(),
+        Some(_) => false,
+    };
+    let awaits_agent = instance.expects.is_some()
+        || instance.outbox.queued() > 0
+        || instance.held
+        || instance.has_stopped()
+        || instance.is_out_of_credit();
+    if awaits_others || awaits_agent || !instance.has_shown_edition {
+        instance.standstill = None;
+    } else if standstill::is_overdue(track, instance, env, reporter, calls) {
+        let violation = monitor::divergence(track, instance, calls, &env.network);
+        return Err(instance.matcher.differ(violation, track.progress.position));
+    }
+    Ok(())
 }

@@ -18,6 +18,10 @@ use crate::supervisor::{Failure, Gate, Lifecycle, NEVER, Role, Slot, coded_roles
 
 /// How long a role that never blocks gets to handle its last answers.
 const HANDLING_TIMEOUT_MS: u64 = 5_000;
+/// How long such a role gets if it has no request pending, and so may be computing.
+const SILENCE_TIMEOUT_MS: u64 = 30_000;
+/// A trial gives up on replays that have begun, and that make no progress for this long.
+const STANDSTILL_TIMEOUT_MS: u64 = 120_000;
 
 /// The moment at which a role was first seen at the end of its journal.
 #[derive(Debug)]
@@ -25,6 +29,8 @@ struct End {
     position: u64,
     /// Set if it had already requested a step, which then does not show that it has handled its last answers.
     deadline: Option<EntryTime>,
+    /// When it counts as waiting, although it has not blocked. Set once its code has started.
+    limit: Option<EntryTime>,
 }
 
 #[derive(Debug, Default)]
@@ -35,6 +41,8 @@ pub(super) struct Trial {
     failing: BTreeSet<RoleId>,
     /// Set while all roles wait. The dry run of a repair gives up then, because no timer fires and no child ends in a trial.
     idle_deadline: Option<EntryTime>,
+    /// The sum of the roles' positions, and when the trial gives up unless that has changed.
+    standstill: Option<(u64, EntryTime)>,
 }
 
 impl Trial {
@@ -67,11 +75,22 @@ impl Trial {
         for Slot { track, role, .. } in slots {
             let Some(role) = role.as_ref().filter(|role| is_replayed(track, role, env)) else { continue };
             let deadline = (!role.instance.steps.is_empty()).then_some(EntryTime(env.now.0 + HANDLING_TIMEOUT_MS));
-            self.ends.entry(track.role).or_insert(End { position: track.progress.position, deadline });
+            let end = End { position: track.progress.position, deadline, limit: None };
+            let end = self.ends.entry(track.role).or_insert(end);
+            let timeout_ms = if role.instance.pending() > 0 { HANDLING_TIMEOUT_MS } else { SILENCE_TIMEOUT_MS };
+            let limit = role.instance.has_shown_edition.then_some(EntryTime(env.now.0 + timeout_ms));
+            end.limit = end.limit.into_iter().chain(limit).min();
         }
-        let is_idle = coded_roles(slots).all(|role| role.is_blocked() || role.instance.runs_a_step());
+        let progress = slots.iter().map(|slot| slot.track.progress.position).sum();
+        let running = coded_roles(slots).filter(|role| role.lifecycle == Lifecycle::Running);
+        let has_begun = running.map(|role| role.instance.has_shown_edition).min() == Some(true);
+        let unchanged = self.standstill.filter(|(before, _)| *before == progress);
+        self.standstill =
+            has_begun.then(|| unchanged.unwrap_or((progress, EntryTime(env.now.0 + STANDSTILL_TIMEOUT_MS))));
+        let is_idle = coded_roles(slots).all(|role| only_waits(role) || role.instance.runs_a_step());
         self.idle_deadline = is_idle.then(|| self.idle_deadline.unwrap_or(EntryTime(env.now.0 + HANDLING_TIMEOUT_MS)));
-        self.ends.values().filter_map(|end| end.deadline).chain(self.idle_deadline).filter(|at| *at > env.now).min()
+        let ends = self.ends.values().flat_map(|end| [end.deadline, end.limit]);
+        ends.chain([self.idle_deadline, self.standstill.map(|(_, at)| at)]).flatten().filter(|at| *at > env.now).min()
     }
 
     /// The trial's result. `None` until every role has replayed its journal and has shown its next action.
@@ -82,6 +101,12 @@ impl Trial {
         }
         if self.difference.is_some() {
             return self.difference.take();
+        }
+        if self.standstill.is_some_and(|(_, at)| at <= env.now) {
+            return Some(Finding::Unchecked(format!(
+                "its replay has made no progress for {} s",
+                STANDSTILL_TIMEOUT_MS / 1000
+            )));
         }
         if calls.state.is_rehearsal {
             return self.prognosis(slots, env, calls);
@@ -94,13 +119,14 @@ impl Trial {
                 // Its request may follow those of other steps.
                 is_settled &= *decoding == Decoding::Done
                     || (is_replayed(track, role, env)
-                        && (role.is_blocked() || role.instance.outbox.is_idle_without_runs()));
+                        && (only_waits(role) || role.instance.outbox.is_idle_without_runs()));
                 continue;
             }
             let continues = self.ends.get(&track.role).filter(|_| is_replayed(track, role, env)).is_some_and(|end| {
                 let has_handled =
                     end.deadline.is_none_or(|at| at <= env.now) || role.instance.outbox.is_idle_without_runs();
-                role.is_blocked()
+                only_waits(role)
+                    || end.limit.is_some_and(|at| at <= env.now)
                     || (has_handled && (end.position < track.progress.position || role.instance.runs_a_step()))
             });
             is_settled &= continues || role.is_dormant() || role.lifecycle == Lifecycle::Finished;
@@ -119,6 +145,11 @@ impl Trial {
         let stuck = || is_stuck.then(|| Finding::Unchecked("it waits for something that has to run".to_owned()));
         calls.findings.prognosis.clone().map(Finding::Rehearsed).or_else(stuck)
     }
+}
+
+/// A trial does not wait for a timeout of the role's language, which may be long.
+fn only_waits(role: &Role) -> bool {
+    role.is_blocked() || role.instance.outbox.awaits_only_timeouts()
 }
 
 fn is_replayed(track: &Track, role: &Role, env: &Env) -> bool {

@@ -16,6 +16,7 @@ use rekindle_wire::frames::{FromWorker, Restart, Settle, ToWorker};
 use super::{Candidate, CheckpointDemand, Checkpointer};
 use crate::channels::Channels;
 use crate::interactions::matching::Matcher;
+use crate::interactions::matching::open_waits::Opening;
 use crate::interactions::steps::grants::Grants;
 use crate::interactions::{CallLog, Cancel, FailedStep, Instance, Sleep, StepLog};
 use crate::journal::{Env, Reporter, Track};
@@ -67,6 +68,8 @@ pub(crate) struct Role {
     pub(crate) grants: Grants,
     /// The timers and waits that earlier instances have registered. Some may have ended since.
     pub(crate) waits: OpenWaits,
+    /// Set if its last instance was lost while it waited for a message.
+    receive: Option<Box<Opening>>,
     pub(crate) failures: Failures,
     /// The position of its last exception, and the failed steps that may have caused it.
     blamed: (u64, Vec<FailedStep>),
@@ -170,7 +173,7 @@ impl Role {
 
     /// The matcher for an instance that starts at the track's position.
     pub(crate) fn matcher(&self, track: &Track, env: &Env, calls: &CallLog) -> Matcher {
-        Matcher::new(track, env, calls, &self.steps.reruns, &self.waits)
+        Matcher::new(track, env, calls, &self.steps.reruns, (&self.waits, self.receive.as_deref()))
     }
 
     fn remember_waits(&mut self, instance: &Instance) {
@@ -228,6 +231,7 @@ impl Role {
         self.had_ended = false;
         self.has_finished = false;
         self.waits.clear();
+        self.receive = None;
         self.grants.redirect(Destination::Leftover);
         self.steps.take_open_attempts()
     }
@@ -351,6 +355,7 @@ impl Role {
         if instance.pending() > 0 && track.recorded().is_none() && !instance.is_rolled_back && !instance.is_abandoned {
             self.waited_at = Some(track.end());
             self.remember_waits(&instance);
+            self.receive = Opening::of_receive(track, &instance).map(Box::new).or(self.receive.take());
         }
         self.steps.abandon(track.role, &instance, env, reporter);
         self.lifecycle = match self.lifecycle {
@@ -367,6 +372,7 @@ impl Role {
             reporter.push(Record::DropTimer { role: track.role, key });
         }
         self.waits.clear();
+        self.receive = None;
         self.give_up_steps(track, env, reporter, calls);
         self.instance.forget_requests();
         (self.instance.is_abandoned, self.instance.held) = (true, false);

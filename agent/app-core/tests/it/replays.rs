@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use rekindle_app_core::ProcessId;
-use rekindle_statemachine::apps::command::Start;
+use rekindle_statemachine::apps::command::{Action, Start};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::apps::summary::Status;
+use rekindle_statemachine::features::Level;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use serde_json::{Value, json};
 
@@ -20,11 +21,17 @@ const SESSION: &str = "job";
 struct Instances {
     by_role: BTreeMap<String, (ProcessId, InstanceId)>,
     aborted: Vec<(ProcessId, InstanceId)>,
+    /// The number of frames that each instance has got.
+    seen: BTreeMap<InstanceId, u64>,
+    /// The number of steps that were told to run.
+    runs: usize,
 }
 
 impl Workers for Instances {
     fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
+        *self.seen.entry(frame.instance).or_default() += 1;
         match frame.header {
+            ToWorker::Run { .. } => self.runs += 1,
             ToWorker::Start { role, .. } => _ = self.by_role.insert(role, (process, frame.instance)),
             ToWorker::Abort { .. } => self.aborted.push((process, frame.instance)),
             _ => {}
@@ -43,8 +50,12 @@ struct Session {
 
 impl Session {
     fn start() -> Self {
-        let mut cluster =
-            Cluster::with(spec_of("global protocol Pair(role a, role b) { go() from a to b; }", &[], &[]));
+        Session::at(Level::HIGHEST)
+    }
+
+    fn at(level: Level) -> Self {
+        let mut cluster = Cluster::at(level);
+        cluster.deploy(spec_of("global protocol Pair(role a, role b) { go() from a to b; }", &[], &[])).expect("valid");
         let agent = Agent::new(cluster.register("east", 1));
         cluster.start(Start { host: Some(agent.host.clone()), ..world::start(SESSION) }).expect("started");
         let mut session = Session { cluster, agent };
@@ -60,6 +71,34 @@ impl Session {
             self.agent.engine.accept(process, Frame { instance, header, body: "".into() }, self.cluster.now);
         }
         self.settle();
+    }
+
+    fn idle(&mut self, role: &str) {
+        let seen = self.agent.workers.seen[&self.agent.workers.by_role[role].1];
+        self.send(&[(role, json!({"type": "idle", "seen": seen}))]);
+    }
+
+    /// Role `b` runs a step, and waits for its message.
+    fn reach_receive(&mut self) {
+        self.send(&[("b", signed_step(1))]);
+        self.send(&[("b", json!({"type": "complete", "request": 1, "outcome": "ok"}))]);
+        self.send(&[("b", receive())]);
+        self.idle("b");
+    }
+
+    /// A new instance of role `b` repeats its step, and requests another.
+    fn stray(&mut self) {
+        self.send(&[("b", signed_step(1))]);
+        self.send(&[("b", signed_step(2))]);
+        self.idle("b");
+    }
+
+    fn wait(&mut self, seconds: u32) {
+        (0..seconds).for_each(|_| self.settle());
+    }
+
+    fn crash(&mut self) {
+        self.send(&[("b", json!({"type": "failed", "error": "MemoryError"}))]);
     }
 
     /// Lets a second of simulated time pass.
@@ -86,6 +125,16 @@ fn step(call: &Value) -> Value {
     json!({"type": "step", "request": 1, "key": "0/step/0/1", "name": "step", "attempt": 1, "begin": false, "call": call})
 }
 
+fn signed_step(count: u64) -> Value {
+    let call = json!({"idempotent": true, "signature": {"version": "1", "pauses": true}});
+    let key = format!("0/step/charge/{count}/1");
+    json!({"type": "step", "request": count, "key": key, "name": "charge", "attempt": 1, "begin": false, "call": call})
+}
+
+fn receive() -> Value {
+    json!({"type": "receive", "request": 9})
+}
+
 fn go() -> Value {
     json!({"type": "send", "to": "b", "label": "go"})
 }
@@ -110,4 +159,83 @@ fn a_replay_that_sends_and_returns_in_place_of_a_step_pauses() {
     let (summary, _) = session.cluster.get(SESSION).expect("unfinished");
     assert_eq!(summary.status, Status::Paused);
     assert!(summary.reason.contains("it has to run step `step`, but it sends `go`"), "{}", summary.reason);
+}
+
+#[test]
+fn a_replay_that_skips_its_receive_acts_only_once_that_is_accepted() {
+    for is_moved in [false, true] {
+        let mut session = Session::start();
+        session.reach_receive();
+        if is_moved {
+            session.cluster.control(SESSION, Action::Pause).expect("paused");
+            session.settle();
+            session.cluster.control(SESSION, Action::Resume).expect("resumed");
+            session.settle();
+        } else {
+            session.crash();
+        }
+        while session.cluster.get(SESSION).expect("unfinished").0.status != Status::Paused {
+            session.stray();
+            session.wait(2);
+            assert_eq!(session.agent.workers.runs, 1);
+        }
+        let reason = session.cluster.get(SESSION).expect("unfinished").0.reason;
+        assert!(reason.contains("it skips its open `receive`, and runs step `charge` instead"), "{reason}");
+        session.cluster.control(SESSION, Action::ResumeWithChanges).expect("resumed");
+        session.settle();
+        session.stray();
+        assert_eq!(session.agent.workers.runs, 2);
+    }
+}
+
+#[test]
+fn a_step_runs_if_its_role_returns_to_the_receive_after_it_has_called_itself_idle() {
+    let mut session = Session::start();
+    session.reach_receive();
+    session.crash();
+    session.stray();
+    assert_eq!(session.agent.workers.runs, 1);
+    session.send(&[("b", receive())]);
+    assert_eq!(session.agent.workers.runs, 2);
+    assert_eq!(session.cluster.get(SESSION).expect("unfinished").1.orphaned, []);
+}
+
+#[test]
+fn a_receive_may_be_skipped_below_level_11() {
+    let mut session = Session::at(Level(10));
+    session.reach_receive();
+    session.crash();
+    session.stray();
+    assert_eq!(session.agent.workers.runs, 2);
+}
+
+#[test]
+fn a_slow_replay_gets_a_warning_and_stops_in_the_end() {
+    let mut session = Session::start();
+    session.reach_receive();
+    session.crash();
+    session.send(&[("b", json!({"type": "idle", "seen": 0}))]);
+    let log = |session: &Session| format!("{:?}", session.cluster.get(SESSION).expect("unfinished").1.log);
+    session.wait(40);
+    assert!(log(&session).contains("its replay has not reached event 1 for 30 s"), "{}", log(&session));
+    assert!(!log(&session).contains("its replay differs"));
+    session.cluster.now.0 += 3_600_000;
+    session.settle();
+    assert!(log(&session).contains("it has to run step `charge`"), "{}", log(&session));
+}
+
+#[test]
+fn expired_timeouts_that_fill_half_of_the_journal_get_a_warning() {
+    let mut session = Session::start();
+    let (process, instance) = session.agent.workers.by_role["b"];
+    for _ in 0..1030 {
+        let header = FromWorker::Elapse { timers: "t".repeat(64 << 10), seen: 1, optional: false };
+        session.agent.engine.accept(process, Frame { instance, header, body: "".into() }, session.cluster.now);
+        session.agent.poll(&session.cluster);
+    }
+    session.wait(5);
+    let (summary, details) = session.cluster.get(SESSION).expect("unfinished");
+    let log = format!("{:?}", details.log);
+    assert_eq!(summary.status, Status::Running);
+    assert!(log.contains("50% of the limit") && log.contains("`ctx.checkpoint`"), "{log}");
 }

@@ -191,14 +191,26 @@ impl Change {
         }
         if self.is_only_logged {
             reporter.log(role, "warning", self.text.clone(), env);
-        } else if !calls.state.lists_change(role, &self.name) {
-            let text = format!("its replay continues with a change: {}; hint: {advice}", self.text);
-            reporter.log(role, "warning", text, env);
-            let note = ReplayNote::Changed { key: self.key, name: self.name, description: truncated(self.summary) };
-            calls.decide(Decision::Replay { role, note }, env, reporter);
-            reporter.mark_choice();
+        } else {
+            list(role, (self.key, self.name, self.summary), (&self.text, advice), env, (reporter, calls));
         }
         calls.findings.changed.get_or_insert((role, self.text));
+    }
+}
+
+/// Logs a change and lists it among the orphans, unless one of its name is listed already.
+pub(super) fn list(
+    role: RoleId,
+    (key, name, summary): (String, String, String),
+    (text, advice): (&str, &str),
+    env: &Env,
+    (reporter, calls): (&mut Reporter, &mut CallLog),
+) {
+    if !calls.state.lists_change(role, &name) {
+        reporter.log(role, "warning", format!("its replay continues with a change: {text}; hint: {advice}"), env);
+        let note = ReplayNote::Changed { key, name, description: truncated(summary) };
+        calls.decide(Decision::Replay { role, note }, env, reporter);
+        reporter.mark_choice();
     }
 }
 

@@ -15,9 +15,11 @@ use rekindle_wire::matching::CANCELLED_MEMO;
 
 use super::acceptance;
 use super::changes::{self, Change};
+use super::open_waits::{self, OpenWait, Opening, Unsigned};
 use super::records::{self, Fit, Group, Record, State};
 use super::remedies::{Edit, Language};
 use super::request::{Request, split_key, split_name};
+use super::skips::Skips;
 use crate::interactions::ledger::call_log::CallLog;
 use crate::journal::{Env, Reporter, Track, Violation};
 
@@ -25,14 +27,20 @@ use crate::journal::{Env, Reporter, Track, Violation};
 pub(crate) const RAISED_MEMO: &str = "raised/";
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Matcher {
     groups: BTreeMap<String, Group>,
     /// The keys of the calls that had begun and of the open waits and timers, which the instance has not requested.
-    unrepeated: BTreeSet<String>,
+    pub(super) unrepeated: BTreeSet<String>,
+    /// The open waits that unedited code must not skip.
+    pub(super) skips: Option<Box<Skips>>,
+    pub(super) unsigned: Option<Unsigned>,
+    /// No memo names the last of those yet.
+    pub(super) has_new_wait: bool,
     /// Requests without an equal record. They are new if other requests take the records that remain.
     held: Vec<Request>,
     /// Requests that have their keys, and that the instance has yet to queue.
-    pub(crate) ready: Vec<Request>,
+    ready: Vec<Request>,
     changes: Vec<Change>,
     /// The assigned keys, by the worker's.
     assigned: BTreeMap<String, String>,
@@ -71,8 +79,14 @@ struct Latest {
 }
 
 impl Matcher {
-    /// For an instance that starts at the track's position.
-    pub(crate) fn new(track: &Track, env: &Env, calls: &CallLog, reruns: &Reruns, waits: &OpenWaits) -> Self {
+    /// For an instance that starts at the track's position. `receive` is set if a lost instance was waiting for a message.
+    pub(crate) fn new(
+        track: &Track,
+        env: &Env,
+        calls: &CallLog,
+        reruns: &Reruns,
+        (waits, receive): (&OpenWaits, Option<&Opening>),
+    ) -> Self {
         let mut matcher = Matcher { build: (!env.spec.is_attached()).then_some(env.revision.0), ..Matcher::default() };
         if !env.rules.matching || track.is_nondeterministic() || track.progress.down {
             return matcher;
@@ -84,6 +98,7 @@ impl Matcher {
         if memos.is_some_and(|it| it.contains_key(&format!("{RAISED_MEMO}{}", track.end()))) {
             matcher.raised = Some(Box::new((env.id_for_shell(), env.network.role_name(track.role).to_owned())));
         }
+        let mut open = BTreeMap::new();
         for record in records::collect(track, calls.state.effects_of(track.role), reruns, waits) {
             // A later question or read would take the record of a deleted one, where no trial can see it.
             let is_visible = record.call.is_effect()
@@ -92,12 +107,17 @@ impl Matcher {
             let is_owed = record.signature().is_some() && record.state == State::Open && is_visible;
             if is_owed && !Mutant::OmissionIgnored.is_injected() {
                 matcher.unrepeated.insert(record.key.clone());
+                open.extend(OpenWait::of_record(&record, track).map(|wait| (record.key.clone(), wait)));
             }
             let group = matcher.groups.entry(split_key(&record.key).0.to_owned()).or_default();
             if group.records.is_empty() {
                 group.is_listed = calls.state.lists_change(track.role, record.name());
             }
             group.add(record);
+        }
+        if env.rules.skipped_waits {
+            open_waits::complete(&mut open, track, env, calls, (waits, receive));
+            matcher.skips = Skips::new(open, track, matcher.records());
         }
         matcher
     }
@@ -121,6 +141,26 @@ impl Matcher {
 
     pub(crate) fn has_unrepeated(&self) -> bool {
         !self.unrepeated.is_empty()
+    }
+
+    /// Is set while the instance's next action is held, because it may have skipped a wait.
+    pub(crate) fn hold_deadline(&self) -> Option<EntryTime> {
+        self.skips.as_ref()?.deadline()
+    }
+
+    /// See [`Skips::has_passed`].
+    pub(crate) fn has_passed_timer(&self, key: &str, position: u64) -> bool {
+        self.skips.as_ref().is_some_and(|it| it.has_passed(key, position))
+    }
+
+    /// Takes the requests that have their keys.
+    pub(crate) fn take_ready(&mut self, position: u64) -> Vec<Request> {
+        if let Some(skips) = &mut self.skips {
+            self.ready.iter().for_each(|request| skips.note_return(request));
+        }
+        self.unsigned = self.ready.iter().fold(self.unsigned, |latest, it| Unsigned::after(latest, it, position));
+        self.has_new_wait |= self.ready.iter().any(|it| (it.is_wait() || it.is_timer()) && it.signature().is_none());
+        std::mem::take(&mut self.ready)
     }
 
     pub(crate) fn has_changes(&self) -> bool {
@@ -168,6 +208,7 @@ impl Matcher {
             self.changes.extend(record.and_then(|it| Change::of_deadline(it, &request)));
         }
         let Some(group) = self.groups.get_mut(name).filter(|_| !request.is_timer()) else {
+            self.skips.iter_mut().for_each(|skips| skips.note_new(&request));
             self.ready.push(request);
             return Ok(());
         };
@@ -295,6 +336,7 @@ impl Matcher {
     fn issue(&mut self, request: Request) -> Result<(), Violation> {
         self.check_place(&request, None)?;
         self.check_shift(&request, None);
+        self.skips.iter_mut().for_each(|skips| skips.note_new(&request));
         let (name, own) = split_key(request.key());
         let count = self.groups.get_mut(name).filter(|_| own > 0).map_or(own, |group| group.issue(own));
         self.release(request, count);
@@ -370,7 +412,8 @@ impl Matcher {
         self.was_waiting || self.records().any(|it| it.call.position > record.call.position)
     }
 
-    /// The instance will not request the remaining calls that had begun, or the remaining open waits and timers.
+    /// The instance will not request the remaining calls that had begun, or the remaining open waits and timers. If its code is
+    /// unedited, [`super::skips`] judges the latter.
     pub(crate) fn note_omissions(&mut self) {
         for key in std::mem::take(&mut self.unrepeated) {
             let (name, count) = split_key(&key);
@@ -528,6 +571,7 @@ impl Matcher {
     pub(crate) fn forget_requests(&mut self) {
         self.held.clear();
         self.unrepeated.clear();
+        self.skips = None;
         self.deadline = None;
     }
 

@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote, split_id};
 use rekindle_statemachine::shared::SmallMap;
 use rekindle_wire::frames::FromWorker;
-use rekindle_wire::matching::{CODE_MEMO, MatchingInfo, PATCH_MEMO, Recorded, UNCHECKED_MEMO};
+use rekindle_wire::matching::{CODE_MEMO, EXPIRY_MEMO, MatchingInfo, PATCH_MEMO, Recorded, UNCHECKED_MEMO};
 
 use super::matcher::Matcher;
 use super::request::split_key;
@@ -48,6 +48,11 @@ pub(crate) fn accept(
         matcher.build = Some(digest(&Payload::json(value), true));
     } else if key == UNCHECKED_MEMO {
         calls.findings.unchecked.get_or_insert((track.role, value));
+    } else if key == EXPIRY_MEMO {
+        if env.rules.skipped_waits && track.recorded().is_none() {
+            let note = ReplayNote::Replace { key, memo: Memo { value, position: Some(track.end()) } };
+            calls.decide(Decision::Replay { role: track.role, note }, env, reporter);
+        }
     } else if disputed {
         matcher.dispute = Some(Box::new((Dispute::Memo { key, value }, track.progress.position)));
     } else if !memos.is_some_and(|it| it.contains_key(&key)) {

@@ -13,9 +13,12 @@ mod changes;
 pub(crate) mod forecasts;
 mod matcher;
 pub(crate) mod memos;
+pub(crate) mod open_waits;
 mod records;
 pub(crate) mod remedies;
 mod request;
+pub(crate) mod skips;
+pub(crate) mod standstill;
 pub(crate) mod swaps;
 
 pub(crate) use self::matcher::{Matcher, RAISED_MEMO};

@@ -52,6 +52,8 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, due: DueTimers) -> Resu
 pub(crate) fn answer(track: &mut Track, instance: &mut Instance, reporter: &mut Reporter) -> bool {
     // The role sees such a stop first, so the journal must have it first.
     let may_answer = instance.stop != Arrival::Unrecorded && !instance.has_stopped();
+    // A timeout must not end a call that the agent holds.
+    let may_answer = may_answer && !(instance.has_due_timeout() && instance.matcher.hold_deadline().is_some());
     let Some(due) = instance.due_timers.take_if(|_| may_answer) else { return false };
     let DueTimers { timers, seen, is_optional } = *due;
     let is_full = is_optional && (track.len() > MAX_OPTIONAL_EVENTS || track.bytes() > MAX_OPTIONAL_BYTES);

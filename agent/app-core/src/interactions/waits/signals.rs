@@ -28,6 +28,8 @@ pub(crate) struct Inbox {
     /// The version of the last notices.
     pub(crate) version: u64,
     pub(crate) fired: VecDeque<(RoleId, FiredTimer)>,
+    /// The timers that have fired for the session of which this is a trial. They are not delivered.
+    pub(crate) withheld: Vec<(RoleId, FiredTimer)>,
     pub(crate) signals: Vec<Signal>,
     /// By the number of the outgoing signal.
     pub(crate) receipts: BTreeMap<u64, Receipt>,

@@ -50,7 +50,7 @@ pub(crate) fn admit(
     calls: &mut CallLog,
     inbox: &mut Inbox,
 ) {
-    let (role, Instance { sleeps, contests, has_acted, .. }) = (track.role, instance);
+    let (role, Instance { sleeps, contests, has_acted, matcher, .. }) = (track.role, instance);
     let mut cursor = Place::default();
     while let Some(at) = sleeps.next_tagged(SleepTag::Unadmitted, &mut cursor) {
         let sleep = &mut *sleeps.get_mut(at);
@@ -88,15 +88,19 @@ pub(crate) fn admit(
                         }
                     }
                 }
-                // An earlier instance has left its process at the checkpoint, without a rollback, and this one has gone another way.
+                // An earlier instance has left its process at the checkpoint, without a rollback, and this one has gone another way. Or
+                // this one has skipped a timer that was due, so that its next timer has the same key.
                 Some(earlier)
-                    if track.is_nondeterministic()
+                    if (track.is_nondeterministic()
                         && !sleep.is_child
                         && !sleep.listen.as_ref().is_some_and(|it| it.is_saved)
-                        && (*has_acted || earlier.arguments != call.arguments) =>
+                        && (*has_acted || earlier.arguments != call.arguments))
+                        || (matcher.has_passed_timer(&sleep.call, track.progress.position)
+                            && earlier.arguments != call.arguments) =>
                 {
                     let id = earlier.id(&sleep.call);
                     let has_elapsed = !*has_acted
+                        && track.is_nondeterministic()
                         && earlier.name.is_empty()
                         && inbox.fired.iter().any(|(its, it)| *its == role && it.key == id);
                     if let (true, Some(Cause::Timer { duration_ms, .. })) = (has_elapsed, &mut sleep.cause) {

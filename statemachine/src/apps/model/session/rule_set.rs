@@ -46,6 +46,7 @@ pub struct Rules {
     pub links: bool,
     pub shared_recoveries: bool,
     pub exact_replay: bool,
+    pub skipped_waits: bool,
     pub outgoing_signals: bool,
     pub heartbeats: bool,
     /// An on-demand role may wait for a message after its last one.
@@ -81,6 +82,7 @@ impl Rules {
             links: level.has(Feature::Links),
             shared_recoveries: level.has(Feature::SharedRecoveries),
             exact_replay: level.has(Feature::ExactReplay),
+            skipped_waits: level.has(Feature::SkippedWaits),
             outgoing_signals: level.has(Feature::OutgoingSignals),
             heartbeats: level.has(Feature::Heartbeats),
             idle_receives: level.has(Feature::SharedProtocols),

@@ -55,12 +55,18 @@ pub enum ReplayNote {
     },
     /// The leftovers of the last cut stay, and can be claimed in any order.
     Reordered,
+    /// Like `Memo`, but it replaces an earlier value. It needs `Feature::SkippedWaits`.
+    Replace {
+        key: String,
+        memo: Memo,
+    },
 }
 
 impl ReplayNote {
     pub(super) fn bytes(&self) -> usize {
         match self {
             ReplayNote::Memo { key, memo: Memo { value, .. } }
+            | ReplayNote::Replace { key, memo: Memo { value, .. } }
             | ReplayNote::Dispute(Dispute::Memo { key, value })
             | ReplayNote::Changed { key, description: value, .. } => key.len() + value.len(),
             ReplayNote::Dispute(Dispute::Changes(calls)) => calls
@@ -104,6 +110,11 @@ impl Rollbacks {
     pub(super) fn note_replay(&mut self, role: RoleId, note: ReplayNote) {
         match note {
             ReplayNote::Memo { key, memo } => _ = self.replays_mut(role).memos.get_or_insert_with(key, || memo),
+            ReplayNote::Replace { key, memo } => {
+                let memos = &mut self.replays_mut(role).memos;
+                memos.remove(&key);
+                memos.get_or_insert_with(key, || memo);
+            }
             ReplayNote::Dispute(dispute) => self.replays_mut(role).dispute = Some(dispute),
             ReplayNote::Changed { key, name, description } if self.reports.len() < limits::DISPLACED_CALLS => {
                 self.reports.push(AffectedStep { role, key, name, fate: Fate::Changed, arguments: description });

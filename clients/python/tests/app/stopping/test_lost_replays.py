@@ -1,0 +1,204 @@
+"""A replay of unedited code that skips an open wait does not act, and a replay or a trial that cannot continue ends."""
+
+import asyncio
+import contextlib
+import time
+from datetime import datetime, timezone
+
+import pytest
+import tenacity
+
+import rekindle
+from rekindle import testing
+from tools.cluster import TIMEOUT, until
+
+pytestmark = pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
+
+
+def wake(provider, handle, signal="go"):
+    """Sends the signal once the session is evicted, so that it replays."""
+    until(lambda: handle.status().status == "waiting")
+    handle.send(signal)
+    return provider.end(handle)
+
+
+@pytest.mark.parametrize(("edition", "status"), [(1, "completed"), (2, "paused"), (3, "paused")])
+def test_a_retry_with_a_time_limit_makes_no_unnoticed_attempt_in_a_replay(make_provider, edition, status):
+    provider, attempts = make_provider(edition=edition, evict_after=0.01), []
+
+    @rekindle.step(idempotent=True)
+    async def charge():
+        attempts.append(rekindle.idempotency_key())
+        if len(attempts) == 1:
+            await asyncio.sleep(0.1)
+            raise ConnectionError
+
+    @provider.app.workflow
+    async def flow(ctx):
+        # The limit stands for a replay that is faster than the first run, on any machine.
+        retrying = tenacity.AsyncRetrying(stop=tenacity.stop_after_delay(TIMEOUT if attempts else 0.05), wait=tenacity.wait_fixed(0.01))
+        with contextlib.suppress(tenacity.RetryError):
+            await retrying(charge_in_time)
+        await ctx.signal("go")
+
+    async def charge_in_time():
+        await asyncio.wait_for(charge(), TIMEOUT)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        assert wake(provider, handle) == (status, [] if status == "paused" else [("go", "changed")])
+        if status == "paused":
+            reason = handle.status().reason
+            assert "skips its open wait for the signal `go`, and runs step `charge`" in reason
+            assert "a clock or a random value" in reason
+            assert len(attempts) == 1
+            handle.resume(accept_changes=True)
+            handle.result(TIMEOUT)
+    assert len(attempts) == 2
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_timer_that_is_due_may_be_skipped_with_the_wait_that_it_races(make_provider, edition):
+    provider, runs = make_provider(edition=edition, evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await provider.do("begin")
+        if not runs:
+            runs.append(None)
+            tasks = [asyncio.ensure_future(it) for it in (ctx.signal("cancel"), ctx.sleep(1.5))]
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait_for(provider.do("send"), TIMEOUT)
+
+    with provider.serve() as client:
+        assert provider.end(client.start(flow)) == ("completed", [])
+    assert provider.effects == ["begin", "send"]
+
+
+def test_the_timer_after_a_skipped_one_runs_its_full_time(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        runs.append(None)
+        if len(runs) == 1:
+            await ctx.sleep(1.5)
+        await provider.do("first reminder")
+        await ctx.sleep(datetime(2100, 1, 1, tzinfo=timezone.utc))
+        await provider.do("second reminder")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        provider.reach("first reminder")
+        until(lambda: handle.status().status in ("waiting", "completed"))
+        handle.terminate()
+    assert provider.effects == ["first reminder"]
+
+
+def test_a_wait_may_be_skipped_once_its_timeout_of_asyncio_has_expired(provider):
+    runs = []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await provider.do("begin")
+        if not runs:
+            runs.append(None)
+            await asyncio.gather(asyncio.wait_for(ctx.signal("approve"), 1), outage())
+        await provider.do("escalate")
+
+    async def outage():
+        for _ in range(5):
+            await asyncio.sleep(0)
+        time.sleep(1)
+        raise MemoryError
+
+    with provider.serve() as client:
+        assert provider.end(client.start(flow)) == ("completed", [])
+    assert provider.effects == ["begin", "escalate"]
+
+
+def test_a_read_before_the_wait_is_listed_and_a_further_round_of_polling_pauses(make_provider):
+    provider, runs = make_provider(evict_after=0.01), {}
+
+    @rekindle.step(readonly=True)
+    async def poll():
+        pass
+
+    @rekindle.step(readonly=True)
+    async def fill_cache():
+        pass
+
+    @provider.app.workflow
+    async def flow(ctx, kind: str):
+        await poll()
+        if runs.setdefault(kind, ctx) is not ctx:
+            await (poll() if kind == "poll" else fill_cache())
+        await ctx.signal("go")
+        await provider.do(kind)
+
+    with provider.serve() as client:
+        polling, caching = client.start(flow, "poll"), client.start(flow, "cache")
+        assert wake(provider, caching) == ("completed", [("go", "changed")])
+        assert wake(provider, polling) == ("paused", [])
+    assert provider.effects == ["cache"]
+
+
+def test_the_kit_finds_a_replay_that_skips_its_wait():
+    app, runs = rekindle.App("lost", edition=3), []
+
+    @app.workflow
+    async def flow(ctx):
+        runs.append(None)
+        if len(runs) > 1:
+            await ctx.step("charge", int)
+        await ctx.sleep("1h")
+
+    with pytest.raises(testing.Nondeterminism, match="charge"):
+        testing.run(flow)
+
+
+@pytest.mark.parametrize("is_polling", [False, True])
+def test_a_replay_that_differs_inside_an_expired_wait_for_pauses(make_provider, is_polling):
+    provider = make_provider(evict_after=0.01, claim_timeout=0.2 if is_polling else TIMEOUT)
+
+    async def outlast(ctx):
+        try:
+            await ctx.sleep("1h")
+        except asyncio.CancelledError:
+            for _ in range(1 + len(provider.effects)):
+                await ctx.sleep(0.01)
+
+    async def poll():
+        while True:
+            await asyncio.sleep(TIMEOUT)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        background = asyncio.ensure_future(poll() if is_polling else asyncio.sleep(0))
+        await asyncio.gather(asyncio.wait_for(outlast(ctx), 0.1), return_exceptions=True)
+        await provider.do("after")
+        background.cancel()
+        await ctx.signal("go")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        provider.reach("after")
+        assert wake(provider, handle) == ("paused", [])
+        assert "it has to run step `do`, but it sleeps" in handle.status().reason
+
+
+@pytest.mark.parametrize("kind", ["wait_for", "polling"])
+def test_the_trial_of_a_role_that_never_blocks_ends(provider, cluster, tmp_path, kind):
+    @provider.app.workflow
+    async def flow(ctx):
+        await provider.do("begin")
+        if kind == "polling":
+            await asyncio.gather(ctx.signal("go"), asyncio.sleep(3600))
+        await asyncio.wait_for(ctx.signal("go"), 3600)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().questions)
+        cluster.cli("session", "export", handle.id, "--to", tmp_path)
+        handle.terminate()
+    assert testing.replay(provider.app, tmp_path).verdicts["same"] == 1
