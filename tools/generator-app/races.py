@@ -8,6 +8,7 @@ import json
 import time
 import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import rekindle
@@ -146,6 +147,14 @@ class Instance:
                     await self._run_all(blocks[1])
             case "budget":
                 await self._spend(op, seconds)
+            case "stopwatch":
+                began = time.monotonic()
+                await self._run_all(blocks[0])
+                if time.monotonic() - began < seconds:
+                    self.note("stray", id)
+                    await self._run_all(blocks[1])
+            case "guard":
+                await self._guard(op, seconds)
             case "group":
                 async with _task_group() as group:
                     for block in blocks:
@@ -203,6 +212,17 @@ class Instance:
                     await self._run_all(second)
         except TimeoutError:
             self.note("late", op["id"])
+
+    async def _guard(self, op: Op, seconds: float) -> None:
+        """Reads the wall clock, but only to skip a timer that is due."""
+        due = self._ctx.now() + timedelta(seconds=seconds)
+        if due > datetime.now(timezone.utc):
+            waits = [self._ctx.sleep(due), *([self._ctx.signal(f"signal-{op['id']}")] if op["variant"] else [])]
+            for loser in (await asyncio.wait(list(map(self._spawn, waits)), return_when=asyncio.FIRST_COMPLETED))[1]:
+                loser.cancel()
+        else:
+            self.note("due", op["id"])
+        await self._run_all(op["blocks"][0])
 
     async def _join(self, op: Op, tasks: list[asyncio.Task[None]], seconds: float) -> None:
         is_late = False

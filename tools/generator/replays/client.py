@@ -33,7 +33,8 @@ class Replay:
         self._path.touch()
         job = {"program": asdict(self._program), "path": str(self._path)}
         handle, deadline = await self._client.start(_WORKFLOW, job, id=self._path.stem), time.monotonic() + timeout
-        unsent, interval = [block[-1].id for block in self._program.blocks], _FIRST_POLL_INTERVAL
+        unsent = [op.id for op in self._program.walk() if op.kind in ("signal", "approval")]
+        interval = _FIRST_POLL_INTERVAL
         while not (info := await handle.status()).finished and info.status != "paused" and time.monotonic() < deadline:
             interval = min(1.3 * interval, _MAX_POLL_INTERVAL)
             if info.status == "waiting" and unsent and self._has_begun(unsent[0]):
@@ -54,6 +55,7 @@ class Replay:
         marks = {(event.event, event.id) for event in self._events}
         counts = Counter(f"`{kinds[id]}` {'late' if mark == 'late' else 'cancelled'}" for mark, id in marks if mark in ("late", "cancel"))
         instances = len({event.process for event in self._events if event.event == "round"})
+        counts.update("replays that skipped a wait" if mark == "stray" else "skipped due timers" for mark, _ in marks if mark in ("stray", "due"))
         return counts + Counter(replays=instances - 1, crashes=sum(mark == "crash" for mark, _ in marks))
 
     async def report(self) -> dict[str, Any]:

@@ -16,6 +16,8 @@ Course = list[tuple[str, int]]
 
 def check(program: Op, events: list[Event], status: str, listed: Collection[str]) -> list[Violation]:
     """Returns the broken rules. `listed` has the names in `orphaned_steps`."""
+    if stray := next((event for event in events if event.event == "stray"), None):
+        return [*_replays(program, _runs(events[: stray.at]), is_cut=True), *_strays(program, events, stray, status)]
     runs = _runs(events)
     course = [mark for _, its in sorted(runs.items()) for mark in its[-1]]
     violations = [*_replays(program, runs), *_approvals(program, events)]
@@ -37,12 +39,23 @@ def _runs(events: list[Event]) -> dict[int, list[Course]]:
     return runs
 
 
-def _replays(program: Op, runs: dict[int, list[Course]]) -> Iterator[Violation]:
+def _strays(program: Op, events: list[Event], stray: Event, status: str) -> Iterator[Violation]:
+    """A replay has branched on its clock, and has skipped the open wait. It may pause, or find its way back."""
+    detour = {op.id for it in program.walk() if it.id == stray.id for first in it.blocks[1] for op in first.walk()}
+    for id in sorted({event.id for event in events if event.event == "effect"} & detour):
+        yield Violation("skipped wait", f"step {id} has acted in a replay that skipped an open wait")
+    if status not in ("paused", "completed"):
+        yield Violation("status", f"the session is {status}")
+
+
+def _replays(program: Op, runs: dict[int, list[Course]], is_cut: bool = False) -> Iterator[Violation]:
+    """With `is_cut`, the last course is incomplete."""
     kinds = {op.id: op.kind for op in program.walk()}
     for round, courses in sorted(runs.items()):
         for earlier, later in zip(courses, courses[1:]):
             crash = next((at for at, (mark, _) in enumerate(earlier) if mark == "crash"), None)
-            pairs = zip_longest(earlier[:crash], later[: len(earlier[:crash])])
+            expected = earlier[:crash][: len(later) if is_cut and later is courses[-1] else None]
+            pairs = zip_longest(expected, later[: len(expected)])
             if difference := next(((first, second) for first, second in pairs if first != second), None):
                 had, has = (f"{it[0]} of `{kinds[it[1]]}` {it[1]}" if it else "nothing" for it in difference)
                 yield Violation("replay", f"round {round} had {had} where its replay has {has}")

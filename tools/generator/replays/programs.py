@@ -14,6 +14,8 @@ _BLOCKS = {
     "deadline": 1, "poll": 1, "finally": 2, "budget": 2,
 }
 _DELAYS_MS = (1, 5, 20, 50, 50, 150, 400)
+_STOPWATCH_MS = 400
+_GUARD_MS = 1500
 
 
 @dataclass
@@ -22,8 +24,8 @@ class Op:
 
     Attributes:
         ms: How long a step takes, or the delay of a timer.
-        variant: A step has a compensation, `wait` cancels what is late, `leave` uses `shield`, `budget` uses `wait_for`, or the
-            wait of `approval` has a timeout.
+        variant: A step has a compensation, `wait` cancels what is late, `leave` uses `shield`, `budget` uses `wait_for`, the
+            wait of `approval` has a timeout, or the timer of `guard` races a signal.
     """
 
     kind: str
@@ -41,7 +43,7 @@ class Op:
 
 
 class Writer(Dice):
-    """Writes the rounds of a program. Each ends with a wait, at which the session is evicted."""
+    """Writes the rounds of a program. Each has a wait at its end, at which the session is evicted. The last may read a clock."""
 
     def program(self) -> Op:
         """With `variant`, each round begins with a checkpoint."""
@@ -51,7 +53,17 @@ class Writer(Dice):
             if self._chance(0.3):
                 steps = [self._op("step", _MAX_DEPTH) for _ in range(self._pick(1, 2))]
                 round.insert(-1, Op("leave", self._id(), self._pick(*_DELAYS_MS), self._chance(0.5), [steps]))
+        if rounds[-1][-1].kind == "signal" and self._chance(0.25):
+            rounds[-1].insert(-1, self._stopwatch())
+        elif self._chance(0.2):
+            rounds[-1].append(Op("guard", self._id(), _GUARD_MS, self._chance(0.5), [[self._op("step", _MAX_DEPTH)]]))
         return program
+
+    def _stopwatch(self) -> Op:
+        """Its first run is too slow for the second block, but a replay is not."""
+        measured = Op("step", self._id(), _STOPWATCH_MS + 100)
+        detour = [*self._block(self._pick(0, 2, _MAX_DEPTH)), self._op("step", _MAX_DEPTH)]
+        return Op("stopwatch", self._id(), _STOPWATCH_MS, blocks=[[measured], detour])
 
     def _wait(self) -> Op:
         return Op("approval" if self._chance(0.15) else "signal", self._id(), self._pick(*_DELAYS_MS), self._chance(0.5))

@@ -13,12 +13,12 @@ RIGHT = f"{RUN}, sent 5, {REPLAY}, answered 5, return 5"
 LISTED = {"step-2", "step-3"}
 
 
-def broken_rules(history, status="completed", listed=LISTED):
+def broken_rules(history, status="completed", listed=LISTED, program=PROGRAM):
     events, instance = [], 0
     for at, (kind, id) in enumerate(map(str.split, history.split(", "))):
         instance += kind == "round"
         events.append(Event(at, kind, int(id), "", "", at, str(instance), 0))
-    return {violation.rule for violation in judge.check(PROGRAM, events, status, listed)}
+    return {violation.rule for violation in judge.check(program, events, status, listed)}
 
 
 def test_a_right_history_passes():
@@ -40,3 +40,11 @@ def test_a_right_history_passes():
 )
 def test_a_wrong_history_breaks_its_rule(rule, history, options):
     assert broken_rules(history, **options) == {rule}
+
+
+def test_a_replay_that_skips_its_wait_may_pause_but_not_act():
+    program = Op("program", 9, blocks=[[Op("stopwatch", 1, blocks=[[Op("step", 2)], [Op("step", 3)]]), Op("signal", 5)]])
+    history = "round 0, begin 1, begin 2, effect 2, return 2, return 1, begin 5, sent 5, round 0, begin 1, begin 2, return 2, stray 1, begin 3"
+    assert not broken_rules(history, "paused", (), program)
+    assert broken_rules(f"{history}, effect 3", "completed", (), program) == {"skipped wait"}
+    assert broken_rules(history, "running", (), program) == {"status"}
