@@ -46,7 +46,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::{Apps, Inventory, WaitingSteps};
+use crate::apps::{Apps, Inventory, ServiceSteps};
 use crate::dispatch::{Engines, Uplink};
 use crate::error::{AgentError, StartError};
 use crate::link::{ClusterIdentity, Link, LinkSetup};
@@ -368,10 +368,10 @@ impl RunningAgent {
         }
     }
 
-    /// The steps that wait for a place in an attached worker.
-    pub fn waiting_steps(&self) -> WaitingSteps {
+    /// The steps that run or wait in attached workers.
+    pub fn service_steps(&self) -> ServiceSteps {
         let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner);
-        engines.as_ref().map(|engines| engines.apps.waiting_steps()).unwrap_or_default()
+        engines.as_ref().map(|engines| engines.apps.service_steps()).unwrap_or_default()
     }
 
     /// Moves every role that can move without losing work to another agent. Returns when no more can, or after

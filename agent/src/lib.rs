@@ -20,7 +20,7 @@ pub mod json_lines;
 mod link;
 
 pub use agent::{Agent, AgentConfig, RunningAgent};
-pub use apps::WaitingSteps;
+pub use apps::ServiceSteps;
 pub use error::{AgentError, StartError};
 pub use rekindle_blobs::{BlobError, BlobOwner, BlobStore};
 pub use rekindle_deployment::AgentStats;

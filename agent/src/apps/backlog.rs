@@ -1,12 +1,12 @@
-//! Publishes how many steps wait for a place in an attached worker.
+//! Publishes how many steps run in attached workers, and how many wait for a place in them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rekindle_app_core::Engine;
+use rekindle_app_core::{Engine, StepCounts};
 
 /// By app, and by the roles of the service, which are joined with commas.
-pub type WaitingSteps = BTreeMap<(String, String), usize>;
+pub type ServiceSteps = BTreeMap<(String, String), StepCounts>;
 
 /// The names come from a worker, and the metrics' encoder escapes nothing.
 fn label(name: &str) -> String {
@@ -14,18 +14,20 @@ fn label(name: &str) -> String {
 }
 
 #[derive(Default)]
-pub(super) struct Backlog(Mutex<WaitingSteps>);
+pub(super) struct Backlog(Mutex<ServiceSteps>);
 
 impl Backlog {
-    pub(super) fn steps(&self) -> MutexGuard<'_, WaitingSteps> {
+    pub(super) fn steps(&self) -> MutexGuard<'_, ServiceSteps> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn update(&self, engine: &Engine) {
-        let mut steps = WaitingSteps::new();
-        for (service, count) in engine.waiting_steps() {
+        let mut steps = ServiceSteps::new();
+        for (service, counts) in engine.step_counts() {
             let roles: Vec<_> = service.roles.iter().map(|role| label(role)).collect();
-            *steps.entry((label(&service.app), roles.join(","))).or_default() += count;
+            let total = steps.entry((label(&service.app), roles.join(","))).or_default();
+            total.running += counts.running;
+            total.waiting += counts.waiting;
         }
         *self.steps() = steps;
     }

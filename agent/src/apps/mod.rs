@@ -47,7 +47,7 @@ use tonic::transport::server::Connected;
 use self::actor::Actor;
 use self::attached::Roster;
 use self::backlog::Backlog;
-pub use self::backlog::WaitingSteps;
+pub use self::backlog::ServiceSteps;
 use self::code::CodeStore;
 use self::delegated::Grants;
 pub(crate) use self::delegated::WorkerService;
@@ -201,7 +201,7 @@ impl Apps {
         self.environment.disagreements.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn waiting_steps(&self) -> WaitingSteps {
+    pub(crate) fn service_steps(&self) -> ServiceSteps {
         self.environment.backlog.steps().clone()
     }
 

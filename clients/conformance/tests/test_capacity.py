@@ -37,8 +37,8 @@ class Site:
         lines = map(str.split, (self.cluster.directory / "effects").read_text().split("\n")[:-1])
         return [Effect(its, int(pid), int(running)) for its, pid, running in lines if name in (None, its)]
 
-    def waiting(self):
-        return [self.cluster.metrics(agent).get('rekindle_agent_steps_waiting{app="capacity",roles=""}') for agent in AGENTS]
+    def waiting(self, gauge="steps_waiting"):
+        return [self.cluster.metrics(agent).get(f'rekindle_agent_{gauge}{{app="capacity",roles=""}}') for agent in AGENTS]
 
     def wait_for_backlog(self, steps):
         until(lambda: None not in (counts := self.waiting()) and sum(counts) == steps, f"{steps} waiting steps")
@@ -62,9 +62,11 @@ def test_the_backlog_of_a_full_worker_is_counted_and_moves_to_a_new_one(site):
     jobs = [site.start("gate-PID") for _ in range(30)]
     site.wait_for_backlog(27)
     assert all(site.waiting()), "both agents want places"
+    until(lambda: sum(site.waiting("step_demand")) == 30)
     new = site.add_worker("new", 2)
     site.open(f"gate-{new}")
     until(lambda: len(site.effects()) == len(jobs))
+    until(lambda: (sum(site.waiting()), sum(site.waiting("step_demand"))) == (0, 3))
     site.open(f"gate-{full}")
     assert all(map(result, jobs)) and not any(job.status().recoveries for job in jobs)
     assert Counter(it.pid for it in site.effects()) == {full: 3, new: 27}

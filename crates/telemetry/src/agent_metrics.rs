@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use rekindle_agent::{LocalEvent, RunningAgent, WaitingSteps};
+use rekindle_agent::{LocalEvent, RunningAgent, ServiceSteps};
 
 use crate::monitoring::Monitored;
 
@@ -37,6 +37,7 @@ struct Inner {
     fenced: Counter,
     disagreements: Counter,
     steps_waiting: Family<[(&'static str, String); 2], Level>,
+    step_demand: Family<[(&'static str, String); 2], Level>,
     has_seen_leader: AtomicBool,
 }
 
@@ -63,6 +64,8 @@ impl Default for Counters {
         let key = Family::<[(&'static str, String); 1], Gauge>::default();
         key.get_or_create(&[("fingerprint", rekindle_net::encryption::fingerprint())]).set(1);
         registry.register("encryption_key", "1 for the key that it uses", key);
+        let help = "Steps that run in attached workers or wait for a place in one";
+        registry.register("step_demand", help, inner.step_demand.clone());
         Counters(Arc::new(inner))
     }
 }
@@ -70,10 +73,10 @@ impl Default for Counters {
 impl Counters {
     /// Polls the agent's session statistics forever, and updates the metrics.
     pub async fn follow(&self, agent: &RunningAgent) -> Infallible {
-        let mut waiting = WaitingSteps::new();
+        let mut steps = ServiceSteps::new();
         loop {
-            let earlier = std::mem::replace(&mut waiting, agent.waiting_steps());
-            self.show_waiting(&earlier, &waiting);
+            let earlier = std::mem::replace(&mut steps, agent.service_steps());
+            self.show_steps(&earlier, &steps);
             let stats = agent.stats().await;
             self.0.roles.set(stats.roles);
             self.0.kept_bytes.set(stats.kept_bytes);
@@ -83,13 +86,15 @@ impl Counters {
         }
     }
 
-    fn show_waiting(&self, earlier: &WaitingSteps, waiting: &WaitingSteps) {
+    fn show_steps(&self, earlier: &ServiceSteps, steps: &ServiceSteps) {
         let labels = |(app, roles): &(String, String)| [("app", app.clone()), ("roles", roles.clone())];
-        for service in earlier.keys().filter(|service| !waiting.contains_key(service)) {
+        for service in earlier.keys().filter(|service| !steps.contains_key(service)) {
             self.0.steps_waiting.remove(&labels(service));
+            self.0.step_demand.remove(&labels(service));
         }
-        for (service, count) in waiting {
-            self.0.steps_waiting.get_or_create(&labels(service)).set(*count as u64);
+        for (service, counts) in steps {
+            self.0.steps_waiting.get_or_create(&labels(service)).set(counts.waiting as u64);
+            self.0.step_demand.get_or_create(&labels(service)).set((counts.running + counts.waiting) as u64);
         }
     }
 

@@ -25,8 +25,8 @@ use super::hosted::{HostedSession, Placement};
 use super::late::Undoings;
 use super::spread::Spread;
 use super::{
-    Effect, ProcessId, copies, editions, handover, inheritance, leases, outputs, places, remote, stalls, stragglers,
-    takeovers,
+    Effect, ProcessId, StepCounts, copies, editions, handover, inheritance, leases, outputs, places, remote, stalls,
+    stragglers, takeovers,
 };
 use crate::journal::Violation;
 use crate::session::{Output, Session};
@@ -345,10 +345,10 @@ impl Engine {
         self.host.capacity.lenders.entry(process).and_modify(|lender| lender.refund(count));
     }
 
-    /// The service of each attached worker, with the number of steps that wait for a place in that worker.
-    pub fn waiting_steps(&self) -> impl Iterator<Item = (&Service, usize)> {
-        let workers = self.host.attached.workers.iter();
-        workers.map(|(process, worker)| (&worker.grant.service, self.host.capacity.waiting(*process)))
+    /// The service of each attached worker, with the steps that run or wait in that worker.
+    pub fn step_counts(&self) -> impl Iterator<Item = (&Service, StepCounts)> {
+        let counts = places::count(&self.host).into_iter();
+        counts.filter_map(|(process, counts)| Some((&self.host.attached.workers.get(&process)?.grant.service, counts)))
     }
 
     /// Moves the instances off an attached worker, and then requests [`Effect::Kill`]. They may use half of the grace period to reach a

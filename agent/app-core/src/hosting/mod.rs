@@ -26,4 +26,5 @@ mod voting;
 pub use self::attached::Disconnection;
 pub use self::effect::{Effect, Remote};
 pub use self::engine::Engine;
+pub use self::places::StepCounts;
 pub use self::pools::ProcessId;

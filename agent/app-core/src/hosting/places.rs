@@ -1,6 +1,6 @@
 //! Gives the places of attached workers to waiting steps, and moves waiting roles to workers with free places.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rekindle_protocol::mutants::Mutant;
@@ -23,6 +23,28 @@ const MOVES_PER_PLACE: usize = 8;
 const MAX_MOVES: usize = 256;
 /// A search in vain is repeated the later, the more steps wait.
 const SEARCHED_STEPS_PER_MS: usize = 8;
+
+/// The steps of attached workers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StepCounts {
+    pub running: usize,
+    /// Those that wait for a place.
+    pub waiting: usize,
+}
+
+/// Counts the steps of each attached worker.
+pub(super) fn count(host: &Host) -> BTreeMap<ProcessId, StepCounts> {
+    let waiting = |process| StepCounts { running: 0, waiting: host.capacity.waiting(process) };
+    let mut workers: BTreeMap<_, _> = host.attached.workers.keys().map(|id| (*id, waiting(*id))).collect();
+    for placed in host.instances.values().filter(|placed| placed.abort_deadline.is_none()) {
+        if let Some(counts) = workers.get_mut(&placed.process)
+            && let Some(hosted) = host.sessions.get(&placed.session)
+        {
+            counts.running += hosted.session.running_steps(placed.role);
+        }
+    }
+    workers
+}
 
 /// Notes what the instances of a session need, after it has advanced.
 pub(super) fn observe(host: &mut Host, session: Generation, now: EntryTime) {

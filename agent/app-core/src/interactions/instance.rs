@@ -445,6 +445,10 @@ impl Instance {
         self.steps.find(StepTag::Granted).is_some()
     }
 
+    pub(crate) fn running_steps(&self) -> usize {
+        self.steps.tagged(StepTag::Granted).count()
+    }
+
     pub(crate) fn step(&self, request: u64) -> Option<&Step> {
         self.steps.find(StepTag::Request(request)).map(|at| &self.steps[at])
     }

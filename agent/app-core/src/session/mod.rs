@@ -209,6 +209,10 @@ impl Session {
         self.slots.get(role.index()).and_then(|slot| slot.role.as_ref()).is_some_and(|it| it.instance.runs_a_step())
     }
 
+    pub(crate) fn running_steps(&self, role: RoleId) -> usize {
+        self.slots.get(role.index()).and_then(|slot| slot.role.as_ref()).map_or(0, |it| it.instance.running_steps())
+    }
+
     /// The role's next instance fails the running steps whose timeouts had passed at `due`. Returns the name of one.
     pub(crate) fn time_out_steps(&mut self, role: RoleId, due: EntryTime) -> Option<String> {
         let role = self.slots.get_mut(role.index())?.role.as_mut()?;

@@ -85,6 +85,22 @@ def test_a_worker_has_a_bound_on_its_steps(values, bound):
     assert {"name": "REKINDLE_MAX_STEPS", "value": bound} in pod_and_container(render(values))[1]["env"]
 
 
+def test_an_autoscaler_follows_the_demand_for_the_roles_of_its_worker():
+    assert not any(kind == "ScaledObject" for kind, _ in render())
+    scaling = "autoscaling: {prometheus: 'http://prometheus:9090', maxReplicas: 30}"
+    objects = render(f"workers: {{shop: {{replicas: 3, maxSteps: 8, roles: [till, bank], {scaling}}}}}")
+    query = 'sum(rekindle_agent_step_demand{app="shop",roles="bank,till"})'
+    assert objects["ScaledObject", "rekindle-worker-shop"] == {
+        "scaleTargetRef": {"name": "rekindle-worker-shop"},
+        "minReplicaCount": 1,
+        "maxReplicaCount": 30,
+        "triggers": [{"type": "prometheus", "metadata": {"serverAddress": "http://prometheus:9090", "query": query, "threshold": "8"}}],
+    }
+    assert "replicas" not in objects["Deployment", "rekindle-worker-shop"]
+    unbounded = helm("template", "rekindle", CHART, values=f"workers: {{shop: {{maxSteps: 0, {scaling}}}}}")
+    assert "autoscaling needs workers.shop.maxSteps" in unbounded.stderr
+
+
 def test_volumes_and_security_contexts_apply_to_their_worker_only():
     objects = render((HERE / "options.yaml").read_text())
     pod, container = pod_and_container(objects, name="worker-billing")

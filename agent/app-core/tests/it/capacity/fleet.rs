@@ -105,7 +105,11 @@ impl<M: Model> Fleet<M> {
     }
 
     pub(super) fn waiting_steps(&self) -> usize {
-        self.agents.iter().flat_map(|agent| agent.engine.waiting_steps()).map(|(_, count)| count).sum()
+        self.agents.iter().flat_map(|agent| agent.engine.step_counts()).map(|(_, counts)| counts.waiting).sum()
+    }
+
+    pub(super) fn running_steps(&self) -> usize {
+        self.agents.iter().flat_map(|agent| agent.engine.step_counts()).map(|(_, counts)| counts.running).sum()
     }
 
     /// Calls `is_done` before each tick.
@@ -132,7 +136,7 @@ impl<M: Model> Fleet<M> {
             meanwhile(fleet);
             let mut connections = fleet.workers.iter().flat_map(|worker| &worker.connections);
             fleet.cluster.machine.apps().unfinished() == 0
-                && fleet.waiting_steps() == 0
+                && fleet.waiting_steps() + fleet.running_steps() == 0
                 && connections.all(|it| it.lent + it.asked == 0)
         })
     }

@@ -3,6 +3,28 @@
 {{- range $name, $given := .Values.workers }}
 {{- $worker := mergeOverwrite (deepCopy $essentials) (deepCopy (pick $.Values "securityContext" "podSecurityContext")) (deepCopy ($.Values.workerDefaults | default dict)) $given }}
 {{- $tag := required (printf "set workers.%s.image.tag" $name) $worker.image.tag }}
+{{- $scaling := $worker.autoscaling | default dict }}
+{{- if $scaling.prometheus }}
+{{- $labels := printf "app=%q,roles=%q" ($scaling.app | default $name) ($worker.roles | default list | sortAlpha | join ",") }}
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: {{ include "rekindle.name" $ }}-worker-{{ $name }}
+  labels:
+    {{- include "rekindle.labels" $ | nindent 4 }}
+spec:
+  scaleTargetRef: {name: {{ include "rekindle.name" $ }}-worker-{{ $name }}}
+  # An app without workers reports no demand, so one must remain.
+  minReplicaCount: {{ $scaling.minReplicas | default 1 }}
+  maxReplicaCount: {{ $scaling.maxReplicas | default 10 }}
+  triggers:
+    - type: prometheus
+      metadata:
+        serverAddress: {{ $scaling.prometheus | quote }}
+        query: {{ printf "sum(rekindle_agent_step_demand{%s})" $labels | quote }}
+        threshold: {{ int64 $worker.maxSteps | default nil | required (printf "autoscaling needs workers.%s.maxSteps" $name) | quote }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -11,7 +33,7 @@ metadata:
   labels:
     {{- include "rekindle.labels" $ | nindent 4 }}
 spec:
-  {{- if not (kindIs "invalid" $worker.replicas) }}
+  {{- if not (or $scaling.prometheus (kindIs "invalid" $worker.replicas)) }}
   replicas: {{ $worker.replicas }}
   {{- end }}
   minReadySeconds: {{ $worker.minReadySeconds }}
