@@ -22,7 +22,7 @@ LANGUAGES = {
     "typescript": str(APPS / "{}.ts"),
     "rust": str(BINARY.parent / "examples" / "{}"),
 }
-RUST_APPS = ("crashes", "families", "faults", "limits", "links", "posts", "rollbacks", "scenarios", "served", "stops", "typed", "workflows")
+RUST_APPS = ("crashes", "families", "faults", "limits", "links", "pacing", "posts", "rollbacks", "scenarios", "served", "stops", "typed", "workflows")
 
 
 def link_rust_apps() -> None:

@@ -53,6 +53,7 @@ class App:
         keep: How long finished sessions are kept. Default: 7 days.
         max_concurrent: Further sessions are queued.
         max_concurrent_per_key: Further sessions with the same `key` are queued.
+        inherit_priority: A child that a role starts gets its parent's priority, unless the call names one.
         max_queued: Further starts are rejected with `QueueFull`.
         max_restarts: Restarts of a role without progress before the session pauses.
         evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
@@ -89,6 +90,7 @@ class App:
         keep: Duration | None = None,
         max_concurrent: int | None = None,
         max_concurrent_per_key: int | None = None,
+        inherit_priority: bool | None = None,
         max_queued: int | None = None,
         max_restarts: int | None = None,
         evict_after: Duration | None = None,
@@ -130,6 +132,8 @@ class App:
         """Whether it is a workflow without a protocol."""
         self.cancel_grace_ms = milliseconds(cancel_grace, "cancel_grace")
         self.record_prompts = record_prompts
+        self.inherit_priority = inherit_priority
+        """None if it is not set. A workflow then has its app's."""
         self.roles: dict[str, Role] = {}
         self.externals: list[str] = []
         self.load_hooks = Hooks("on_load", ())
@@ -145,6 +149,8 @@ class App:
         _check_choice("on_orphan", on_orphan, "pause", "report")
         _check_choice("on_change", on_change, "pause", "report")
         _check_choice("compensate_with", compensate_with, "live", "recorded")
+        if not isinstance(inherit_priority, bool | None):
+            raise AppError(f"`inherit_priority` must be True or False, but is {inherit_priority!r}")
         _check_choice("commit", commit, "sync", "pipelined")
         defaults = editions.defaults(edition)
         self.compensate_with: Reading | None = compensate_with or defaults.compensate_with

@@ -28,6 +28,13 @@ _ERRORS: dict[str, tuple[type[SessionError], str]] = {
 }
 
 
+class _Unnamed(int):
+    """Differs from a priority that a call names only by its identity."""
+
+
+UNNAMED_PRIORITY: int = _Unnamed(0)
+
+
 class Child(Generic[Result]):
     """A session that `ctx.start` has started. Awaiting it is the same as awaiting `result()`.
 
@@ -108,6 +115,10 @@ def request(
     for family, size in (sizes or {}).items():
         if type(size) is not int or not 1 <= size < 1 << 32:
             raise UsageError(f"the size of `{family}` must be a positive integer, but is {size!r}")
+    if priority is UNNAMED_PRIORITY and run.inherits_priority:
+        if run.priority is None:
+            run.link.warn_once("`inherit_priority` has no effect below feature level 11; upgrade all nodes and agents")
+        priority = run.priority or 0
     flow_fields = flow.child_flow(key, priority)
     content_type, parts = codecs.check_size(codecs.encode(input), "the input of a child session")
     progress = run.progress

@@ -29,6 +29,7 @@ class _OfApp(_Common, total=False):
     stall_timeout: Duration | None
     takeover: Duration | None
     cancel_grace: Duration
+    inherit_priority: bool | None
     record_arguments: bool
     record_prompts: bool
     spread: bool | str

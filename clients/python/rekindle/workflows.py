@@ -100,6 +100,8 @@ def add(parent: App, name: str, protocol: Protocol | str | os.PathLike[str] | No
     app.load_hooks, app.recovery_hooks = parent.load_hooks, parent.recovery_hooks
     app.step_hooks, app.role_hooks = parent.step_hooks, parent.role_hooks
     app._role_defaults = parent._role_defaults | app._role_defaults
+    if app.inherit_priority is None:
+        app.inherit_priority = parent.inherit_priority
     if "cancel_grace" not in options:
         app.cancel_grace_ms = parent.cancel_grace_ms
     parent.workflows[name] = app

@@ -65,6 +65,7 @@ pub struct App {
     schedules: Vec<Value>,
     roles: HashMap<String, Role>,
     on_change: Option<OnChange>,
+    inherit_priority: Option<bool>,
     edition: Option<Rules>,
     registry: Registry,
     /// The first mistake in the declaration.
@@ -100,6 +101,7 @@ impl App {
             schedules: Vec::new(),
             roles: HashMap::new(),
             on_change: None,
+            inherit_priority: None,
             edition: None,
             registry: Registry::default(),
             mistake: None,
@@ -162,6 +164,7 @@ impl App {
             is_nondeterministic: settings.is_nondeterministic(),
             may_diverge: settings.is_nondeterministic() || settings.keys.contains_key("on_divergence"),
             pauses_on_change: false,
+            inherits_priority: false,
             rules: Rules::EARLIER,
             returns_result: self.roles.is_empty(),
         };
@@ -330,6 +333,11 @@ impl App {
         App { on_change: Some(policy), ..self }
     }
 
+    /// Whether a child that a role starts gets its parent's priority, unless the call names one. Default: no.
+    pub fn inherit_priority(self, inherits: bool) -> Self {
+        App { inherit_priority: Some(inherits), ..self }
+    }
+
     /// Edition 2 stands for [`OnOrphan::Pause`], [`OnChange::Pause`] and [`pipelined_commit`](Self::pipelined_commit). Explicit
     /// settings win, wherever they come. Default: 1, with a warning.
     ///
@@ -399,16 +407,23 @@ impl App {
     }
 
     pub(crate) fn into_program(self) -> Program {
-        let workflows = self.workflows.into_iter().map(|it| (it.name, it.roles, it.on_change, it.edition));
+        let workflows =
+            self.workflows.into_iter().map(|it| (it.name, it.roles, it.on_change, it.inherit_priority, it.edition));
         let mut hosted = HashMap::new();
         let of_app = self.edition.unwrap_or(Rules::EARLIER);
         let mut editions = vec![(String::new(), of_app.edition())];
-        for (workflow, roles, on_change, edition) in workflows.chain([(String::new(), self.roles, None, None)]) {
+        for (workflow, roles, on_change, inherit_priority, edition) in
+            workflows.chain([(String::new(), self.roles, None, None, None)])
+        {
             let rules = edition.unwrap_or(of_app);
             editions.extend((rules != of_app).then(|| (workflow.clone(), rules.edition())));
             let pauses_on_change = on_change.or(self.on_change) == Some(OnChange::Pause);
+            let inherits_priority = inherit_priority.or(self.inherit_priority).unwrap_or_default();
             for (name, role) in roles {
-                hosted.insert(role_key(&workflow, &name), Arc::new(Role { pauses_on_change, rules, ..role }));
+                hosted.insert(
+                    role_key(&workflow, &name),
+                    Arc::new(Role { pauses_on_change, inherits_priority, rules, ..role }),
+                );
             }
         }
         Program { roles: hosted, registry: self.registry.into(), editions: editions.into_iter().collect() }

@@ -28,6 +28,7 @@ pub struct ChildCall {
     timeout_ms: Option<u64>,
     sizes: BTreeMap<String, u32>,
     flow: Option<Flow>,
+    priority: Option<i32>,
 }
 
 impl fmt::Debug for ChildCall {
@@ -48,6 +49,7 @@ impl ChildCall {
             timeout_ms: None,
             sizes: BTreeMap::new(),
             flow: None,
+            priority: None,
         }
     }
 
@@ -59,10 +61,10 @@ impl ChildCall {
         ChildCall { name: shortened(key, 200).replace(char::is_control, " "), ..self }
     }
 
-    /// Among waiting sessions, a higher one comes first. Default: 0.
-    pub fn priority(mut self, priority: i32) -> Self {
-        self.flow.get_or_insert_default().priority = priority;
-        self
+    /// Among waiting sessions, a higher one comes first. Default: 0, or with [`App::inherit_priority`](crate::App::inherit_priority) that
+    /// of this session.
+    pub fn priority(self, priority: i32) -> Self {
+        ChildCall { priority: Some(priority), ..self }
     }
 
     /// Cancels the child if it has not finished in this time.
@@ -103,7 +105,7 @@ impl ChildCall {
     }
 
     async fn request(self, (key, rank): (String, u64), wanted: Wanted) -> Result<Requested, Error> {
-        let ChildCall { instance, app, name, input, compared, timeout_ms, sizes, flow } = self;
+        let ChildCall { instance, app, name, input, compared, timeout_ms, sizes, mut flow, priority } = self;
         // No key may look like another one with a suffix.
         let mut name = name.replace('~', "~~");
         let input = input?.within(VALUE_BYTES, "the input of a child session")?;
@@ -114,6 +116,9 @@ impl ChildCall {
         }
         instance.admit("child", Some(&app)).await?;
         let mut state = instance.enter("child")?;
+        if let Some(priority) = priority.or(state.requests.child_priority) {
+            flow.get_or_insert_default().priority = priority;
+        }
         instance.store_choices(&mut state, true);
         state.steps.interrupt_abandoned();
         let protected = state.protects_call();

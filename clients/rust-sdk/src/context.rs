@@ -71,6 +71,13 @@ impl Context {
         &self.instance.start.role
     }
 
+    /// The session's priority. `.priority(ctx.priority()?)` passes it on to a child. Fails below feature level 11.
+    pub fn priority(&self) -> Result<i32, Error> {
+        let unknown =
+            || Error::new(ErrorKind::Usage, "`priority` needs feature level 11\nhint: upgrade all nodes and agents");
+        self.instance.start.priority().ok_or_else(unknown)
+    }
+
     /// Increases each time the role restarts. For diagnostics only: it differs on replay.
     pub fn incarnation(&self) -> u64 {
         self.instance.start.incarnation

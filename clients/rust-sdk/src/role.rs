@@ -62,6 +62,7 @@ pub(crate) struct Role {
     /// A replay may do something else than the first run.
     pub(crate) may_diverge: bool,
     pub(crate) pauses_on_change: bool,
+    pub(crate) inherits_priority: bool,
     pub(crate) rules: Rules,
     pub(crate) returns_result: bool,
 }

@@ -83,6 +83,8 @@ export interface AppOptions extends HostingOptions {
   takeover?: Duration;
   /** How long a stopping session waits for a running step that has no compensation. Default: 5 seconds. */
   cancelGrace?: Duration;
+  /** A child that a role starts gets its parent's priority, unless the call names one. */
+  inheritPriority?: boolean;
   /** Store each message in the Raft log before it is delivered. */
   durableMessages?: boolean;
   /** `false` keeps step arguments, message payloads and inputs of children out of the timeline. */
@@ -182,6 +184,8 @@ export class App {
   /** @internal */
   readonly cancelGraceMs: number;
   /** @internal */
+  readonly inheritsPriority: boolean;
+  /** @internal */
   readonly recordsArguments: boolean;
   /** @internal By their names within the app. */
   readonly workflows = new Map<string, App>();
@@ -215,7 +219,7 @@ export class App {
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
-    const { edition, claimTimeout, keepCheckpoints, takeover, ...policies } = ledger;
+    const { edition, claimTimeout, keepCheckpoints, takeover, inheritPriority, ...policies } = ledger;
     const defaults = defaultsOf(edition);
     if (parent && options.edition !== undefined) throw new AppError(`workflow \`${name}\` has no \`edition\`: set it on its app`);
     const { onOrphan = defaults.onOrphan, onChange = defaults.onChange, commit = defaults.commit, ...rest } = policies;
@@ -228,6 +232,7 @@ export class App {
     this.edition = parent?.edition ?? options.edition;
     this.pausesOnChange = onChange === undefined ? parent?.pausesOnChange === true : onChange === "pause";
     this.cancelGraceMs = milliseconds(cancelGrace);
+    this.inheritsPriority = inheritPriority ?? parent?.inheritsPriority ?? false;
     const inherited = parent ? parent.#hosting : {};
     this.#hosting = { hosting: hosting ?? inherited.hosting, processes: processes ?? inherited.processes };
     this.#protocol = protocol ?? `${name}.scr`;

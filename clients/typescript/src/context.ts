@@ -84,7 +84,7 @@ export interface ChildOptions<T> extends ParseOptions<T> {
    * key for `maxConcurrentPerKey`.
    */
   key?: string | number;
-  /** Among waiting sessions, a higher one comes first. Default: 0. */
+  /** Among waiting sessions, a higher one comes first. Default: 0, or with the app's `inheritPriority` that of this session. */
   priority?: number;
   /** The sizes of the child's families, instead of their `count`. */
   sizes?: Readonly<Record<string, number>>;
@@ -179,6 +179,8 @@ export interface Context extends Signals {
   readonly index: number;
   /** Whether a resize or upgrade added the role. It then starts at the head of the loop, without state. */
   readonly joined: boolean;
+  /** The session's priority, which `{ priority: ctx.priority }` passes on to a child. Throws `UsageError` below feature level 11. */
+  readonly priority: number;
   /** Increases each time the role restarts. For diagnostics only: it differs on replay. */
   readonly incarnation: number;
   /** Set if this incarnation is a restart. For diagnostics only: it differs on replay. */

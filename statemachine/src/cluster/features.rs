@@ -133,6 +133,8 @@ pub enum Feature {
     EditedSchedules,
     /// A replay that skips an open wait does not act, and one that stands still stops. The agent can replace a memo.
     SkippedWaits,
+    /// An assignment has its session's priority, which the roles can read.
+    Priorities,
 }
 
 impl Feature {
@@ -183,7 +185,8 @@ impl Feature {
             | Feature::Candidates
             | Feature::SnapshotVersion5
             | Feature::EditedSchedules
-            | Feature::SkippedWaits => Level(11),
+            | Feature::SkippedWaits
+            | Feature::Priorities => Level(11),
         }
     }
 }

@@ -60,7 +60,7 @@ layout! {
         recoveries, loss, notices;
     extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set,
         waits if is_set, binding if is_set, deaths if is_set, grants if is_set, holds_key if is_set,
-        deadline if is_set;
+        deadline if is_set, priority if is_set;
 }
 
 layout! {

@@ -23,6 +23,8 @@ pub(super) struct Identity {
     pub(super) public_url: String,
     pub(super) started: EntryTime,
     pub(super) trace: Option<TraceContext>,
+    /// `None` below feature level 11.
+    pub(super) priority: Option<i32>,
 }
 
 pub(super) fn launch(
@@ -68,8 +70,10 @@ pub(super) fn launch(
         let joined = track.base().joined;
         let effects = stores.calls.state.effects_of(track.role);
         let matcher = if compensation.is_none() { role.matcher(track, env, &stores.calls) } else { Matcher::default() };
-        let ledger =
-            env.rules.ledger.then(|| ledger((track, role, &matcher), compensation.as_deref(), env, stores, &prompts));
+        let ledger = env
+            .rules
+            .ledger
+            .then(|| ledger((track, role, &matcher), compensation.as_deref(), identity, env, stores, &prompts));
         let start = ToWorker::Start {
             session: env.id.0.clone(),
             generation: env.generation.0,
@@ -128,6 +132,7 @@ pub(super) fn launch(
 fn ledger(
     (track, role, matcher): (&Track, &Role, &Matcher),
     compensation: Option<&Compensation>,
+    identity: &Identity,
     env: &Env,
     Stores { calls, .. }: &Stores,
     prompts: &lineage::Prompts,
@@ -135,6 +140,7 @@ fn ledger(
     let messages = || lineage::recorded(track, track.end(), &env.network, prompts);
     Box::new(LedgerInfo {
         extended: true,
+        priority: identity.priority,
         stops: env.rules.stops,
         links: env.rules.links,
         posts: env.rules.outgoing_signals,

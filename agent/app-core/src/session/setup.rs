@@ -106,7 +106,15 @@ impl Session {
         };
         let seed = format!("{:032x}", u128::from_be_bytes(seed));
         let (stable_keys, public_url) = (assignment.stable_keys, assignment.public_url);
-        let identity = Identity { seed, input, started, trace: assignment.trace, stable_keys, public_url };
+        let identity = Identity {
+            priority: assignment.priority,
+            seed,
+            input,
+            started,
+            trace: assignment.trace,
+            stable_keys,
+            public_url,
+        };
         let mut session = Session { identity, slots, env, stores, residence: Residence::default(), trial: None };
         session.notify(assignment.notices);
         session.slots.iter().for_each(|slot| session.stores.inbox.skip_journaled(&slot.track));

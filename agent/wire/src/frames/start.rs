@@ -70,6 +70,9 @@ pub struct LedgerInfo {
     /// Likewise for `unreceived`.
     #[serde(skip_serializing_if = "is_default")]
     pub unreceived: bool,
+    /// That of the session. Set from feature level 11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub priority: Option<i32>,
     /// The number of `elapsed` frames in the replay. The instance may send `elapse` and `stalled` only if this is set.
     #[serde(skip_serializing_if = "is_default")]
     pub firings: Option<usize>,

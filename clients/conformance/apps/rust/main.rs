@@ -14,6 +14,7 @@ mod ledger;
 mod limits;
 mod links;
 mod outages;
+mod pacing;
 mod patches;
 mod posts;
 mod roles;
@@ -34,6 +35,7 @@ fn main() -> rekindle_sdk::Result<ExitCode> {
         "faults" => Ok(faults::main()),
         "limits" => Ok(limits::main()),
         "links" => Ok(links::main()),
+        "pacing" => Ok(pacing::main()),
         "posts" => Ok(posts::main()),
         "rollbacks" => Ok(rollbacks::main()),
         "scenarios" => roles::main(),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from typing import TYPE_CHECKING, Any
 
+from ..errors import UsageError
 from ..signals import Signals
 from .checkpoints import Checkpoints
 from .children import Children
@@ -54,6 +55,17 @@ class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, 
     def session_id(self) -> str:
         """The same as `session`."""
         return self.session
+
+    @property
+    def priority(self) -> int:
+        """The session's priority. `priority=ctx.priority` passes it on to a child.
+
+        Raises:
+            UsageError: The cluster is below feature level 11.
+        """
+        if (priority := self._run.priority) is None:
+            raise UsageError("`ctx.priority` needs feature level 11\nhint: upgrade all nodes and agents")
+        return priority
 
     @property
     def loaded(self) -> Any:

@@ -50,7 +50,7 @@ class Children(Steps):
         type: Any = None,
         timeout: Duration | None = None,
         sizes: Mapping[str, int] | None = None,
-        priority: int = 0,
+        priority: int = children.UNNAMED_PRIORITY,
     ) -> Any:
         """Runs a workflow or a deployed app, once however often this role restarts, and returns its result.
 
@@ -65,7 +65,8 @@ class Children(Steps):
             type: The annotation that decodes the result.
             timeout: Cancels the child if it has not finished in this time.
             sizes: The sizes of the child's families, instead of their `count`.
-            priority: Among waiting sessions, a higher one comes first.
+            priority: Among waiting sessions, a higher one comes first. Default: 0, or with the app's `inherit_priority`
+                that of this session.
 
         Raises:
             SessionError: The child could not start, failed, timed out, or was cancelled or terminated.
@@ -110,7 +111,7 @@ class Children(Steps):
         type: Any = None,
         timeout: Duration | None = None,
         sizes: Mapping[str, int] | None = None,
-        priority: int = 0,
+        priority: int = children.UNNAMED_PRIORITY,
         detach: bool = False,
     ) -> children.Child:
         """Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished.

@@ -65,6 +65,7 @@ class Instance:
         self.run = run
         run.app_rules = editions.rules(self._app.edition or host.app.edition)
         run.reading = self._app.compensate_with or host.app.compensate_with
+        run.inherits_priority = bool(self._app.inherit_priority)
         self.steps = StepTable(self._app.cancel_grace_ms)
         run.step_requests = self.steps.pending.keys()
         self.seen = (1 if checkpoint is None else 2) + len(adopted)

@@ -51,6 +51,10 @@ impl Start {
         self.ledger.as_ref().is_some_and(|ledger| ledger.stops)
     }
 
+    pub(crate) fn priority(&self) -> Option<i32> {
+        self.ledger.as_ref()?.priority
+    }
+
     pub(crate) fn takes_signatures(&self) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| ledger.matching.is_some() && !ledger.nondeterministic)
     }
@@ -73,6 +77,8 @@ pub(crate) struct Ledger {
     pub(crate) links: bool,
     pub(crate) posts: bool,
     pub(crate) heartbeats: bool,
+    /// That of the session. Set from feature level 11 on.
+    priority: Option<i32>,
     /// Set from feature level 8 on.
     matching: Option<Matching>,
     /// Identifies the session in `late`.

@@ -48,6 +48,11 @@ pub(super) async fn live(
     if role.pauses_on_change && !has_matching {
         instance.log("warning", "`OnChange::Pause` has no effect below feature level 8; upgrade all nodes and agents");
     }
+    instance.state().requests.child_priority = instance.start.priority().filter(|_| role.inherits_priority);
+    if role.inherits_priority && instance.start.priority().is_none() {
+        instance
+            .log("warning", "`inherit_priority` has no effect below feature level 11; upgrade all nodes and agents");
+    }
     let returned = panics::catch(play(&instance, &role, input, past)).await;
     instance.state().leave_prologue().map_err(|error| error.to_string())?;
     instance.send_checkpoint(&mut instance.state());

@@ -11,6 +11,8 @@ pub(crate) struct Requests {
     pub(crate) progress: Progress,
     pub(crate) backlog: Backlog,
     pub(crate) pauses_on_change: bool,
+    /// The priority of a child whose call names none.
+    pub(crate) child_priority: Option<i32>,
     /// The instance has made a request with a signature.
     pub(crate) has_signed: bool,
     /// Something other than a frame has resumed the role last.
@@ -33,6 +35,7 @@ impl Requests {
             progress: Progress::new(start.stable_keys),
             backlog: Backlog::new(start.matching().and_then(|matching| matching.recorded.clone())),
             pauses_on_change: false,
+            child_priority: None,
             has_signed: false,
             is_raced: false,
             before_turn: 0,

@@ -178,6 +178,8 @@ pub struct Assignment {
     pub holds_key: bool,
     /// See `Apps::deadline`. The leader sets it from [`Feature::Deadlines`] on.
     pub deadline: Option<EntryTime>,
+    /// Set from [`Feature::Priorities`] on.
+    pub priority: Option<i32>,
 }
 
 /// The ids of a role's timers and waits that have no event yet. A question has its subject.
@@ -192,6 +194,10 @@ fn open_waits(session: &AppSession) -> BTreeMap<RoleId, OpenWaits> {
         waits.entry(wait.role).or_default().insert(wait.listener.key.clone(), wait.listener.about.clone());
     }
     waits
+}
+
+fn visible_priority(session: &AppSession, level: Level) -> Option<i32> {
+    level.has(Feature::Priorities).then(|| session.flow.priority())
 }
 
 impl From<&AppSession> for Assignment {
@@ -232,6 +238,7 @@ impl From<&AppSession> for Assignment {
             grants: session.placement.grants.clone(),
             holds_key: session.placement.rules().grants && session.flow.max_concurrent_per_key().is_some(),
             deadline: None,
+            priority: visible_priority(session, session.placement.level),
         }
     }
 }
@@ -243,7 +250,15 @@ impl Assignment {
             return session.into();
         }
         let reruns = session.activity.reruns.clone();
-        Assignment { level, rollbacks: session.rollbacks(), reruns, waits: open_waits(session), ..session.into() }
+        let priority = visible_priority(session, level);
+        Assignment {
+            level,
+            rollbacks: session.rollbacks(),
+            priority,
+            reruns,
+            waits: open_waits(session),
+            ..session.into()
+        }
     }
 
     /// Whether it is the copy for a repair's dry run, which is already cut, and needs its leftovers, signals and fired timers.

@@ -71,7 +71,7 @@ function request(
 ): void {
   const { sizes } = options;
   checkSizes(sizes ?? {}, UsageError);
-  const flow = { key: flowKey(options.key), priority: checkPriority(options.priority, UsageError) };
+  const flow = { key: flowKey(options.key), priority: checkPriority(options.priority ?? defaultPriority(instance), UsageError) };
   const payload = checkSize(encode(input), "the input of a child session");
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
   const appName = nameOf(app);
@@ -89,6 +89,13 @@ function request(
   if (instance.gate.isProtected && instance.edition.rules.settlesCalls) Object.assign(child, { protected: true });
   const signature = instance.signatures.ofData({ input, ...(sizes && { sizes }) });
   instance.link.write({ type: "call", ...requests, ...child, signature }, payload);
+}
+
+function defaultPriority({ app, start, link }: Caller): number | undefined {
+  if (!app.inheritsPriority) return undefined;
+  const priority = start.ledger?.priority;
+  if (priority === undefined) link.warnOnce("`inheritPriority` has no effect below feature level 11; upgrade all nodes and agents");
+  return priority;
 }
 
 /** Returns the value in a `child` frame, or throws the reason why it has none. */

@@ -64,6 +64,12 @@ export class RoleContext extends RoleSignals implements Context {
     return this.#instance.lineage.session;
   }
 
+  get priority(): number {
+    const priority = this.#instance.start.ledger?.priority;
+    if (priority === undefined) throw new UsageError("`ctx.priority` needs feature level 11\nhint: upgrade all nodes and agents");
+    return priority;
+  }
+
   get loaded(): unknown {
     return this.#instance.environment.state;
   }

@@ -119,6 +119,8 @@ export interface Start {
     /** Whether a step may have a `post`, and whether the agent accepts `heartbeat`. */
     posts?: boolean;
     heartbeats?: boolean;
+    /** That of the session. Set from feature level 11 on. */
+    priority?: number;
   };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */

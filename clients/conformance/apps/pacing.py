@@ -1,0 +1,43 @@
+"""Steps that name their retry delay, and children that get their parent's priority. ../README.md describes the app."""
+
+import time
+
+from edition import EDITION
+from job import Job
+
+import rekindle
+from rekindle import Context
+
+app = rekindle.App("pacing-python", evict_after="100ms", inherit_priority=True, **EDITION)
+
+
+def fetch(job: Job) -> str:
+    job.record(f"{rekindle.idempotency_key()} {time.time() * 1000}")
+    for number, delay_ms in enumerate(job.value):
+        if job.first_time(f"refusal-{number}"):
+            raise rekindle.RetryAfter(delay_ms / 1000, "rate limit")
+    return "fetched"
+
+
+@app.workflow
+async def throttled(ctx: Context, job: Job) -> str:
+    retry = rekindle.Retry(on=OSError, attempts=2, initial="1h", max="1h") if job.scenario == "policy" else None
+    try:
+        return await ctx.step("fetch", fetch, job, retry=retry)
+    except rekindle.RetryAfter as error:
+        return str(error)
+
+
+@app.workflow
+async def leaf(ctx: Context) -> int:
+    return ctx.priority
+
+
+@app.workflow
+async def heir(ctx: Context) -> list[int]:
+    return [await ctx.call(leaf), await ctx.call(leaf, priority=0), *await ctx.call(plain)]
+
+
+@app.workflow(inherit_priority=False)
+async def plain(ctx: Context) -> list[int]:
+    return [await ctx.call(leaf), await ctx.call(leaf, priority=ctx.priority + 1)]

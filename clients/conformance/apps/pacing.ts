@@ -1,0 +1,40 @@
+/** Steps that name their retry delay, and children that get their parent's priority. ../README.md describes the app. */
+
+import { App, type Attempt, type Context, RetryAfter } from "rekindle";
+
+import { EDITION } from "./edition.js";
+import { Job } from "./job.js";
+
+export const app = new App("pacing-typescript", { ...EDITION, evictAfter: 100, inheritPriority: true });
+
+function fetchOnce(job: Job, { idempotencyKey }: Attempt): string {
+  job.record(`${idempotencyKey} ${Date.now()}`);
+  for (const [number, delayMs] of (job.value as number[]).entries()) {
+    if (job.firstTime(`refusal-${number}`)) throw new RetryAfter(delayMs, "rate limit");
+  }
+  return "fetched";
+}
+
+app.workflow("throttled", async (ctx: Context, input: ReturnType<Job["child"]>) => {
+  const retry = input.scenario === "policy" ? { on: RangeError, attempts: 2, initial: "1h", max: "1h" } : undefined;
+  try {
+    return await ctx.step("fetch", (attempt) => fetchOnce(Job.parse(input), attempt), { retry });
+  } catch (error) {
+    if (error instanceof RetryAfter) return error.message;
+    throw error;
+  }
+});
+
+const LEAF = "pacing-typescript.leaf";
+
+app.workflow("leaf", async (ctx: Context) => ctx.priority);
+
+app.workflow("heir", async (ctx: Context) => [
+  await ctx.call(LEAF),
+  await ctx.call(LEAF, null, { priority: 0 }),
+  ...(await ctx.call<number[]>("pacing-typescript.plain")),
+]);
+
+app.workflow("plain", async (ctx: Context) => [await ctx.call(LEAF), await ctx.call(LEAF, null, { priority: ctx.priority + 1 })], {
+  inheritPriority: false,
+});

@@ -1,0 +1,63 @@
+//! Steps that name their retry delay, and children that get their parent's priority. ../../README.md describes the app.
+
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use rekindle_sdk::{App, Context, Error, Result, Retry, idempotency_key};
+
+use crate::edition::Tested;
+use crate::job::Job;
+
+const LEAF: &str = "pacing-rust.leaf";
+
+async fn fetch(job: Job) -> Result<String> {
+    job.record(&format!("{} {}", idempotency_key()?, SystemTime::UNIX_EPOCH.elapsed()?.as_millis()))?;
+    let delays_ms: Vec<u64> = serde_json::from_value(job.value.clone())?;
+    for (number, delay_ms) in delays_ms.into_iter().enumerate() {
+        if job.first_time(&format!("refusal-{number}")) {
+            // `anyhow` hides the error's type.
+            return Err(anyhow::Error::new(Error::retry_in(Duration::from_millis(delay_ms), "rate limit")).into());
+        }
+    }
+    Ok("fetched".to_owned())
+}
+
+async fn throttled(ctx: Context, job: Job) -> Result<String> {
+    let mut step = ctx.step("fetch", job.with(fetch));
+    if job.scenario == "policy" {
+        let hour = Duration::from_hours(1);
+        step = step.retry(Retry::default().on(|_| false).attempts(2).initial(hour).max(hour));
+    }
+    Ok(step.await.unwrap_or_else(|error| error.to_string()))
+}
+
+async fn leaf(ctx: Context) -> Result<i32> {
+    Ok(ctx.priority()?)
+}
+
+async fn heir(ctx: Context) -> Result<Vec<i32>> {
+    let inherited: i32 = ctx.child(LEAF, &()).call().await?;
+    let named: i32 = ctx.child(LEAF, &()).priority(0).call().await?;
+    let others: Vec<i32> = ctx.child("pacing-rust.plain", &()).call().await?;
+    Ok([vec![inherited, named], others].concat())
+}
+
+async fn plain(ctx: Context) -> Result<Vec<i32>> {
+    let unnamed: i32 = ctx.child(LEAF, &()).call().await?;
+    let named: i32 = ctx.child(LEAF, &()).priority(ctx.priority()? + 1).call().await?;
+    Ok(vec![unnamed, named])
+}
+
+#[tokio::main]
+pub(crate) async fn main() -> ExitCode {
+    App::without_protocol("pacing-rust")
+        .tested_edition()
+        .evict_after(Duration::from_millis(100))
+        .inherit_priority(true)
+        .workflow("throttled", throttled)
+        .workflow("leaf", leaf)
+        .workflow("heir", heir)
+        .add_workflow(App::without_protocol("plain").inherit_priority(false).role("plain", plain))
+        .run()
+        .await
+}

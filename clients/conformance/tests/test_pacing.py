@@ -1,0 +1,56 @@
+"""Retry delays that a step names, and priorities of children. ../README.md describes the app."""
+
+import time
+from pathlib import Path
+
+import pytest
+from suites import LANGUAGES, Session, completes, reaches
+
+from tools.cluster import Cluster, Dev, until
+
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture
+def throttled(cluster: Dev, language: str, tmp_path: Path) -> Session:
+    session = Session(cluster, LANGUAGES[language].format("pacing"), tmp_path)
+    session.app += ".throttled"
+    return session
+
+
+def test_a_step_without_a_policy_is_retried_after_its_delay_under_one_key(throttled: Session) -> None:
+    assert completes(throttled.start("plain", value=[0, 600])) == "fetched"
+    keys, times_ms = zip(*map(str.split, throttled.effects()), strict=True)
+    assert len(keys) == 3 and len(set(keys)) == 1
+    # The cluster's clock may differ a little from the worker's.
+    assert float(times_ms[2]) - float(times_ms[1]) > 300
+
+
+def test_the_delay_overrides_the_wait_and_the_filter_of_a_policy_but_not_its_attempts(throttled: Session) -> None:
+    assert completes(throttled.start("policy", value=[1, 1])) == "rate limit"
+    assert len(throttled.effects()) == 2
+
+
+def test_a_long_delay_is_a_timer_that_holds_no_worker(cluster: Dev, throttled: Session) -> None:
+    handle = throttled.start("policy", value=[24 * HOUR_MS])
+    reaches(handle, "waiting")
+    wakes_ms = cluster.json("session", "show", handle.id)["wakes_ms"]
+    assert round((wakes_ms - time.time() * 1000) / HOUR_MS) == 24
+    assert len(throttled.effects()) == 1
+    handle.terminate()
+
+
+def test_an_app_or_a_call_passes_a_priority_on(cluster: Dev, language: str) -> None:
+    app = cluster.deploy(LANGUAGES[language].format("pacing"))
+    assert completes(cluster.admin.start(f"{app}.heir", priority=10)) == [10, 0, 0, 11]
+
+
+@pytest.mark.slow
+def test_a_cluster_below_level_11_reports_that_it_cannot_pass_priorities_on(language: str, tmp_path: Path) -> None:
+    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=10"]) as cluster, cluster.client() as client:
+        app = cluster.deploy(LANGUAGES[language].format("pacing"))
+        parent = client.start(f"{app}.heir", priority=10)
+        [child] = until(lambda: list(client.list(labels={"parent": parent.id})))
+        assert child.priority == 0
+        until(lambda: "has no effect below feature level 11" in cluster.cli("session", "logs", parent.id).stdout)
+        until(lambda: any("needs feature level 11" in it.cause for it in client.session(child.id).status().recoveries))
