@@ -227,7 +227,9 @@ impl Prospects {
         if is_declined {
             return None;
         }
-        let at_loop = self.at_loop().filter(|_| !candidate.position.places.is_empty());
+        // The head of a loop is no safer for a miscount that an operator has forced, and the session may never reach it.
+        let is_forced = candidate.position.doubt.as_ref().is_some_and(Doubt::is_miscount);
+        let at_loop = self.at_loop().filter(|_| !candidate.position.places.is_empty() && !is_forced);
         Some(match (finding, at_loop) {
             (Finding::Differs(_) | Finding::Unchecked(_), Some(at_loop)) => at_loop,
             (finding @ Finding::Differs(_), None) => finding.into(),
