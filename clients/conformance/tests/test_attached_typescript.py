@@ -177,6 +177,8 @@ def test_the_bank_sees_no_early_message_and_outlives_a_change_of_the_protocol(se
     until(lambda: secured.json("app", "workers", "purchase")["apps"][0]["revisions"][-1]["version"] == "3")
     with pytest.raises(rekindle.SessionPaused, match=r"`capture`.*`shipped`"):
         result(client.start("purchase", order))
+    checked = secured.run("worker", tmp_path / "1/bank/bank.ts", "--role", "bank", "--check", "--strict")
+    assert checked.returncode == 0 and "1 of 1 session" in checked.stdout, checked
     bank.terminate()
     assert bank.communicate(timeout=TIMEOUT)[0].count("debiting") == 2
     assert bank.returncode == 0
