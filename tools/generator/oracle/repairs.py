@@ -13,7 +13,7 @@ from .evidence import Receipt
 from .plans import FAILURES, Action, Plan
 from .sessions import Session
 
-_REWIND = re.compile(r"rewind the session to step `([^`]*)`(?: of role `([^`]*)`)?")
+_REWIND = re.compile(r"(?:rewind the session to|run `session repair` for) step `([^`]*)`(?: of role `([^`]*)`)?")
 _CHECK = re.compile(r"hint: .*(check that first|first check)")
 _LATER_EFFECTS = "these effects have followed"
 _LASTING = ("uncompensated", "retried", "kept", "emitted")

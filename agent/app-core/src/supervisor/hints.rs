@@ -49,7 +49,7 @@ fn hint(retry: &Retry, slots: &[Slot], env: &Env, stores: &Stores) -> Option<Str
         stores.calls.call(track.role, it.attempt.step()).is_some_and(|call| call.is_unknown() && !call.is_idempotent())
     };
     let name = &failures.find(|it| retry.steps.contains(&it.order) && may_act_twice(it))?.attempt.name;
-    let repair = if env.rules.stops { ". If it has, give it its result with `session rewind --result`" } else { "" };
+    let repair = if env.rules.repairs { ". If it has, give it its result with `session repair --result`" } else { "" };
     Some(format!(
         "step `{name}` may have taken effect, and a resume runs it again; check that first, or cancel the session{repair}"
     ))
@@ -90,8 +90,9 @@ fn rewind_hint((role, failed): (RoleId, &Attempt), slots: &[Slot], env: &Env, st
     } else {
         ""
     };
+    let remedy = if env.rules.repairs { "run `session repair` for" } else { "rewind the session to" };
     Some(format!(
-        "other calls have followed this error, so a resume only replays it; to retry, rewind the session to step {step}{precaution}"
+        "other calls have followed this error, so a resume only replays it; to retry, {remedy} step {step}{precaution}"
     ))
 }
 
@@ -99,7 +100,7 @@ fn rewind_hint((role, failed): (RoleId, &Attempt), slots: &[Slot], env: &Env, st
 fn later_effects((role, key): (RoleId, &str), slots: &[Slot], env: &Env, stores: &Stores) -> Option<BTreeSet<String>> {
     let rewind = Rewind { target: Some(Target { role, step: Some(key.to_owned()) }), ..Rewind::default() };
     let trace = rollback::trace(slots, &env.network, &stores.channels);
-    let bounds = rewind.bounds(&trace, |_, _| false).ok()?;
+    let bounds = rewind.bounds(&trace, &stores.calls.state, |_, _| false).ok()?;
     let line = rollback::plan(slots, env, &trace, &bounds, rewind.describe()).ok()?;
     let preview = rollback::preview(slots, stores, &trace);
     let Rollback { steps, cuts, .. } = preview.complete(Rollback { terms: Some(Box::default()), ..line });

@@ -161,9 +161,11 @@ pub(crate) fn after_cleanup(role: RoleId, position: u64, env: &Env, calls: &Call
 /// `last` is the key of the last effect before the cleanup.
 pub(super) fn safe_commands(id: &str, role: &str, last: Option<&str>) -> String {
     let step = last.map(|key| format!(" --step {}", shell_word(key))).unwrap_or_default();
+    // Only a rewind can go back without a step.
+    let verb = if last.is_some() { "repair" } else { "rewind" };
     format!(
         "End the session with `rekindle session cancel {id}`, or go back to the step that began what the cleanup has ended. This shows \
-         the plan for the last effect before it: `rekindle session rewind {id} --role {}{step} --dry-run`",
+         the plan for the last effect before it: `rekindle session {verb} {id} --role {}{step} --dry-run`",
         shell_word(role)
     )
 }

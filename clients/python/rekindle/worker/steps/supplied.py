@@ -1,4 +1,4 @@
-"""Decodes the result that an operator gives a step with `rewind --result`."""
+"""Decodes the result that an operator gives a step with `repair --result`."""
 
 from __future__ import annotations
 

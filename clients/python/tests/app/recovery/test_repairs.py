@@ -174,14 +174,14 @@ def test_a_hint_names_the_effects_after_the_error_and_advises_no_rewind_to_it(ca
 
 def test_the_hint_for_a_step_in_doubt_names_the_repair_and_stays_out_of_the_list(case, cluster):
     case.start("repairs.unkeyed", "pay.unsure")
-    assert "give it its result with `session rewind --result`" in case.pause()
+    assert "give it its result with `session repair --result`" in case.pause()
     listed = cluster.cli("session", "list", "--status", "paused").stdout
     assert "no answer to pay" in listed and "hint" not in listed
 
 
 def test_following_a_hint_charges_under_one_key(case):
     handle = case.start("repairs.watched", "charge.reset")
-    assert case.pause().endswith("rewind the session to step `charge`")
+    assert case.pause().endswith("run `session repair` for step `charge`")
     case.mend()
     handle.rewind(step="charge")
     assert (handle.result(TIMEOUT), case.keys("charge"), case.orphans()) == (100, 1, [])
