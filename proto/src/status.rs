@@ -294,7 +294,7 @@ pub fn rejection_code(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::App(refusal) => match refusal {
             Refusal::UnknownApp(_) => (Code::NotFound, "UNKNOWN_APP"),
             Refusal::UnknownWorkflow(_) => (Code::NotFound, "UNKNOWN_WORKFLOW"),
-            Refusal::UnknownCallback => (Code::NotFound, "UNKNOWN_CALLBACK"),
+            Refusal::UnknownCallback | Refusal::WithdrawnCallback => (Code::NotFound, "UNKNOWN_CALLBACK"),
             Refusal::UnknownSession(_) => (Code::NotFound, "UNKNOWN_SESSION"),
             Refusal::IdInUse(_) => (Code::AlreadyExists, SESSION_EXISTS),
             Refusal::Finished(_) => (Code::FailedPrecondition, "SESSION_ENDED"),

@@ -206,6 +206,10 @@ pub enum Mutant {
     RepairNeverPauses,
     /// A repair keeps an answer without an operator's decision.
     RepairKeepsAnswers,
+    /// A resume keeps an answer that has arrived during the pause of a repair, without an operator's decision.
+    ResumeKeepsAnswers,
+    /// A repair keeps the URL of a changed question without an operator's decision.
+    RepairKeepsUrls,
 }
 
 impl Mutant {

@@ -39,8 +39,8 @@ pub use self::views::waiting;
 
 pub mod command {
     pub use crate::apps::model::{
-        Action, Adoption, AppCommand, AppEffect, HistoryWrite, Move, Places, Rebind, Resolve, SignalRequest, Start,
-        StartChild, Tick,
+        Action, Adoption, AppCommand, AppEffect, HistoryWrite, Move, Places, Rebind, Resolve, ResumeRepair,
+        SignalRequest, Start, StartChild, Tick,
     };
     pub use crate::cluster::leases::Host;
     pub use crate::reply::{AppReply, Refusal};
@@ -89,8 +89,8 @@ pub mod rollback {
     pub mod rewind {
         pub use crate::apps::model::{RepairOptions, Rewind, RewindOptions, RewindRequest, Target};
         pub use crate::apps::rules::supervision::preview::Preview;
+        pub use crate::apps::views::repair_targets::{ChildCall, Match, Runs, Selection};
         pub use crate::apps::views::repairs::KEPT_JOURNALS_HINT;
-        pub use crate::apps::views::rewinds::Runs;
     }
 }
 

@@ -291,17 +291,8 @@ pub(crate) enum AppSession {
     ///
     /// Each id stays in use for its `keep`. The exit status is 1 unless all have confirmed.
     Erase(Box<super::erase::EraseArgs>),
-    /// Mark the orphaned steps of an app session as handled, also if it has finished
-    Resolve {
-        /// Id of the session
-        session: String,
-        /// The key or the name of a step, with an optional ROLE: in front. Default: all orphaned steps
-        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-        step: Option<String>,
-        /// What you have done about them
-        #[arg(long, value_name = "TEXT")]
-        reason: String,
-    },
+    /// Mark the orphaned steps of app sessions as handled, also if they have finished
+    Resolve(Box<super::repair::ResolveArgs>),
     /// Take a role of an app session back to before a step, with the roles that depend on it
     ///
     /// The steps past that line are compensated if they can be, and run again. Other effects stay, and are listed as orphaned

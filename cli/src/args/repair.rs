@@ -1,27 +1,32 @@
-//! `rekindle session repair`.
+//! `rekindle session repair` and `rekindle session resolve`, and the options of `resume` that belong to a repair.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use rekindle_proto::v1::AppAction;
 
-use super::apps::{Why, past_ms};
+use super::apps::{Bulk, Why, id_or_filters, past_ms};
 
 #[derive(Args, Clone, Debug)]
-#[command(group(clap::ArgGroup::new("trial").args(["upgrade", "result", "dry_run"]).multiple(true)))]
+#[expect(clippy::struct_excessive_bools, reason = "one for each flag")]
 pub(crate) struct RepairArgs {
     /// Id of the session
     #[arg(required_unless_present = "app", conflicts_with_all = ["app", "since", "until"])]
     pub(crate) session: Option<String>,
-    /// The step's key, or its name for its last call. With --app, its name. `checkpoint` returns to the checkpoint before the last one
-    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) step: String,
-    /// The step's role. Needed only if several roles have the step
+    /// The step's key, or its name for its last call. With --app, its name. A child is named by its key, its id or its workflow.
+    /// `checkpoint` returns to the checkpoint before the last one. Repeatable for one session
+    #[arg(long, value_name = "KEY", required = true, value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) step: Vec<String>,
+    /// The step's role, or a family for all its members. Needed only if several roles of one session have the step
     #[arg(long)]
     pub(crate) role: Option<String>,
     /// Give the step this result instead of running it again, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true, conflicts_with = "app")]
     pub(crate) result: Option<String>,
+    /// With --result: renew the values of `ctx.uuid()` after the step, so the steps that pass them are compensated and run again
+    #[arg(long, requires = "result")]
+    pub(crate) new_uuids: bool,
     /// Continue on the app's latest revision
     #[arg(long)]
     pub(crate) upgrade: bool,
@@ -31,14 +36,14 @@ pub(crate) struct RepairArgs {
     /// A later step that you have undone yourself, so that it runs again. Repeatable
     #[arg(long, value_name = "NAME")]
     pub(crate) undone: Vec<String>,
-    /// A later signal or external role's message that still counts; `callback` stands for callbacks. Repeatable
+    /// A later signal or external role's message that still counts, by its name or number; `callback` stands for callbacks and links. Repeatable
     #[arg(long, value_name = "NAME")]
     pub(crate) keep: Vec<String>,
-    /// Such an answer that no longer counts. A callback gets a new URL. Repeatable
+    /// Such an answer that no longer counts. A callback or a link gets a new URL. Repeatable
     #[arg(long, value_name = "NAME")]
     pub(crate) ask_again: Vec<String>,
     /// Skip the trials that replay the session against the new code, decode the result, and make a dry run exact
-    #[arg(long, requires = "trial")]
+    #[arg(long)]
     pub(crate) force: bool,
     /// Replay the repair in a trial, print which calls it would keep, and change nothing
     #[arg(long)]
@@ -54,6 +59,51 @@ pub(crate) struct RepairArgs {
     pub(crate) until: Option<u64>,
     #[command(flatten)]
     pub(crate) why: Why,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Answers {
+    /// After the pause of a repair: this answer still counts, by its name or number; `callback` keeps the URLs of callbacks and links.
+    /// Repeatable
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
+    pub(crate) keep: Vec<String>,
+    /// After the pause of a repair: this answer no longer counts; `callback` withdraws those URLs, and makes new ones. Repeatable
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
+    pub(crate) ask_again: Vec<String>,
+}
+
+impl Answers {
+    pub(crate) fn is_given(&self) -> bool {
+        !self.keep.is_empty() || !self.ask_again.is_empty()
+    }
+
+    pub(crate) fn action(&self) -> AppAction {
+        if self.is_given() { AppAction::ResumeRepair } else { AppAction::Resume }
+    }
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(mut_arg("session", id_or_filters))]
+pub(crate) struct ResolveArgs {
+    #[arg(index = 1)]
+    pub(crate) session: Option<String>,
+    /// The key or the name of a step, with an optional ROLE: in front. Default: all orphaned steps
+    #[arg(index = 2, value_parser = NonEmptyStringValueParser::new())]
+    step: Option<String>,
+    /// The same as STEP, for use with filters
+    #[arg(long = "step", value_name = "STEP", conflicts_with = "step", value_parser = NonEmptyStringValueParser::new())]
+    named_step: Option<String>,
+    /// What you have done about them
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) bulk: Bulk,
+}
+
+impl ResolveArgs {
+    pub(crate) fn step(&self) -> Option<&str> {
+        self.step.as_deref().or(self.named_step.as_deref())
+    }
 }
 
 /// A repaired step runs after this time. An age would move past that run, and a second command would repeat it.

@@ -186,6 +186,8 @@ pub(crate) enum Session {
         /// For an app session: you have undone this call, so an equal one runs again. Give its name, or its `ROLE:ID` from the pause
         #[arg(long, value_name = "CALL", conflicts_with_all = ["rollback", "accept_changes", "SessionFilter", "all"])]
         undone: Vec<String>,
+        #[command(flatten)]
+        answers: Box<super::repair::Answers>,
         /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER", conflicts_with_all = ["SessionFilter", "all"])]
         generation: Option<u64>,

@@ -13,7 +13,7 @@ fn words(action: AppAction) -> (&'static str, &'static str) {
         AppAction::Cancel => ("cancel", "cancel a session"),
         AppAction::Terminate => ("terminate", "terminate a session"),
         AppAction::Pause => ("pause", "pause a session"),
-        AppAction::Resume => ("resume", "resume a session"),
+        AppAction::Resume | AppAction::ResumeRepair => ("resume", "resume a session"),
         AppAction::Upgrade => ("upgrade", "upgrade a session"),
         AppAction::Delete => ("delete", "delete a session"),
         AppAction::Resize => ("resize", "resize a session"),

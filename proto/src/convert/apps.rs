@@ -60,7 +60,7 @@ pub fn action(number: i32) -> Result<Action, RequestError> {
         v1::AppAction::Cancel => Action::Cancel,
         v1::AppAction::Terminate => Action::Terminate,
         v1::AppAction::Pause => Action::Pause,
-        v1::AppAction::Resume => Action::Resume,
+        v1::AppAction::Resume | v1::AppAction::ResumeRepair => Action::Resume,
         v1::AppAction::Upgrade => Action::Upgrade,
         v1::AppAction::Delete => Action::Delete,
         v1::AppAction::Resize => return Err(RequestError::invalid("a resize needs at least one size".to_owned())),

@@ -114,13 +114,24 @@ fn summarised_step(step: &v1::AppStep) -> Row {
 fn settle(row: &mut Row, session: &v1::AppSession) {
     let has_finished = session.finished_ms > 0;
     match (row.kind(), row.outcome()) {
-        (RowKind::Step, Outcome::Running) if session.status() != v1::AppStatus::Running || row.undone_ms > 0 => {
+        (RowKind::Step, Outcome::Running) if !is_still_running(row, session) => {
             interrupt(row);
         }
         (RowKind::Step, Outcome::Retrying) if has_finished => row.set_outcome(Outcome::Failed),
         (_, Outcome::Running | Outcome::Waiting) if has_finished => row.set_outcome(Outcome::Cancelled),
         _ => {}
     }
+}
+
+/// A repair lets a step finish. Any other recovery of its role ends it.
+fn is_still_running(step: &Row, session: &v1::AppSession) -> bool {
+    let is_repaired = || session.rollbacks.iter().any(|it| it.origin == "repair" && it.time_ms == step.undone_ms);
+    let began_ms = step.attempts.last().map_or(step.time_ms, |attempt| attempt.time_ms);
+    let ends_it = |it: &v1::AppRecovery| {
+        it.time_ms >= began_ms && it.time_ms != step.undone_ms && !it.unaffected.contains(&step.role)
+    };
+    session.status() == v1::AppStatus::Running
+        && (step.undone_ms == 0 || (is_repaired() && !session.recoveries.iter().any(ends_it)))
 }
 
 fn interrupt(step: &mut Row) {
@@ -204,6 +215,8 @@ impl Rows<'_> {
                 if let Some(child) = self.end_wait(&(role, key), outcome, &new) {
                     child.session = id.0;
                     *(if outcome == Outcome::Succeeded { &mut child.result } else { &mut child.error }) = value;
+                } else if let Some(child) = self.rows.iter_mut().rfind(|row| row.supplied && row.session == id.0) {
+                    (child.outcome, child.result, child.error) = (outcome.into(), value, String::new());
                 }
             }
         }
@@ -238,8 +251,12 @@ impl Rows<'_> {
         Some(at)
     }
 
-    /// Marks the step that has just started, and the run that it replaces.
+    /// Marks the step that has just started and the run that it replaces, or the child with this id.
     fn supply(&mut self, role: RoleId, key: String) {
+        if let Some(child) = self.rows.iter_mut().rfind(|row| row.kind() == RowKind::Child && row.session == key) {
+            child.supplied = true;
+            return;
+        }
         let Some(at) = self.steps.get(&(role, key)).copied() else { return };
         let Some((step, earlier)) = self.rows[..=at].split_last_mut() else { return };
         step.supplied = true;

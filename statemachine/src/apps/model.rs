@@ -22,7 +22,7 @@ pub use self::clock::AppClock;
 pub(crate) use self::command::Moved;
 pub use self::command::{
     Action, Adoption, AppCommand, Archive, Erasure, Move, Place, Places, Rebind, RelocationRequest, Resolve, Restore,
-    RewindRequest, ScheduleAction, ScheduleControl, SignalRequest, Start, StartChild, Tick, Tombstone,
+    ResumeRepair, RewindRequest, ScheduleAction, ScheduleControl, SignalRequest, Start, StartChild, Tick, Tombstone,
 };
 pub use self::effect::{AppEffect, AppEvent, HistoryWrite, Measurement};
 pub(crate) use self::interactions::children::{Child, Parent};

@@ -11,6 +11,7 @@ pub(crate) mod links;
 pub(crate) mod lookups;
 pub(crate) mod quarantine;
 pub(crate) mod reach;
+pub(crate) mod repair_targets;
 pub(crate) mod repairs;
 pub(crate) mod retries;
 pub(crate) mod rewinds;

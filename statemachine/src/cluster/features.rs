@@ -135,6 +135,9 @@ pub enum Feature {
     SkippedWaits,
     /// An assignment has its session's priority, which the roles can read.
     Priorities,
+    /// An operator decides about the answers and URLs that outlast a repair's cut. A repair reaches children, several roles at once, and
+    /// the checkpoints from before a release.
+    GuardedRepairs,
 }
 
 impl Feature {
@@ -186,7 +189,8 @@ impl Feature {
             | Feature::SnapshotVersion5
             | Feature::EditedSchedules
             | Feature::SkippedWaits
-            | Feature::Priorities => Level(11),
+            | Feature::Priorities
+            | Feature::GuardedRepairs => Level(11),
         }
     }
 }

@@ -10,8 +10,8 @@ use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
     Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
-    LastTick, Lifecycle, Move, Note, Placement, Record, Recovery, ReplayNote, RevisionSpec, RoleSettings, Saved,
-    Signals, Start, Workflow, read_bytes, write_bytes,
+    LastTick, Lifecycle, Move, Note, Placement, Record, Recovery, ReplayNote, RevisionSpec, Rewind, RoleSettings,
+    Saved, Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -78,7 +78,7 @@ layout! {
 layout! {
     Details: input, result, result_role, roles, steps, branches, recoveries, log;
     extension: rollbacks, orphaned, published, waits, exchanges, timeline, unread if is_set, used_callbacks if is_set,
-        patches_off if is_set;
+        patches_off if is_set, withdrawn_callbacks if is_set;
 }
 
 layout! {
@@ -153,6 +153,7 @@ type Uses = fn(&AppCommand) -> bool;
 
 /// The features of level 11 that a command can need. They are tested before those of lower levels.
 const LEVEL_11: &[(Feature, Uses)] = &[
+    (Feature::GuardedRepairs, AppCommand::uses_guarded_repairs),
     (Feature::SkippedWaits, AppCommand::uses_skipped_waits),
     (Feature::Provenance, AppCommand::uses_provenance),
     (Feature::UncheckedPasts, AppCommand::uses_unchecked_pasts),
@@ -177,6 +178,19 @@ impl AppCommand {
             matches!(**change, Change::Ledger(Decision::Replay { note: ReplayNote::Replace { .. }, .. }))
         };
         matches!(self, AppCommand::Report(report) if report.records.iter().any(replaces_memo))
+    }
+
+    fn uses_guarded_repairs(&self) -> bool {
+        match self {
+            AppCommand::Rewind(request) => request.rewind.uses_guarded_repairs(),
+            AppCommand::Restore(restore) => {
+                let ledger = restore.saved.rollbacks.as_deref();
+                ledger.is_some_and(|it| {
+                    it.answers.is_some() || it.request.as_ref().is_some_and(Rewind::uses_guarded_repairs)
+                }) || restore.saved.inbox.as_ref().is_some_and(|it| !it.withdrawn.is_empty())
+            }
+            command => matches!(command, AppCommand::ResumeRepair(_)),
+        }
     }
 
     fn uses_bindings(&self) -> bool {

@@ -65,4 +65,6 @@ pub enum Refusal {
     /// The entry's [`Lookups`](crate::apps::history::Lookups) are too old. The command had no effect, and may be proposed again.
     #[error("the history has changed since the leader read it; retry")]
     StaleLookup,
+    #[error("the callback is not open: it was withdrawn, because a repair or a rollback has taken its question back")]
+    WithdrawnCallback,
 }

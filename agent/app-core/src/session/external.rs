@@ -110,7 +110,8 @@ fn receive(track: &mut Track, network: &Network, stores: &mut Stores) -> Option<
 }
 
 fn signal(track: &mut Track, env: &Env, stores: &mut Stores) -> Option<()> {
-    let signal = stores.inbox.next_answer(track, &env.network, &stores.calls)?.clone();
+    let signal =
+        stores.inbox.next_answer(track, &env.network, &stores.calls).filter(|it| !stores.calls.holds_back(it))?.clone();
     stores.inbox.signals.retain(|other| other.number != signal.number);
     perform(track, env, &mut stores.reporter, &mut stores.channels, &signal);
     Some(())

@@ -369,6 +369,9 @@ impl Runner<'_> {
             }
             Some(Action::Note(mut note)) => {
                 signals::note_rejection(self.track, &note, self.env, &mut self.stores.reporter, &mut self.stores.calls);
+                if let Note::Expect { name, form, .. } = &*note {
+                    self.stores.calls.note_form(name, form, self.env, &mut self.stores.reporter);
+                }
                 if let Note::Reply { held_for, .. } = &mut *note {
                     *held_for =
                         held_for.and(self.track.progress.position.checked_sub(1)).filter(|_| self.track.is_exposed);
@@ -553,7 +556,7 @@ impl Runner<'_> {
         };
         let is_race = self.instance.pending() > 1;
         let Stores { reporter, calls, inbox, .. } = &mut *self.stores;
-        let is_delivered = inbox.deliver_signal(self.track, self.instance, self.env, reporter)
+        let is_delivered = inbox.deliver_signal(self.track, self.instance, self.env, reporter, calls)
             || timers::deliver(self.track, self.instance, (only, skipped_timers), self.env, reporter, calls, inbox)
             || (only.is_none() && self.receiver().deliver(is_race));
         *self.repeats_logs &= !is_delivered;

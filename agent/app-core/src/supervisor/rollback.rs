@@ -80,7 +80,7 @@ fn rewind(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         |role: RoleId, key: &str| slots[role.index()].role.as_ref().is_some_and(|role| role.steps.has_begun(key));
     let bounds = match env.stop {
         Some(_) => Err("the session is stopping".to_owned()),
-        None => request.bounds(&trace(slots, &env.network, &stores.channels), is_open),
+        None => request.bounds(&trace(slots, &env.network, &stores.channels), &stores.calls.state, is_open),
     };
     let outcome = bounds.and_then(|mut bounds| {
         bounds.extend(take_lost(slots, &stores.calls));

@@ -1,6 +1,7 @@
 //! Checks the promise of a repair on the real state machine and engine: the session ends as if the step had been right the first time, or
 //! it pauses before it has compensated anything. The reference is one run of the corrected program, without an engine.
 
+mod approvals;
 mod program;
 mod run;
 mod worker;
@@ -30,6 +31,23 @@ fn a_repair_neither_repeats_nor_drops_a_signal_to_another_session() {
         if let Err(violation) = Run::new(seed).with_posts().finish() {
             panic!("seed {seed}: {violation}");
         }
+    }
+}
+
+#[test]
+fn an_approval_counts_only_for_the_value_that_its_sender_saw() {
+    for seed in seeds(120, 5_000) {
+        if let Err(violation) = Run::with_approvals(seed).finish() {
+            panic!("seed {seed}: {violation}");
+        }
+    }
+}
+
+#[test]
+fn a_late_answer_or_an_old_url_that_counts_without_a_decision_is_caught() {
+    for mutant in [Mutant::ResumeKeepsAnswers, Mutant::RepairKeepsUrls] {
+        let is_caught = |seed| Run::with_approvals(seed).finish().is_err_and(|it| it.starts_with("an approval of"));
+        assert!(mutants::with(mutant, || (0..3_000).any(is_caught)), "{mutant:?}");
     }
 }
 

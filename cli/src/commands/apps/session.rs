@@ -1,5 +1,6 @@
 //! `rekindle session …` for app sessions.
 
+mod bad_release;
 pub(crate) mod bulk;
 mod deletion;
 mod erase;
@@ -142,8 +143,9 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
             }
             AppSession::Erase(args) => return erase::run(&client, args, output).await,
             AppSession::Repair(args) => return repair::run(&client, args, output).await,
-            AppSession::Resolve { session, step, reason } => {
-                repair::resolve(&client, session, step.as_deref(), reason, output).await?;
+            AppSession::Resolve(args) => {
+                let id = args.session.as_deref().unwrap_or_default();
+                repair::resolve(&client, id, args.step(), &args.reason, output).await?;
             }
             AppSession::Fork { session, fork_as, point, dry_run } => {
                 let request = rewind::request(session, point, *dry_run);
@@ -197,14 +199,16 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
             output.value(&sent, |_| text::signalled(role.as_deref(), label, buffered))?;
         }
         Session::Query { role, .. } => signals::query(client, id, role.as_deref(), output).await?,
-        Session::Resume { from, role, generation, rollback, accept_changes, undone, why, .. } => {
+        Session::Resume { from, role, generation, rollback, accept_changes, undone, answers, why, .. } => {
             let from_stable = *from == ResumeFrom::Stable;
             refuse(&[("--from", from_stable), ("--role", role.is_some()), ("--generation", generation.is_some())])?;
             let request = v1::AppControlRequest {
                 rollback: *rollback,
                 accept_changes: *accept_changes,
                 undone: undone.clone(),
-                ..control_request(id, AppAction::Resume, why.reason.as_deref())
+                keep: answers.keep.clone(),
+                ask_again: answers.ask_again.clone(),
+                ..control_request(id, answers.action(), why.reason.as_deref())
             };
             control(client, request, output).await?;
         }
@@ -268,7 +272,7 @@ async fn control(client: &Client, request: v1::AppControlRequest, output: &Outpu
         AppAction::Cancel => ("cancelled", "; it ends after its cleanup and compensations"),
         AppAction::Terminate => ("terminated", ""),
         AppAction::Pause => ("paused", ""),
-        AppAction::Resume => ("resumed", ""),
+        AppAction::Resume | AppAction::ResumeRepair => ("resumed", ""),
         AppAction::Upgrade => ("upgraded", " to the latest revision"),
         AppAction::Resize => ("resized", " from the head of its next loop"),
         AppAction::Delete => ("deleted", ""),

@@ -59,6 +59,9 @@ pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<
             Err(exit::usage("--reason applies only to apps"))
         }
         Session::Resume { undone, .. } if !undone.is_empty() => Err(exit::usage("--undone applies only to apps")),
+        Session::Resume { answers, .. } if answers.is_given() => {
+            Err(exit::usage("--keep and --ask-again apply only to apps"))
+        }
         Session::Resume { accept_changes: true, .. } => Err(exit::usage("--accept-changes applies only to apps")),
         Session::Resume { rollback: true, .. } => Err(exit::usage("--rollback applies only to apps")),
         Session::Show { session, stale, .. } => show(&session, stale, global, output),

@@ -264,10 +264,19 @@ class AsyncHandle(Generic[Result]):
         """Stops running the session until `resume`."""
         await self._control("PAUSE", reason)
 
-    async def resume(self, *, rollback: bool = False, accept_changes: bool = False, undone: str | Iterable[str] = ()) -> None:
+    async def resume(
+        self,
+        *,
+        rollback: bool = False,
+        accept_changes: bool = False,
+        undone: str | Iterable[str] = (),
+        keep: Sequence[str | int] = (),
+        ask_again: Sequence[str | int] = (),
+    ) -> None:
         """Continues a paused session. See `Handle.resume`."""
         calls = [undone] if isinstance(undone, str) else list(undone)
         request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
+        repairs.add_answers(request, keep, ask_again)
         await _call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     async def repair(
@@ -281,14 +290,16 @@ class AsyncHandle(Generic[Result]):
         force: bool = False,
         confirm: Sequence[str] = (),
         undone: Sequence[str] = (),
-        keep: Sequence[str] = (),
-        ask_again: Sequence[str] = (),
+        keep: Sequence[str | int] = (),
+        ask_again: Sequence[str | int] = (),
+        new_uuids: bool = False,
         reason: str = "",
     ) -> rollbacks.Rollback:
         """Corrects a step, redoes only the calls that change because of it, and returns the plan. See `Handle.repair`."""
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(options, force, result, confirm, undone)
-        reply = await _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
+        request = repairs.repair(options, reason, keep, ask_again, new_uuids)
+        reply = await _call(Attempts(self._router, waits=True), "Repair", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
 

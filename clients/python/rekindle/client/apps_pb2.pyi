@@ -67,6 +67,7 @@ class AppAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     APP_ACTION_UPGRADE: _ClassVar[AppAction]
     APP_ACTION_DELETE: _ClassVar[AppAction]
     APP_ACTION_RESIZE: _ClassVar[AppAction]
+    APP_ACTION_RESUME_REPAIR: _ClassVar[AppAction]
 SCHEDULE_ACTION_UNSPECIFIED: ScheduleAction
 SCHEDULE_ACTION_PAUSE: ScheduleAction
 SCHEDULE_ACTION_RESUME: ScheduleAction
@@ -110,6 +111,7 @@ APP_ACTION_RESUME: AppAction
 APP_ACTION_UPGRADE: AppAction
 APP_ACTION_DELETE: AppAction
 APP_ACTION_RESIZE: AppAction
+APP_ACTION_RESUME_REPAIR: AppAction
 
 class Payload(_message.Message):
     __slots__ = ("content_type", "data")
@@ -1033,18 +1035,22 @@ class AppRewindRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ..., force: _Optional[bool] = ..., reason: _Optional[str] = ..., result: _Optional[str] = ..., confirm: _Optional[_Iterable[str]] = ..., undone: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppRepairRequest(_message.Message):
-    __slots__ = ("options", "keep", "ask_again", "since_ms", "until_ms")
+    __slots__ = ("options", "keep", "ask_again", "since_ms", "until_ms", "steps", "new_uuids")
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     ASK_AGAIN_FIELD_NUMBER: _ClassVar[int]
     SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    STEPS_FIELD_NUMBER: _ClassVar[int]
+    NEW_UUIDS_FIELD_NUMBER: _ClassVar[int]
     options: AppRewindRequest
     keep: _containers.RepeatedScalarFieldContainer[str]
     ask_again: _containers.RepeatedScalarFieldContainer[str]
     since_ms: int
     until_ms: int
-    def __init__(self, options: _Optional[_Union[AppRewindRequest, _Mapping]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ...) -> None: ...
+    steps: _containers.RepeatedScalarFieldContainer[str]
+    new_uuids: bool
+    def __init__(self, options: _Optional[_Union[AppRewindRequest, _Mapping]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., steps: _Optional[_Iterable[str]] = ..., new_uuids: _Optional[bool] = ...) -> None: ...
 
 class AppResolveRequest(_message.Message):
     __slots__ = ("request_id", "id", "step", "reason")
@@ -1077,18 +1083,28 @@ class AppResolution(_message.Message):
     def __init__(self, step: _Optional[_Union[AppAffectedStep, _Mapping]] = ..., time_ms: _Optional[int] = ..., who: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class AppRewindReply(_message.Message):
-    __slots__ = ("plan", "created", "unchecked", "warning", "skipped")
+    __slots__ = ("plan", "created", "unchecked", "warning", "skipped", "unmatched", "revision", "version", "latest_revision", "needs_decision")
     PLAN_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     UNCHECKED_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    UNMATCHED_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    LATEST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    NEEDS_DECISION_FIELD_NUMBER: _ClassVar[int]
     plan: AppRollback
     created: bool
     unchecked: str
     warning: str
     skipped: str
-    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ..., warning: _Optional[str] = ..., skipped: _Optional[str] = ...) -> None: ...
+    unmatched: str
+    revision: int
+    version: str
+    latest_revision: int
+    needs_decision: bool
+    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ..., warning: _Optional[str] = ..., skipped: _Optional[str] = ..., unmatched: _Optional[str] = ..., revision: _Optional[int] = ..., version: _Optional[str] = ..., latest_revision: _Optional[int] = ..., needs_decision: _Optional[bool] = ...) -> None: ...
 
 class AppTimeline(_message.Message):
     __slots__ = ("entries", "omitted", "graphs", "model_usage", "operations")
@@ -1365,7 +1381,7 @@ class AppCallbackInfo(_message.Message):
     def __init__(self, form: _Optional[str] = ..., web: _Optional[bool] = ..., used: _Optional[bool] = ..., awaited: _Optional[bool] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
-    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force", "accept_changes", "undone")
+    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force", "accept_changes", "undone", "keep", "ask_again")
     class SizesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1382,6 +1398,8 @@ class AppControlRequest(_message.Message):
     FORCE_FIELD_NUMBER: _ClassVar[int]
     ACCEPT_CHANGES_FIELD_NUMBER: _ClassVar[int]
     UNDONE_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FIELD_NUMBER: _ClassVar[int]
+    ASK_AGAIN_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     action: AppAction
@@ -1391,7 +1409,9 @@ class AppControlRequest(_message.Message):
     force: bool
     accept_changes: bool
     undone: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ..., undone: _Optional[_Iterable[str]] = ...) -> None: ...
+    keep: _containers.RepeatedScalarFieldContainer[str]
+    ask_again: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ..., undone: _Optional[_Iterable[str]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
     __slots__ = ("unchecked", "warning", "patches_off", "loop_label")

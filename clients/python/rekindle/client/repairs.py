@@ -18,10 +18,28 @@ def _names(option: str, names: Sequence[str]) -> Sequence[str]:
     return listed
 
 
-def repair(options: pb.AppRewindRequest, reason: str, keep: Sequence[str], ask_again: Sequence[str]) -> pb.AppRepairRequest:
+def _answers(option: str, answers: Sequence[str | int]) -> Sequence[str]:
+    """A signal may also be named by its number."""
+    if isinstance(answers, str):
+        return _names(option, answers)
+    return _names(option, [str(it) if isinstance(it, int) else it for it in answers])
+
+
+def repair(
+    options: pb.AppRewindRequest, reason: str, keep: Sequence[str | int], ask_again: Sequence[str | int], new_uuids: bool
+) -> pb.AppRepairRequest:
     """Builds the request of `repair`."""
     options.reason = reason
-    return pb.AppRepairRequest(options=options, keep=_names("keep", keep), ask_again=_names("ask_again", ask_again))
+    kept, withdrawn = _answers("keep", keep), _answers("ask_again", ask_again)
+    return pb.AppRepairRequest(options=options, keep=kept, ask_again=withdrawn, new_uuids=new_uuids)
+
+
+def add_answers(request: pb.AppControlRequest, keep: Sequence[str | int], ask_again: Sequence[str | int]) -> None:
+    """Adds the decisions about a repair's answers to the request of `resume`."""
+    request.keep.extend(_answers("keep", keep))
+    request.ask_again.extend(_answers("ask_again", ask_again))
+    if request.keep or request.ask_again:
+        request.action = pb.APP_ACTION_RESUME_REPAIR
 
 
 def resolution(id: str, step: str | None, reason: str) -> pb.AppResolveRequest:

@@ -324,16 +324,29 @@ class Handle(Generic[Result]):
         """Stops running the session until `resume`."""
         self._control("PAUSE", reason)
 
-    def resume(self, *, rollback: bool = False, accept_changes: bool = False, undone: str | Iterable[str] = ()) -> None:
+    def resume(
+        self,
+        *,
+        rollback: bool = False,
+        accept_changes: bool = False,
+        undone: str | Iterable[str] = (),
+        keep: Sequence[str | int] = (),
+        ask_again: Sequence[str | int] = (),
+    ) -> None:
         """Continues a paused session.
 
         With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
         With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
         latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
-        an equal call then runs again.
+        an equal call then runs again. After the pause of a repair, `keep` and `ask_again` decide about the answers that
+        have arrived since, and about the URLs of changed questions, as they do in `repair`.
+
+        Raises:
+            InvalidRequest: An answer or a URL needs a decision. The session stays paused.
         """
         calls = [undone] if isinstance(undone, str) else list(undone)
         request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
+        repairs.add_answers(request, keep, ask_again)
         _call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     def repair(
@@ -347,8 +360,9 @@ class Handle(Generic[Result]):
         force: bool = False,
         confirm: Sequence[str] = (),
         undone: Sequence[str] = (),
-        keep: Sequence[str] = (),
-        ask_again: Sequence[str] = (),
+        keep: Sequence[str | int] = (),
+        ask_again: Sequence[str | int] = (),
+        new_uuids: bool = False,
         reason: str = "",
     ) -> rollbacks.Rollback:
         """Corrects a step, redoes only the calls that change because of it, and returns the plan.
@@ -357,11 +371,13 @@ class Handle(Generic[Result]):
         the session first pauses if one cannot be. `role`, `upgrade`, `dry_run`, `force` and `undone` are as for `rewind`.
 
         Args:
-            step: A step's key, or its name for its last call.
+            step: A step's key, or its name for its last call. A child is named by its key, its id or its workflow.
             result: The value that `step` gets. Without it, the step runs again.
             confirm: The effects that may stay without a pause, and "output" for outputs.
-            keep: The later signals and external roles' messages that still count, and "callback" for callbacks.
-            ask_again: Those that no longer count. A callback gets a new URL.
+            keep: The later signals and external roles' messages that still count, by name or number, and "callback" for
+                callbacks and links.
+            ask_again: Those that no longer count. A callback or a link gets a new URL.
+            new_uuids: Renews the UUIDs after the step although it gets a `result`.
             reason: For the timeline and the audit log.
 
         Raises:
@@ -369,7 +385,8 @@ class Handle(Generic[Result]):
         """
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(options, force, result, confirm, undone)
-        reply = _call(Attempts(self._router, waits=True), "Repair", repairs.repair(options, reason, keep, ask_again))
+        request = repairs.repair(options, reason, keep, ask_again, new_uuids)
+        reply = _call(Attempts(self._router, waits=True), "Repair", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
 

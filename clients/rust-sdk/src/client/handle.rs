@@ -131,6 +131,13 @@ impl Handle {
         self.act(AppAction::Resume, v1::AppControlRequest { undone, ..Default::default() }).await
     }
 
+    /// Like [`resume`](Self::resume), after the pause of a repair. The answers in `keep` still count, and those in `ask_again` do
+    /// not. Each is a signal's name or number. `"callback"` keeps the URLs of callbacks and links, or has them replaced.
+    pub async fn resume_with_answers(&self, keep: &[&str], ask_again: &[&str]) -> Result<(), Error> {
+        let [keep, ask_again] = [keep, ask_again].map(|names| names.iter().map(|it| (*it).to_owned()).collect());
+        self.act(AppAction::ResumeRepair, v1::AppControlRequest { keep, ask_again, ..Default::default() }).await
+    }
+
     /// Like [`resume`](Self::resume), but changed requests take their recorded outcomes. A stranded session first moves to the
     /// latest revision.
     pub async fn resume_with_changes(&self) -> Result<(), Error> {

@@ -85,7 +85,7 @@ impl From<Rewind> for Repair {
 }
 
 impl Repair {
-    /// The signal or external role's message with this name still counts. `"callback"` stands for callbacks.
+    /// The signal or external role's message with this name or number still counts. `"callback"` stands for callbacks and links.
     pub fn keep(mut self, name: &str) -> Self {
         self.0.keep.push(name.to_owned());
         self
@@ -94,6 +94,12 @@ impl Repair {
     /// Such an answer no longer counts. A callback gets a new URL.
     pub fn ask_again(mut self, name: &str) -> Self {
         self.0.ask_again.push(name.to_owned());
+        self
+    }
+
+    /// Renews the UUIDs after the step although it gets a result, so the steps that pass them are compensated and run again.
+    pub fn new_uuids(mut self) -> Self {
+        self.0.new_uuids = true;
         self
     }
 }

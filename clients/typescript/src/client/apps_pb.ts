@@ -21,6 +21,7 @@ export const AppAction = {
   upgrade: 5,
   delete: 6,
   resize: 7,
+  resume_repair: 50,
 } as const;
 
 export const METHODS = {
@@ -173,6 +174,8 @@ export const MESSAGES = {
     force: [160, "bool"],
     acceptChanges: [161, "bool"],
     undone: [162, "string", "repeated"],
+    keep: [50, "string", "repeated"],
+    askAgain: [51, "string", "repeated"],
   },
   AppControlReply: {
     unchecked: [1, "string"],
@@ -200,6 +203,11 @@ export const MESSAGES = {
     unchecked: [3, "string"],
     warning: [4, "string"],
     skipped: [5, "string"],
+    unmatched: [50, "string"],
+    revision: [51, "uint64"],
+    version: [52, "string"],
+    latestRevision: [53, "uint64"],
+    needsDecision: [54, "bool"],
   },
   AppRepairRequest: {
     options: [1, "AppRewindRequest", "optional"],
@@ -207,6 +215,8 @@ export const MESSAGES = {
     askAgain: [3, "string", "repeated"],
     sinceMs: [4, "uint64"],
     untilMs: [5, "uint64"],
+    steps: [6, "string", "repeated"],
+    newUuids: [7, "bool"],
   },
   AppResolveRequest: {
     requestId: [1, "bytes"],

@@ -243,9 +243,11 @@ export class Handle<Result = unknown> {
    * Continues a paused session. With `rollback`, a role whose replay differs keeps what it now does. With `acceptChanges`,
    * changed requests take their recorded outcomes, and a stranded session first moves to the latest revision. `undone` has
    * the calls that you have undone yourself, each by its name or as the pause shows it; an equal call then runs again.
+   * After the pause of a repair, `keep` and `askAgain` decide about the answers that have arrived since, and about changed URLs.
    */
-  async resume({ rollback, acceptChanges, undone }: { rollback?: boolean; acceptChanges?: boolean; undone?: string[] } = {}): Promise<void> {
-    await this.#control("resume", { rollback, acceptChanges, undone });
+  async resume({ rollback, acceptChanges, undone, keep, askAgain }: { rollback?: boolean; acceptChanges?: boolean; undone?: string[] } & AnswerOptions = {}): Promise<void> {
+    const hasChoices = (keep?.length ?? 0) + (askAgain?.length ?? 0) > 0;
+    await this.#control(hasChoices ? "resume_repair" : "resume", { rollback, acceptChanges, undone, keep, askAgain });
   }
 
   /**
@@ -265,16 +267,16 @@ export class Handle<Result = unknown> {
   /**
    * Corrects a step, redoes only the calls that change because of it, and returns the plan. The step gets `result`, or runs again.
    * A later call keeps its outcome if it is equal and follows the same effects. The other effects are compensated, and the session
-   * first pauses if one cannot be.
+   * first pauses if one cannot be. `step` may also name a child, and `role` a family. `newUuids` renews the UUIDs after a `result`.
    */
   async repair(
     step: string,
-    settings: Omit<RewindOptions, "step"> & RepairOptions & AnswerOptions & { dryRun?: boolean; force?: boolean; reason?: string } = {},
+    settings: Omit<RewindOptions, "step"> & RepairOptions & AnswerOptions & { dryRun?: boolean; force?: boolean; reason?: string; newUuids?: boolean } = {},
   ): Promise<Rollback> {
-    const { role, upgrade, dryRun, force, confirm, undone, reason, keep, askAgain } = settings;
+    const { role, upgrade, dryRun, force, confirm, undone, reason, keep, askAgain, newUuids } = settings;
     const result = settings.result === undefined ? undefined : jsonText(settings.result);
     const options = { requestId: randomBytes(16), id: this.id, role, step, upgrade, dryRun, force, result, confirm, undone, reason };
-    const reply = await this.#router.unary("Repair", { options, keep, askAgain }, { waits: true });
+    const reply = await this.#router.unary("Repair", { options, keep, askAgain, newUuids }, { waits: true });
     this.#warnOfTrial(reply);
     return rollback(reply.plan);
   }

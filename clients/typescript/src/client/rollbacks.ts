@@ -19,11 +19,11 @@ export interface RepairOptions {
   undone?: string[];
 }
 
-/** The options that only `repair` has. There, `confirm` needs no `result`, and lets an effect stay without a pause. */
+/** The options of `repair`, and of `resume` after its pause. In `repair`, `confirm` needs no `result`, and lets an effect stay without a pause. */
 export interface AnswerOptions {
-  /** The later signals and external roles' messages that still count, and "callback" for callbacks. */
+  /** The later signals and external roles' messages that still count, by name or number, and "callback" for callbacks and links. */
   keep?: string[];
-  /** Those that no longer count. A callback gets a new URL. */
+  /** Those that no longer count. A callback or a link gets a new URL. */
   askAgain?: string[];
 }
 

@@ -75,7 +75,11 @@ fn group_in_repair(fate: &str) -> (u8, &'static str) {
 
 fn describe(step: &v1::AppAffectedStep, origin: &str) -> String {
     let (role, is_rewind, is_repair) = (shown(&step.role), origin == "rewind", origin == "repair");
-    let answer = |fate: &str| format!("the answer {} to {role} {fate}", shown(&step.name));
+    let answer = |fate: &str| {
+        let number = format!("number {} {}", step.key, step.arguments);
+        let number = if step.key.is_empty() { String::new() } else { format!(" ({})", shown(number.trim_end())) };
+        format!("the answer {} to {role} {fate}{number}", shown(&step.name))
+    };
     let fate = match step.fate.as_str() {
         "kept" if is_repair => "otherwise runs again",
         "unchanged" => "does not run again",

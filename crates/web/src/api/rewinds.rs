@@ -16,6 +16,7 @@ use super::sessions::{request_id, with_findings};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "one for each key")]
 pub(super) struct Rewind {
     /// The id of the new session. Only for a fork.
     id: Option<String>,
@@ -35,11 +36,13 @@ pub(super) struct Rewind {
     confirm: Vec<String>,
     #[serde(default)]
     undone: Vec<String>,
-    /// This and `ask_again` are only for a repair.
+    /// This and the following fields are only for a repair.
     #[serde(default)]
     keep: Vec<String>,
     #[serde(default)]
     ask_again: Vec<String>,
+    #[serde(default)]
+    new_uuids: bool,
 }
 
 fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
@@ -48,10 +51,10 @@ fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Err
 
 impl Rewind {
     fn refuse_answers(&self) -> Result<(), ApiError> {
-        if self.keep.is_empty() && self.ask_again.is_empty() {
+        if self.keep.is_empty() && self.ask_again.is_empty() && !self.new_uuids {
             return Ok(());
         }
-        Err(ApiError::invalid("`keep` and `ask_again` apply only to a repair"))
+        Err(ApiError::invalid("`keep`, `ask_again` and `new_uuids` apply only to a repair"))
     }
 
     fn request(self, id: String) -> v1::AppRewindRequest {
@@ -113,11 +116,12 @@ pub(super) async fn repair(
     if repair.id.is_some() {
         return Err(ApiError::invalid("`id` names a fork, and a repair keeps the session's id"));
     }
-    let (keep, ask_again) = (repair.keep.clone(), repair.ask_again.clone());
+    let (keep, ask_again, new_uuids) = (repair.keep.clone(), repair.ask_again.clone(), repair.new_uuids);
     let options =
         Some(v1::AppRewindRequest { request_id: request_id(&headers, "repair", &id), ..repair.request(id.clone()) });
-    let reply =
-        client.repair_app_session(v1::AppRepairRequest { options, keep, ask_again, ..Default::default() }).await?;
+    let reply = client
+        .repair_app_session(v1::AppRepairRequest { options, keep, ask_again, new_uuids, ..Default::default() })
+        .await?;
     let body = json!({"id": id, "plan": rollbacks::json(&reply.plan.unwrap_or_default())});
     Ok(with_findings(Json(body).into_response(), &reply.unchecked, &reply.warning))
 }

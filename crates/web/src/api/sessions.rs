@@ -242,6 +242,10 @@ pub(super) struct Control {
     accept_changes: bool,
     #[serde(default)]
     undone: Vec<String>,
+    #[serde(default)]
+    keep: Vec<String>,
+    #[serde(default)]
+    ask_again: Vec<String>,
     sizes: Option<BTreeMap<String, u32>>,
 }
 
@@ -255,7 +259,8 @@ pub(super) async fn control(
         "cancel" => AppAction::Cancel,
         "terminate" => AppAction::Terminate,
         "pause" => AppAction::Pause,
-        "resume" => AppAction::Resume,
+        "resume" if control.keep.is_empty() && control.ask_again.is_empty() => AppAction::Resume,
+        "resume" => AppAction::ResumeRepair,
         "resize" => AppAction::Resize,
         "upgrade" => AppAction::Upgrade,
         _ => return Err(ApiError::unknown_route()),
@@ -263,9 +268,20 @@ pub(super) async fn control(
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
     let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
-    let (accept_changes, undone) = (control.accept_changes, control.undone);
-    let request =
-        v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force, accept_changes, undone };
+    let Control { accept_changes, undone, keep, ask_again, .. } = control;
+    let request = v1::AppControlRequest {
+        request_id,
+        id,
+        action,
+        reason,
+        sizes,
+        rollback,
+        force,
+        accept_changes,
+        undone,
+        keep,
+        ask_again,
+    };
     let reply = client.control_app_session(request).await?;
     Ok(with_findings(no_content(), &reply.unchecked, &reply.warning))
 }

@@ -360,8 +360,12 @@ impl v1::applications_server::Applications for AppsService {
         if action == v1::AppAction::Pause && self.pause_deployment(&caller, request_id, &request).await? {
             return Ok(Response::new(v1::AppControlReply::default()));
         }
-        let id = SessionId(request.id);
         let mut reply = v1::AppControlReply::default();
+        if action == v1::AppAction::ResumeRepair || !request.keep.is_empty() || !request.ask_again.is_empty() {
+            self.commit(&caller, Some(request_id), repairs::resume(&self.cluster, request)?).await?;
+            return Ok(Response::new(reply));
+        }
+        let id = SessionId(request.id);
         let command = if !request.undone.is_empty() {
             if action != v1::AppAction::Resume || request.rollback || request.accept_changes {
                 let text = "`undone` applies only to `resume`, without `accept_changes` or `rollback`";

@@ -125,6 +125,8 @@ pub struct Details {
     pub unread: Vec<u64>,
     /// The names of the web callbacks that a finished session has used.
     pub used_callbacks: Vec<String>,
+    /// Those of its last withdrawn callbacks and links. From feature level 11 on.
+    pub withdrawn_callbacks: Vec<String>,
     pub patches_off: Vec<String>,
 }
 
@@ -184,6 +186,7 @@ impl Details {
             timeline: Timeline::default(),
             unread: Vec::new(),
             used_callbacks: Vec::new(),
+            withdrawn_callbacks: Vec::new(),
             patches_off: network.patches_off().into_iter().collect(),
         }
     }
@@ -197,6 +200,7 @@ impl Details {
     pub(crate) fn close_inbox(&mut self, session: &AppSession, now: EntryTime) {
         let Some(inbox) = session.signals.inbox() else { return };
         self.waits.clear();
+        self.withdrawn_callbacks.clone_from(&inbox.withdrawn);
         self.used_callbacks = inbox.expectations.used();
         self.used_callbacks.extend(inbox.links.iter().filter(|link| link.is_answered).map(|link| link.name.clone()));
         self.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rekindle_protocol::network::{Cursor, Network};
 use serde::{Deserialize, Serialize};
 
+use super::interactions::ledger::Choices;
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
 use super::{
@@ -97,6 +98,8 @@ pub enum AppCommand {
     Resolve(#[serde(with = "crate::encoding::named")] Box<Resolve>),
     /// From the leader, once it has read the sessions' summaries.
     Erase(Box<Erasure>),
+    /// From clients.
+    ResumeRepair(#[serde(with = "crate::encoding::named")] Box<ResumeRepair>),
 }
 
 impl AppCommand {
@@ -110,6 +113,7 @@ impl AppCommand {
             AppCommand::Signal(signal) => Some(&signal.id),
             AppCommand::Rewind(request) => Some(&request.id),
             AppCommand::Resolve(request) => Some(&request.id),
+            AppCommand::ResumeRepair(request) => Some(&request.id),
             AppCommand::Relocate(request) => Some(&request.id),
             AppCommand::Move(command) => Some(&command.id),
             AppCommand::Control { id, .. }
@@ -267,6 +271,15 @@ pub struct RelocationRequest {
 pub struct RewindRequest {
     pub id: SessionId,
     pub rewind: Rewind,
+}
+
+/// Resumes a session with the operator's choices about the answers that its repair has left undecided.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResumeRepair {
+    pub id: SessionId,
+    /// As in [`AppCommand::ResumeUndone`].
+    pub undone: Vec<String>,
+    pub choices: Choices,
 }
 
 /// Marks listed steps of a session as handled.

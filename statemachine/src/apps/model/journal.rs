@@ -321,6 +321,13 @@ pub struct ChildOutcome {
     pub result: Payload,
 }
 
+impl ChildOutcome {
+    /// Makes it a success with an operator's result.
+    pub fn supply(&mut self, result: Payload) {
+        (self.status, self.reason, self.result) = (Status::Completed, String::new(), result);
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signal {
     /// Counts from 1 within the session.

@@ -16,7 +16,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, PROMPT};
 use serde::{Deserialize, Serialize};
 
-use super::interactions::ledger::{Terms, Withdrawn};
+use super::interactions::ledger::{Answers, OpenUrls, Terms, Withdrawn};
 use super::{
     Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Original, Payload, RevisionId, StepOutcome,
 };
@@ -73,6 +73,9 @@ pub struct Rollbacks {
     pub(crate) forks: Vec<Generation>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) resolutions: Vec<Resolution>,
+    /// Set while a repair is open. From feature level 11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub answers: Option<Box<Answers>>,
     /// Set only in the copy with which a trial plays a repair through.
     #[serde(skip_serializing_if = "is_default")]
     pub is_rehearsal: bool,
@@ -330,7 +333,7 @@ pub enum Reason {
     Callback,
     /// A fork starts from a kept checkpoint, which has none of the role's later events.
     EarlierRound,
-    /// An operator repairs the step with this key.
+    /// An operator repairs the step, child or callback with this key.
     Repaired { step: String },
 }
 
@@ -504,6 +507,17 @@ pub struct RepairOptions {
     pub asked_again: Vec<String>,
     /// Unless it is empty, the roles first return to their kept checkpoints at these positions.
     pub checkpoints: Vec<u64>,
+    /// The steps and children that run again too, and that may be in any role. This and the following fields are from feature level 11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub further_targets: Vec<Target>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub open_urls: Option<OpenUrls>,
+    /// Set by a resume: the names of the callbacks and links that get new URLs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub withdrawn_urls: Vec<String>,
+    /// The UUIDs past the line are renewed although the step gets a result.
+    #[serde(skip_serializing_if = "is_default")]
+    pub renews_uuids: bool,
 }
 
 impl Rewind {
@@ -527,6 +541,13 @@ impl Rewind {
         })
     }
 
+    /// Whether it needs `Feature::GuardedRepairs`.
+    pub(crate) fn uses_guarded_repairs(&self) -> bool {
+        self.repair().is_some_and(|it| {
+            it.open_urls.is_some() || it.renews_uuids || !it.further_targets.is_empty() || !it.withdrawn_urls.is_empty()
+        })
+    }
+
     /// The origin and the cause of its rollback.
     pub fn describe(&self) -> (Origin, String) {
         let (origin, cause) = if self.is_fork {
@@ -544,6 +565,6 @@ impl Rewind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     pub role: RoleId,
-    /// The key of the step before which the role resumes. With `None`, it resumes at its checkpoint.
+    /// The key of the step, or in a repair of the child, before which the role resumes. With `None`, it resumes at its checkpoint.
     pub step: Option<String>,
 }

@@ -12,7 +12,7 @@ use super::placement::end_delegations;
 use super::signals::links;
 use super::signals::waits::{apply_note, prune_waits};
 use super::supervision::journals::{append, release_output, release_outputs, retract, store_checkpoint};
-use super::supervision::{cuts, kept_checkpoints, revocations, rewind, verification};
+use super::supervision::{cuts, kept_checkpoints, late_answers, revocations, rewind, verification};
 use super::timeline::note_record;
 use super::{flow, grants, observations, outgoing_signals, stops};
 use crate::apps::model::{
@@ -210,6 +210,9 @@ fn apply_record(
                 rollbacks.all_replays().for_each(|replays| replays.may_reorder &= *release == Release::Moved);
             }
             session.lifecycle.phase = phase_after(session, release);
+            if matches!(release, Release::Paused { .. }) {
+                late_answers::explain_pause(session, spec);
+            }
         }
         Record::ChildTrace { id, context } if session.children.has_unstarted(id) => {
             session.traces.note_child(id, context);

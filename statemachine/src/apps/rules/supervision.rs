@@ -9,6 +9,7 @@ mod answers;
 pub(crate) mod cuts;
 pub(crate) mod journals;
 pub(crate) mod kept_checkpoints;
+pub(crate) mod late_answers;
 pub mod plan;
 pub(crate) mod preview;
 mod reopening;

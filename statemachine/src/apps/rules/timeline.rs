@@ -71,6 +71,10 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
         }
         Record::Event { role, event: Event::Fired(timer) } => {
             let key = timer.key.clone();
+            let supplied = session.rollbacks.as_ref().and_then(|it| it.supplied(*role, ledger::split_id(&key).1, None));
+            if let Some(child) = timer.outcome.as_ref().filter(|_| supplied.is_some()) {
+                note_entry(session, timer.time, *role, Kind::ResultSupplied { key: child.id.0.clone() });
+            }
             let kind = match timer.outcome.as_deref() {
                 None => Kind::TimerFired { key },
                 Some(outcome) => {

@@ -6,13 +6,15 @@ use std::collections::BTreeSet;
 use rekindle_protocol::image::RoleId;
 
 use super::directive::Prognosis;
+use super::repair_targets::selected_roles;
 use super::rewinds::attempts;
-use crate::apps::model::revision::unknown_role;
-use crate::apps::model::{AppSession, Change, Fate, RevisionSpec, Rewind, Rollback, Saved, Target, limits};
+use crate::apps::model::{
+    AppSession, Change, Fate, RepairOptions, RevisionSpec, Rewind, Rollback, Saved, Target, limits,
+};
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
 use crate::apps::rules::supervision::cuts;
 use crate::apps::rules::supervision::trace::Trace;
-use crate::cluster::features::Feature;
+use crate::cluster::features::{Feature, Level};
 use crate::ids::EntryTime;
 use crate::printable::excerpt;
 use crate::reply::Refusal;
@@ -20,30 +22,91 @@ use crate::reply::Refusal;
 /// Instead of a step, a repair may name this: the roles then replay from the checkpoint before their last one.
 const CHECKPOINT: &str = "checkpoint";
 pub const KEPT_JOURNALS_HINT: &str = "hint: a repair passes each role's last checkpoint if the journals are small, more with \
-                                      `keep_checkpoints`, and none from before an upgrade or a resize";
+                                      `keep_checkpoints`, and none from before a change of the protocol or a resize";
 
 impl AppSession {
-    /// Resolves the step of a repair, and returns the session with the kept journals that it needs. [`CHECKPOINT`] has no target.
+    /// Resolves the roles and steps that a repair names, and completes its options. Returns the session with the kept journals that it
+    /// needs, and the first target. A repair without one only replays.
     pub fn aim_repair(
         &self,
         spec: &RevisionSpec,
-        role: Option<&str>,
+        level: Level,
+        named: &[(Option<&str>, &str)],
+        options: &mut RepairOptions,
+    ) -> Result<(Cow<'_, AppSession>, Option<Target>), Refusal> {
+        let (network, mut session, mut targets) = (self.network(spec), Cow::Borrowed(self), Vec::<Target>::new());
+        for (role, step) in named {
+            let roles = role.map(|name| selected_roles(network, name)).transpose()?;
+            let roles = roles.map_or_else(|| vec![None], |roles| roles.into_iter().map(Some).collect());
+            let (mut refusal, mut is_found) = (None, false);
+            for only in roles {
+                let found = session.aim_at(spec, level, only, step).map(|(reopened, target)| match reopened {
+                    Cow::Owned(reopened) => (Some(reopened), target),
+                    Cow::Borrowed(_) => (None, target),
+                });
+                match found {
+                    Ok((reopened, target)) => {
+                        session = reopened.map_or(session, Cow::Owned);
+                        targets.extend(target.filter(|it| !targets.contains(it)));
+                        is_found = true;
+                    }
+                    Err(why) if self.has_past_step(only, step) => return Err(why),
+                    // Other members of the family may have run the step.
+                    Err(why) => refusal = refusal.or(Some(why)),
+                }
+            }
+            refusal.filter(|_| !is_found).map_or(Ok(()), Err)?;
+        }
+        let mut targets = targets.into_iter();
+        let first = targets.next();
+        options.further_targets.extend(targets);
+        options.checkpoints = self.checkpoints_for(spec, &session);
+        if level.has(Feature::GuardedRepairs) {
+            options.open_urls = Some(self.open_urls());
+        } else if !options.further_targets.is_empty() {
+            return Err(Refusal::Invalid(format!(
+                "several roles have run the step, and below feature level {} a repair takes one\nhint: name each in `--role`",
+                Feature::GuardedRepairs.since()
+            )));
+        }
+        Ok((session, first))
+    }
+
+    /// Resolves one step or child, and returns the session with the kept journals that it needs. [`CHECKPOINT`] has no target.
+    fn aim_at(
+        &self,
+        spec: &RevisionSpec,
+        level: Level,
+        only: Option<RoleId>,
         step: &str,
     ) -> Result<(Cow<'_, AppSession>, Option<Target>), Refusal> {
         let network = self.network(spec);
-        let names: Vec<&str> = network.roles.iter().map(|role| role.name.as_str()).collect();
-        let only = role.map(|name| network.role(name).ok_or_else(|| unknown_role(name, &names))).transpose()?;
+        let role = only.map(|id| network.role_name(id));
         let name_in = |session: &AppSession| {
             let roles = network.role_ids().zip(&session.roles).filter(|(id, _)| only.is_none_or(|only| only == *id));
             let mut all = roles.flat_map(|(_, role)| attempts(&role.journal));
             all.find(|(it, ..)| it.step() == step || it.name == step).map(|(it, ..)| it.name.clone())
         };
-        if step == CHECKPOINT && name_in(self).is_none() && self.activity.past_steps.iter().all(|it| it.name != step) {
-            return Ok((self.before_checkpoint(spec, only)?, None));
+        if step == CHECKPOINT && name_in(self).is_none() && !self.has_past_step(None, step) {
+            return Ok((self.before_checkpoint(spec, level, only)?, None));
         }
-        let session =
-            self.reopened_until(spec, |it| name_in(it).is_some() && Saved::copy(it, spec).reaches(spec, role, step));
+        let is_enough = |session: &AppSession| {
+            let saved = name_in(session).map(|_| Saved::copy(session, spec));
+            saved.is_some_and(|it| it.target(role, Some(step)).map_or(true, |target| it.reaches(spec, target)))
+        };
+        let session = self.reopened_until(spec, level, is_enough);
         let name = name_in(&session);
+        if name.is_none()
+            && !self.has_past_step(only, step)
+            && level.has(Feature::GuardedRepairs)
+            && let Some(target) = Saved::copy(&session, spec).child_target(only, step)?
+        {
+            let is_enough = |it: &AppSession| {
+                let saved = Saved::copy(it, spec);
+                saved.child(&target).is_some() && saved.reaches(spec, Some(target.clone()))
+            };
+            return Ok((self.reopened_until(spec, level, is_enough), Some(target)));
+        }
         let target = match Saved::copy(&session, spec).target(role, Some(step)) {
             Err(why) if name.is_none() && self.checkpoint_positions().iter().any(|position| *position > 0) => {
                 return Err(Refusal::Invalid(format!("{why}\n{KEPT_JOURNALS_HINT}")));
@@ -59,8 +122,13 @@ impl AppSession {
         Ok((session, target))
     }
 
+    /// Whether a step of this name has run before a checkpoint.
+    fn has_past_step(&self, only: Option<RoleId>, name: &str) -> bool {
+        self.activity.past_steps.iter().any(|it| it.name == name && only.is_none_or(|only| only == it.role))
+    }
+
     /// The checkpoints to which a repair returns, if it was planned with the journals of `reopened`. None if it needs no kept journal.
-    pub fn checkpoints_for(&self, spec: &RevisionSpec, reopened: &AppSession) -> Vec<u64> {
+    fn checkpoints_for(&self, spec: &RevisionSpec, reopened: &AppSession) -> Vec<u64> {
         // The session may save another checkpoint before it goes back. Leaving its agent would cost a nondeterministic role its state.
         let keeps_copies = spec.kept_checkpoints > 0 || !self.earlier.is_empty();
         let may_move_on = keeps_copies && !spec.has_nondeterministic_role();
@@ -70,7 +138,12 @@ impl AppSession {
     }
 
     /// The session from before the last checkpoint of this role, or else of those that have failed, or else of any.
-    fn before_checkpoint(&self, spec: &RevisionSpec, only: Option<RoleId>) -> Result<Cow<'_, AppSession>, Refusal> {
+    fn before_checkpoint(
+        &self,
+        spec: &RevisionSpec,
+        level: Level,
+        only: Option<RoleId>,
+    ) -> Result<Cow<'_, AppSession>, Refusal> {
         let failures = self.roles.iter().map(|role| role.journal.failures).enumerate();
         let failed = failures.filter(|(_, it)| it.count > 0 || it.is_violation).map(|(at, _)| at);
         let meant: Vec<usize> = only.map_or_else(|| failed.collect(), |role| vec![role.index()]);
@@ -79,7 +152,7 @@ impl AppSession {
             let earlier = session.checkpoint_positions();
             earlier != last && meant.iter().all(|at| earlier[*at] < last[*at])
         };
-        let session = self.reopened_until(spec, is_enough);
+        let session = self.reopened_until(spec, level, is_enough);
         if is_enough(&session) {
             return Ok(session);
         }
@@ -92,7 +165,11 @@ impl AppSession {
         copy.placement.level = Feature::Repairs.since();
         copy.rollbacks_mut().withdraw_questions();
         lift_pause(&mut copy);
+        let saved = Saved::copy(self, spec);
         for cut in &plan.cuts {
+            for attempt in saved.unannounced_attempts(cut.role) {
+                copy.roles.get_mut(cut.role.index())?.journal.begun.push(attempt);
+            }
             let journal = &self.roles.get(cut.role.index())?.journal;
             let changes = copy.rollbacks_mut().release_callbacks(cut, journal.start(), &journal.events);
             for change in &changes {
@@ -107,9 +184,8 @@ impl AppSession {
 }
 
 impl Saved {
-    /// Whether no checkpoint stands in the way of a repair of this step.
-    fn reaches(&self, spec: &RevisionSpec, role: Option<&str>, step: &str) -> bool {
-        let Ok(target) = self.target(role, Some(step)) else { return true };
+    /// Whether no checkpoint stands in the way of a repair of this target.
+    fn reaches(&self, spec: &RevisionSpec, target: Option<Target>) -> bool {
         let (rewind, journals) = (Rewind { target, ..Rewind::default() }, self.journals().collect::<Vec<_>>());
         let trace = Trace::of(spec, &self.network, &journals);
         let Ok(bounds) = self.bounds(spec, &trace, &rewind, false) else { return true };

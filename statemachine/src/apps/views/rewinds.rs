@@ -1,14 +1,14 @@
 //! Resolves and previews the rewind or fork that an operator asks for.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 
 use crate::apps::model::interactions::ledger::{Kind, round_of, split_id};
 use crate::apps::model::revision::unknown_role;
 use crate::apps::model::{
-    Attempt, Call, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
+    Attempt, Call, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Rollbacks, Saved, Target, Verdict,
+    limits,
 };
 use crate::apps::rules::supervision::plan::Bound;
 use crate::apps::rules::supervision::preview::Preview;
@@ -22,37 +22,7 @@ const LISTED_STEPS: usize = 12;
 /// The `order` of an attempt without an outcome.
 const OPEN: u64 = u64::MAX;
 
-/// The calls of one step that have ended within some time.
-#[derive(Debug, Default)]
-pub struct Runs {
-    /// Their roles and keys, in the order of each role's journal.
-    pub calls: Vec<(RoleId, String)>,
-    /// Whether one is, or may be, from before a checkpoint.
-    pub has_earlier: bool,
-}
-
 impl Saved {
-    /// Finds the calls of the step with this name.
-    pub fn runs(&self, role: Option<&str>, name: &str, time: &Range<EntryTime>) -> Runs {
-        let is_meant =
-            |id: RoleId| role.is_none_or(|role| self.network.roles.get(id.index()).is_some_and(|it| it.name == role));
-        let mut runs = Runs::default();
-        for (id, journal) in self.network.role_ids().zip(self.journals()).filter(|(id, _)| is_meant(*id)) {
-            // The last attempt decides, and a repair has to begin at the first.
-            let own = || journal.events.iter().filter_map(Event::outcome).filter(|it| it.attempt.name == name);
-            let mut ends: BTreeMap<&str, EntryTime> = BTreeMap::new();
-            ends.extend(own().map(|it| (it.attempt.step(), it.time)));
-            let keys = own().map(|it| it.attempt.step());
-            let keys = keys.filter(|key| ends.remove(*key).is_some_and(|end| time.contains(&end)));
-            runs.calls.extend(keys.map(|key| (id, key.to_owned())));
-        }
-        let past = &self.past_steps;
-        let is_incomplete = past.len() >= limits::SUMMARY_ENTRIES && past.iter().all(|it| it.time >= time.start);
-        runs.has_earlier = (is_incomplete && self.started < time.end)
-            || past.iter().any(|it| it.name == name && is_meant(it.role) && time.contains(&it.time));
-        runs
-    }
-
     /// Resolves the rewind target that an operator has named. `step` is a key, or a step name that stands for its last call. With neither a
     /// role nor a step, the target is the latest failed step after which no step of its role has ended.
     pub fn target(&self, role: Option<&str>, step: Option<&str>) -> Result<Option<Target>, Refusal> {
@@ -126,9 +96,21 @@ impl Saved {
         let trace = Trace::of(spec, &self.network, &journals);
         let bounds = self.bounds(spec, &trace, rewind, is_running)?;
         let rollback = self.line(spec, &trace, &bounds, (rewind, now))?;
-        let open = journals.iter().map(|journal| journal.begun.iter().cloned().collect()).collect();
+        let open = self.network.role_ids().zip(&journals).map(|(role, journal)| {
+            let running = rewind.repair().map(|_| self.unannounced_attempts(role)).unwrap_or_default();
+            journal.begun.iter().cloned().chain(running).collect()
+        });
+        let open = open.collect();
         let preview = Preview { ledger: &self.rollbacks(), trace: &trace, open, signals: &self.signals };
         preview.apply_options(rewind, rollback).map_err(Refusal::Invalid)
+    }
+
+    /// The first attempts of the steps that have a call, and neither an outcome nor a stored start, as a running idempotent step does.
+    pub(super) fn unannounced_attempts(&self, role: RoleId) -> Vec<Attempt> {
+        let Some((journal, _)) = self.roles.get(role.index()) else { return Vec::new() };
+        let known: BTreeSet<&str> = attempts(journal).map(|(attempt, ..)| attempt.step()).collect();
+        let steps = self.calls_of(role).filter(|(key, it)| it.kind() == Kind::Step && !known.contains(key.as_str()));
+        steps.map(|(key, call)| Attempt { key: format!("{key}/1"), name: call.name.clone(), number: 1 }).collect()
     }
 
     pub(super) fn bounds(
@@ -139,7 +121,9 @@ impl Saved {
         is_running: bool,
     ) -> Result<Vec<Bound>, Refusal> {
         let is_open = |role: RoleId, key: &str| self.roles[role.index()].0.begun.iter().any(|it| it.step() == key);
-        let mut bounds = rewind.bounds(trace, is_open).map_err(|why| too_far(&why))?;
+        let mut bounds = rewind
+            .bounds(trace, self.rollbacks.as_deref().unwrap_or(&Rollbacks::default()), is_open)
+            .map_err(|why| too_far(&why))?;
         let lost = self.network.role_ids().zip(&trace.timelines).filter(|(role, timeline)| {
             let has_calls = self.calls_of(*role).any(|(_, call)| matches!(call.kind(), Kind::Step | Kind::Child));
             !is_running

@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
-use rekindle_statemachine::apps::journal::BACKOFF_KEY;
+use rekindle_statemachine::apps::journal::{BACKOFF_KEY, Signal};
 use rekindle_statemachine::apps::rollback::effects::{Call, Displaced};
-use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Standing, Validity};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, Kind, LeftoverId, Standing, UrlState, Validity};
 use rekindle_statemachine::apps::rollback::signature::Signature;
 
 use super::rules::{Contests, Likeness, Request, Ruling, Turn};
 use crate::interactions::CallLog;
 use crate::interactions::ledger::index::{ByRole, Ranked, rank};
+use crate::journal::{Env, Reporter};
 
 /// The leftovers of a repair that may still be claimed.
 #[derive(Debug, Default)]
@@ -93,10 +94,29 @@ pub(crate) fn is_equal(request: &Request, leftover: &Displaced) -> bool {
         && (has_digests || has_same_values())
 }
 
+fn prompt_of(form: &str) -> Option<String> {
+    serde_json::from_str::<serde_json::Value>(form).ok()?.get("prompt")?.as_str().map(str::to_owned)
+}
+
 impl CallLog {
-    /// Whether a repair has leftovers that are neither claimed nor given up.
+    /// Whether a repair has leftovers that are neither claimed nor given up, or a URL without a decision.
     pub(crate) fn is_repairing(&self) -> bool {
-        self.index().in_repair > 0
+        self.index().in_repair > 0 || self.state.has_undecided_url()
+    }
+
+    /// Whether the signal has to wait for the end of a repair, which may yet pause and let an operator decide about it.
+    pub(crate) fn holds_back(&self, signal: &Signal) -> bool {
+        self.state.answers.as_ref().is_some_and(|it| it.is_new(signal)) && self.is_repairing()
+    }
+
+    /// Notes the form of a callback that a role makes. Its URL needs a decision if its page showed another prompt before the repair.
+    pub(crate) fn note_form(&mut self, name: &str, form: &str, env: &Env, reporter: &mut Reporter) {
+        let Some(url) = self.state.answers.as_ref().and_then(|it| it.urls.get(name)) else { return };
+        let is_watched = url.is_past && url.is_open && url.state == UrlState::Unchanged && self.is_repairing();
+        let is_changed = url.form.as_deref().and_then(prompt_of) != prompt_of(form);
+        if is_watched && is_changed && !Mutant::RepairKeepsUrls.is_injected() {
+            self.decide(Decision::ChangedUrls(vec![name.to_owned()]), env, reporter);
+        }
     }
 
     pub(crate) fn rule_in_repair(&self, request: &Request) -> Ruling {

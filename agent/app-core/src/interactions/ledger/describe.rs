@@ -1,7 +1,7 @@
 //! Converts a worker's request for a step, timer, signal or child session into the description that the ledger stores, and by which it
 //! recognises an equal call after a rollback.
 
-use rekindle_statemachine::apps::inbox::{Note, callback_name};
+use rekindle_statemachine::apps::inbox::{Note, callback_name, callback_names_in};
 use rekindle_statemachine::apps::journal::{BACKOFF_KEY, ChildRequest};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
@@ -17,7 +17,6 @@ use crate::journal::{Env, Recorder, Track, digest, digests};
 
 /// The maximum length of a call's arguments in the reason for a pause.
 const SHOWN_BYTES: usize = 256;
-const TOKEN_CHARACTERS: usize = 32;
 
 fn digest_of(text: String) -> u64 {
     digest(&Payload::json(text), true)
@@ -105,9 +104,7 @@ pub(crate) fn sleep(
         Cause::Child(request, _) => {
             // The SDKs put the child's own key between the round and the occurrence.
             let own_key = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/')).map_or(key, |(name, _)| name);
-            let words =
-                request.input.data.split(|byte| !byte.is_ascii_hexdigit()).filter(|it| it.len() == TOKEN_CHARACTERS);
-            let names = words.map(|word| callback_name(&String::from_utf8_lossy(word)));
+            let names = callback_names_in(&request.input.data);
             let is_compared = track.is_exposed || signature.is_some();
             let shown = is_compared.then(|| format!("{}, {}", request.app, preview(&request.input, SHOWN_BYTES)));
             Call {

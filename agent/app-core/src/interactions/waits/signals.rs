@@ -72,6 +72,7 @@ impl Inbox {
         instance: &mut Instance,
         env: &Env,
         reporter: &mut Reporter,
+        calls: &CallLog,
     ) -> bool {
         if instance.sleeps.find(SleepTag::Listening).is_none() {
             return false;
@@ -85,7 +86,8 @@ impl Inbox {
                 Event::Fired(Box::new(FiredTimer { key, time: track.progress.now, outcome: None }))
             }
         } else {
-            let mut own = self.signals.iter().enumerate().filter(|(_, signal)| signal.role == track.role);
+            let mut own =
+                self.signals.iter().enumerate().filter(|(_, it)| it.role == track.role && !calls.holds_back(it));
             let Some((at, wait)) =
                 own.find_map(|(at, signal)| Some((at, oldest_wait(instance, |it| it.accepts(signal))?)))
             else {

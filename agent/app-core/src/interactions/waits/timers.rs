@@ -253,15 +253,29 @@ pub(crate) fn deliver(
     inbox: &mut Inbox,
 ) -> bool {
     let role = track.role;
+    // A signal that a repair holds back has come in time.
+    let is_answered = |timer: &FiredTimer| {
+        let mut held =
+            inbox.signals.iter().filter(|it| it.role == role && it.time <= timer.time && calls.holds_back(it));
+        let listens = || instance.sleeps.with_key(&timer.key).filter_map(|(_, it)| it.listen.as_ref());
+        calls.state.answers.is_some() && held.any(|signal| listens().any(|it| it.listener.accepts(signal)))
+    };
     let is_asked = |timer: &FiredTimer| {
         instance.sleeps.with_key(&timer.key).any(|(_, it)| it.is_admitted && only.is_none_or(|only| only == it.request))
             && !calls.is_of_dropped_child(timer)
+            && !is_answered(timer)
     };
     let Some(at) = inbox.fired.iter().skip(*skipped).position(|(its, timer)| *its == role && is_asked(timer)) else {
         return false;
     };
     *skipped += at;
-    let Some((_, timer)) = inbox.fired.remove(*skipped) else { return false };
+    let Some((_, mut timer)) = inbox.fired.remove(*skipped) else { return false };
+    if let Some(outcome) = timer.outcome.as_mut().filter(|it| it.status != Status::Queued)
+        && let Some((_, sleep)) = instance.sleeps.with_key(&timer.key).next()
+        && let Some(supplied) = calls.state.supplied(role, &sleep.call, None)
+    {
+        outcome.supply(Payload::json(supplied.json.clone()));
+    }
     let has_completed = timer.outcome.as_ref().is_some_and(|it| it.status == Status::Completed);
     let child = instance.sleeps.with_key(&timer.key).next().filter(|_| has_completed).map(|(_, it)| it.call.clone());
     if instance.sleeps.with_key(&timer.key).any(|(_, it)| it.listen.is_some()) {

@@ -18,7 +18,8 @@ use crate::supervisor::{Lifecycle, Role, Slot, Stores, coded_roles};
 /// The number of calls that a pause describes.
 const SHOWN_CALLS: usize = 4;
 const CALLBACK_HINT: &str = "\nhint: the URL of a callback is in such a call, and is still valid; to replace it, repeat the repair with `--ask-again callback`";
-const UUID_HINT: &str = "\nhint: its provider may answer an old UUID with the cancelled effect; the UUIDs from before the repaired step or before a lasting effect stay the same, and after `--result` all do, unless you repeat the command with `rewind`";
+const URL_HINT: &str = "\nhint: a page that was opened before the repair can still answer; resume with `--keep callback` if that counts, or with `--ask-again callback` for a new URL";
+const UUID_HINT: &str = "\nhint: its provider may answer an old UUID with the cancelled effect; the UUIDs from before the repaired step or before a lasting effect stay the same, and after `--result` all do, unless you repeat the command with `--new-uuids`";
 
 /// Takes the next decision of a repair, and returns whether there was one. `is_finished` is set if every role has returned.
 pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_finished: bool) -> bool {
@@ -50,7 +51,8 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_fin
         None if is_finished => "the session now ends".to_owned(),
         None => "the session now waits".to_owned(),
     };
-    let objection = objection(&cause, env, &stores.calls);
+    let urls = if Mutant::RepairKeepsUrls.is_injected() { Vec::new() } else { stores.calls.state.changed_urls() };
+    let objection = objection(&cause, !urls.is_empty(), env, &stores.calls);
     if stores.calls.state.is_rehearsal {
         let open = stores.calls.state.leftovers().filter(|(.., it)| it.open_repair().is_some());
         let unclaimed = open.map(|(role, _, it)| (role, it.key.clone())).collect();
@@ -60,6 +62,9 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_fin
     if is_finished {
         // The returns become stable first, so that neither a pause nor a compensation makes a role run again.
         stable_line::commit(slots, env, stores, true);
+    }
+    if !urls.is_empty() {
+        stores.calls.decide(Decision::ChangedUrls(urls), env, &mut stores.reporter);
     }
     match objection {
         Some(reason) => discrepancies::pause(reason, unclaimed_effects(&stores.calls), stores),
@@ -111,9 +116,11 @@ fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
     })
 }
 
-/// The reason for a pause, unless every unclaimed effect can be compensated and safely repeated, or has an operator's consent.
-fn objection(cause: &str, env: &Env, calls: &CallLog) -> Option<String> {
-    let is_held = |it: &Displaced| holds_token(it, calls) && it.class().is_effect();
+/// The reason for a pause, unless every unclaimed effect can be compensated and safely repeated, or has an operator's consent,
+/// and no URL needs a decision.
+fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> Option<String> {
+    // Below feature level 11, a resume keeps such a URL.
+    let is_held = |it: &Displaced| calls.state.answers.is_none() && holds_token(it, calls) && it.class().is_effect();
     let is_unconfirmed = |it: &Displaced| it.repair.is_some_and(|it| !it.is_confirmed);
     let stays = |role, it: &Displaced| {
         let fate = it.corrected_fate(calls.edition_rules(role, env).keeps_failed_keys);
@@ -131,6 +138,10 @@ fn objection(cause: &str, env: &Env, calls: &CallLog) -> Option<String> {
     }
     if lasting.iter().any(|(.., it)| is_held(it)) {
         hints.push_str(CALLBACK_HINT);
+    }
+    if has_changed_url {
+        risks.push("reuse the URL of a callback or a link for a changed question".to_owned());
+        hints.push_str(URL_HINT);
     }
     if !reused.is_empty() {
         risks.push(format!("compensate {}, whose repeat may pass the same `ctx.uuid()`", describe_all(&reused)));

@@ -6,6 +6,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
+use super::approvals::Channel;
+
 /// The results so far, by the number of the call.
 pub(super) type Values = BTreeMap<usize, u64>;
 
@@ -21,6 +23,8 @@ pub(super) enum Kind {
     /// A wait for a signal, whose value depends on the argument.
     Ask,
     Sleep,
+    /// A mail, and a wait for its answer. Its result is the argument.
+    Approve(Channel),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +43,13 @@ pub(super) struct Request {
     pub(super) kind: Kind,
     pub(super) account: usize,
     pub(super) argument: u64,
+}
+
+impl Request {
+    /// The mail of an approval.
+    pub(super) fn mail(self, channel: Channel) -> Request {
+        Request { kind: Kind::Mail, argument: if channel.mails_value() { self.argument } else { 0 }, ..self }
+    }
 }
 
 fn is_odd(values: &Values, call: usize) -> bool {
@@ -115,6 +126,23 @@ impl Program {
         }
     }
 
+    /// Turns some calls into approvals, most of them of the wrong call's result. The protocol has one link at a time, from role `a`.
+    pub(super) fn add_approvals(&mut self, random: &mut StdRng) {
+        let channels = [Channel::Signal, Channel::Callback, Channel::Prompt, Channel::Link, Channel::Question];
+        let mut source = None;
+        for block in &mut self.blocks {
+            let allowed = &channels[..if block.role == 0 && block.tasks.len() == 1 { 5 } else { 3 }];
+            for call in block.tasks.iter_mut().flatten().filter(|it| it.number != self.wrong) {
+                if random.random_bool(0.35) {
+                    call.kind = Kind::Approve(*allowed.choose(random).expect("channels"));
+                    call.argument = source.filter(|_| random.random_bool(0.7)).or(call.argument);
+                }
+            }
+            let mut calls = block.tasks.iter().flatten();
+            source = source.or(calls.find(|it| it.number == self.wrong && it.kind == Kind::Read).map(|it| it.number));
+        }
+    }
+
     /// Runs it once, without an engine. Returns the provider, the results, and the requests in their order.
     pub(super) fn run(&self, is_corrected: bool) -> (Provider, Values, Vec<(usize, Request)>) {
         let (mut provider, mut values, mut requests) = (Provider::default(), Values::new(), Vec::new());
@@ -124,6 +152,10 @@ impl Program {
                 let value = match request.kind {
                     Kind::Ask => answer(request),
                     Kind::Sleep => 0,
+                    Kind::Approve(channel) => {
+                        provider.perform(call.number.to_string(), request.mail(channel), false);
+                        request.argument
+                    }
                     _ => provider.perform(call.number.to_string(), request, !is_corrected && call.number == self.wrong),
                 };
                 values.insert(call.number, value);

@@ -7,19 +7,22 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::{Action, AppCommand, Host};
+use rekindle_statemachine::apps::command::{Action, AppCommand, Host, ResumeRepair};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::inbox::Delivery;
 use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
 use rekindle_statemachine::apps::rollback::effects::Fate;
+use rekindle_statemachine::apps::rollback::ledger::Choices;
 use rekindle_statemachine::apps::rollback::rewind::{RepairOptions, Rewind, RewindOptions, RewindRequest};
+use rekindle_statemachine::apps::rollback::{Origin, Rollbacks};
 use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::ids::Generation;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 
+use super::approvals::{Approver, PERSON, REPLY, signal_name};
 use super::program::{FIRST_RECEIPT, Kind, Program, Provider, Request, Values};
 use super::worker::{END, Instance, World, parse};
 use crate::agent::{Agent, Workers, send_directives};
@@ -28,6 +31,13 @@ use crate::world::{self, Cluster, id, spec_of};
 
 const PROTOCOL: &str = "global protocol Exchange(role a, role b) {
   rec Next { choice at a { go(int) from a to b; back(int) from b to a; continue Next; } or { stop() from a to b; } }
+}";
+const WITH_LINKS: &str = "global protocol Exchange(role a, role b, role person) {
+  rec Next {
+    choice at a { go(int) from a to b; back(int) from b to a; continue Next; }
+    or { ask(int) from a to person; reply(int) from person to a; continue Next; }
+    or { stop() from a to b; }
+  }
 }";
 const SESSION: &str = "job";
 const MAX_MOVES: usize = 20_000;
@@ -73,7 +83,18 @@ impl Workers for Seats {
     }
 }
 
+/// What the operator does beside the repair.
+#[derive(Default)]
+struct Operator {
+    /// Releases the same program again before the repair.
+    releases: bool,
+    /// Keeps all approvals and URLs, whatever their senders saw. Otherwise each is asked for again.
+    keeps_approvals: bool,
+    has_asked_again: bool,
+}
+
 pub(super) struct Run {
+    operator: Operator,
     random: StdRng,
     cluster: Cluster,
     generation: Generation,
@@ -96,28 +117,40 @@ pub(super) struct Run {
 impl Run {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let (program, provider) = (Program::generate(&mut random), Provider::default());
+        Run::of(Program::generate(&mut random), spec_of(PROTOCOL, &[], &[]), random)
+    }
+
+    /// A program with approvals, whose answers arrive before the repair, during its pause and after it.
+    pub(super) fn with_approvals(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut program = Program::generate(&mut random);
+        program.add_approvals(&mut random);
+        let [releases, keeps_approvals] = [0.3, 0.2].map(|chance| random.random_bool(chance));
+        let operator = Operator { releases, keeps_approvals, has_asked_again: false };
+        Run { operator, ..Run::of(program, spec_of(WITH_LINKS, &[], &[PERSON]), random) }
+    }
+
+    fn of(program: Program, spec: RevisionSpec, mut random: StdRng) -> Self {
         let kept_checkpoints = if program.blocks.iter().any(|it| it.checkpoints.contains(&true)) { 8 } else { 0 };
-        let spec = RevisionSpec {
-            claim_timeout_ms: Some(CLAIM_TIMEOUT_MS),
-            max_restarts: 100,
-            kept_checkpoints,
-            ..spec_of(PROTOCOL, &[], &[])
-        };
+        let spec =
+            RevisionSpec { claim_timeout_ms: Some(CLAIM_TIMEOUT_MS), max_restarts: 100, kept_checkpoints, ..spec };
         let mut cluster = Cluster::with(spec.with_recovery_tables());
         let (agent, child_host) = (Agent::new(cluster.register("east", 1)), cluster.register("west", 1));
         cluster.start(world::start(SESSION)).expect("started");
         let world = World {
             program,
-            provider,
+            provider: Provider::default(),
             is_corrected: false,
             wrong: None,
             intents: Vec::new(),
             result: None,
             receiver: None,
+            approver: Approver::default(),
+            stale_answer: None,
         };
         let (is_early, crashes) = (random.random_bool(0.3), random.random_range(0..4));
         Run {
+            operator: Operator::default(),
             random,
             generation: Generation(cluster.entries),
             cluster,
@@ -147,18 +180,24 @@ impl Run {
         let start = self.cluster.now.0;
         for _ in 0..MAX_MOVES {
             let Some(session) = self.cluster.machine.apps().session(self.generation) else { return self.judge_end() };
+            self.world.approver.observe(session);
             if session.lifecycle.phase == Phase::Paused {
+                self.approve(0.7);
                 if !std::mem::replace(&mut self.has_paused, true) {
                     self.judge_pause()?;
                 }
-                self.cluster.control(SESSION, Action::Resume).expect("a paused session");
+                self.resume()?;
+            }
+            self.approve(0.02);
+            if let Some(violation) = self.world.stale_answer.take().filter(|_| !self.operator.keeps_approvals) {
+                return Err(violation);
             }
             if self.cluster.now.0 - start >= CLAIM_TIMEOUT_MS {
                 return Err("a call has waited for the timeout".to_owned());
             }
             if self.world.is_corrected && self.crashes > 0 && self.random.random_bool(0.03) {
                 self.crash()?;
-            } else if self.is_early && !self.world.is_corrected && self.random.random_bool(0.05) {
+            } else if self.is_early && self.needs_repair() && self.random.random_bool(0.05) {
                 self.repair();
             } else if let Some(next) = self.moves().choose(&mut self.random).copied() {
                 self.make(next);
@@ -177,6 +216,54 @@ impl Run {
 
     fn session(&self) -> &AppSession {
         self.cluster.machine.apps().session(self.generation).expect("an unfinished session")
+    }
+
+    fn revision(&self) -> &Revision {
+        self.cluster.machine.apps().revision(self.session().revision).expect("the session's revision")
+    }
+
+    /// The agent drops a repair if an answer has arrived since its plan.
+    fn needs_repair(&self) -> bool {
+        let is_done = |it: &Rollbacks| it.request.is_some() || it.history.iter().any(|it| it.origin == Origin::Repair);
+        !self.session().peek_rollbacks().is_some_and(|it| is_done(&it))
+    }
+
+    /// Lets the approver answer mails, each with this chance. The cluster may refuse an answer.
+    fn approve(&mut self, chance: f64) {
+        while !self.world.approver.letters.is_empty() && self.random.random_bool(chance) {
+            let mut random = StdRng::seed_from_u64(self.random.random());
+            let stage = (self.world.is_corrected, self.has_paused);
+            if let Some(answer) = self.world.approver.answer_any((self.session(), self.revision()), stage, &mut random)
+            {
+                drop(self.cluster.apply(answer));
+            }
+        }
+    }
+
+    /// The operator's choices for the approvals with these names.
+    fn choose(&mut self, names: Vec<String>) -> Choices {
+        if self.operator.keeps_approvals {
+            return Choices { kept: names, asked_again: Vec::new() };
+        }
+        self.operator.has_asked_again |= !names.is_empty();
+        Choices { kept: Vec::new(), asked_again: names }
+    }
+
+    /// Decides about the approvals only if a plain resume is refused.
+    fn resume(&mut self) -> Result<(), String> {
+        let Err(refusal) = self.cluster.control(SESSION, Action::Resume) else { return Ok(()) };
+        let signals = self.world.approver.letters.iter().map(|it| signal_name(it.call));
+        let names = signals.chain(["callback".to_owned(), REPLY.to_owned()]);
+        let choices = self.choose(names.filter(|it| refusal.to_string().contains(&format!("`--keep {it}`"))).collect());
+        let command = AppCommand::ResumeRepair(Box::new(ResumeRepair { id: id(SESSION), undone: Vec::new(), choices }));
+        self.cluster.apply(command).map(drop).map_err(|second| format!("`{refusal}` is followed by `{second}`"))
+    }
+
+    /// Moves the sleeping session to a new revision with the same protocol.
+    fn release(&mut self) {
+        let spec = RevisionSpec { max_restarts: 101, ..RevisionSpec::clone(&self.revision().spec) };
+        self.cluster.deploy(spec).expect("a valid revision");
+        self.cluster.control(SESSION, Action::Upgrade).expect("a session without an agent");
     }
 
     fn moves(&self) -> Vec<Move> {
@@ -245,14 +332,22 @@ impl Run {
     fn wait(&mut self) -> Result<(), String> {
         let next = self.agent.deadline.into_iter().chain(self.cluster.machine.app_index().next_due()).min();
         let is_idle = next.is_none_or(|at| at.0 >= self.cluster.now.0 + 1_000);
+        if let Some(answer) = self.world.approver.answer_awaited(self.session(), self.revision()).filter(|_| is_idle) {
+            if self.needs_repair() && self.random.random_bool(0.5) && self.repair() {
+                self.is_early = true;
+                return Ok(());
+            }
+            return self.cluster.apply(answer).map(drop).map_err(|refusal| format!("an answer is refused: {refusal}"));
+        }
+        let is_idle = is_idle && !(self.operator.releases && self.needs_repair() && self.session().host().is_some());
         let Some(wait) = self.session().open_waits().first().map(|it| (*it).clone()).filter(|_| is_idle) else {
             self.cluster.now = next.ok_or("the session hangs")?.max(self.cluster.now);
             self.agent.poll(&self.cluster);
             return Ok(());
         };
         let (name, shown) = (wait.listener.label().to_owned(), wait.listener.type_name);
-        if name == END && !self.world.is_corrected {
-            self.is_early = false;
+        if name == END && self.needs_repair() {
+            self.is_early = self.world.is_corrected;
             return self.repair().then_some(()).ok_or_else(|| "the repair is refused".to_owned());
         }
         let payload = Payload::json(if shown.is_empty() { "0".to_owned() } else { shown });
@@ -264,28 +359,43 @@ impl Run {
 
     /// Asks for the repair, if the wrong result is stored. The operator keeps the answers that the corrected program gets too.
     fn repair(&mut self) -> bool {
+        if self.session().host().is_none() && std::mem::take(&mut self.operator.releases) {
+            self.release();
+        }
         let (session, program) = (self.session(), &self.world.program);
-        let spec = self.cluster.machine.apps().spec_of(session);
+        let (spec, level) = (self.cluster.machine.apps().spec_of(session).clone(), self.cluster.machine.level());
         let Some((role, key)) = &self.world.wrong else { return false };
-        let Ok((reopened, target)) = session.aim_repair(spec, Some(role), key) else { return false };
+        let mut aimed = RepairOptions::default();
+        let Ok((reopened, target)) = session.aim_repair(&spec, level, &[(Some(role), key)], &mut aimed) else {
+            return false;
+        };
         let journal = &Assignment::from(&*reopened).journals[usize::from(role == "b")];
         if journal.events.iter().filter_map(Event::outcome).all(|it| it.attempt.step() != key) {
             return false;
         }
-        let (saved, checkpoints) = (Saved::copy(&reopened, spec), session.checkpoints_for(spec, &reopened));
+        let (saved, now) = (Saved::copy(&reopened, &spec), self.cluster.now);
         let ((_, first, _), (_, corrected, _)) = (program.run(false), program.run(true));
         let result = program.is_supplied.then(|| corrected[&program.wrong].to_string());
-        let rewind = |repair| {
-            let options = RewindOptions { result: result.clone(), repair: Some(repair), ..RewindOptions::default() };
+        let rewind = |Choices { kept, asked_again }| {
+            let repair = Some(RepairOptions { kept, asked_again, ..aimed.clone() });
+            let options = RewindOptions { result: result.clone(), repair, ..RewindOptions::default() };
             Rewind { target: target.clone(), options: Some(Box::new(options)), ..Rewind::default() }
         };
-        let plan = saved.plan(spec, &rewind(RepairOptions::default()), true, self.cluster.now).expect("a plan");
+        let plan = saved.plan(&spec, &rewind(Choices::default()), true, now).expect("a plan");
         let undecided = plan.steps.into_iter().filter(|it| it.fate == Fate::Undecided).map(|it| it.name);
-        let stays =
-            |name: &String| name["ask-".len()..].parse().is_ok_and(|it: usize| first.get(&it) == corrected.get(&it));
-        let (kept, asked_again) = undecided.partition(stays);
-        let rewind = rewind(RepairOptions { kept, asked_again, checkpoints, ..RepairOptions::default() });
-        self.cluster.apply(AppCommand::Rewind(Box::new(RewindRequest { id: id(SESSION), rewind }))).expect("accepted");
+        let (questions, approvals): (Vec<_>, Vec<_>) = undecided.partition(|name| name.starts_with("ask-"));
+        let mut choices = self.choose(approvals.clone());
+        // A URL from before the step cannot be replaced.
+        if saved.plan(&spec, &rewind(choices.clone()), true, now).is_err() {
+            self.operator.keeps_approvals = true;
+            choices = self.choose(approvals);
+        }
+        for name in questions {
+            let stays = name["ask-".len()..].parse().is_ok_and(|it: usize| first.get(&it) == corrected.get(&it));
+            if stays { &mut choices.kept } else { &mut choices.asked_again }.push(name);
+        }
+        let request = RewindRequest { id: id(SESSION), rewind: rewind(choices) };
+        self.cluster.apply(AppCommand::Rewind(Box::new(request))).expect("accepted");
         (self.world.is_corrected, self.keys_before) = (true, self.world.provider.results.len());
         true
     }
@@ -314,7 +424,10 @@ impl Run {
     /// Whether the corrected program makes the same calls, and the operator has supplied the result once all of them had ended.
     fn changes_no_call(&self) -> bool {
         let program = &self.world.program;
-        !self.is_early && program.is_supplied && program.run(false).2 == program.run(true).2
+        !self.is_early
+            && !self.operator.has_asked_again
+            && program.is_supplied
+            && program.run(false).2 == program.run(true).2
     }
 
     fn judge_pause(&self) -> Result<(), String> {
@@ -324,7 +437,11 @@ impl Run {
             let has_run = self.world.provider.ledger().iter().flatten().any(|(request, ..)| request.kind == kind);
             effect.starts_with(name) && (has_run || self.is_early)
         };
-        if !(is_named(Kind::Mail, "step `Mail") || is_named(Kind::Child, "child `")) || self.changes_no_call() {
+        let has_urls = self.world.approver.letters.iter().any(|it| !it.token.is_empty());
+        let is_for_url = reason.starts_with("the repair would reuse the URL") && (has_urls || self.is_early);
+        if !(is_named(Kind::Mail, "step `Mail") || is_named(Kind::Child, "child `") || is_for_url)
+            || self.changes_no_call()
+        {
             Err(format!("a pause is needless: {reason}"))
         } else if self.world.provider.compensations > 0 {
             Err("a paused repair has compensated".to_owned())

@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::payload::JSON;
 use rekindle_wire::frames::{FromWorker, Take, ToWorker, Undo};
 use serde_json::{Value as Json, json};
 
+use super::approvals::{Approver, Channel, Letter, PERSON, signal_name};
 use super::program::{Call, FIRST_RECEIPT, Kind, Program, Provider, Request, Values, answer};
 use crate::receiver::Receiver;
 use crate::world::APP;
@@ -25,10 +26,14 @@ pub(super) struct World {
     pub(super) result: Option<Values>,
     /// Set if mails are signals to another session.
     pub(super) receiver: Option<Receiver>,
+    pub(super) approver: Approver,
+    /// An answer that a role has received for another value than its sender saw.
+    pub(super) stale_answer: Option<String>,
 }
 
 enum Pending {
     Call { task: usize, number: usize, key: String, request: Request },
+    Approval { task: usize, number: usize },
     Message,
     End,
     Undo(u64),
@@ -55,6 +60,10 @@ pub(super) struct Instance {
     counts: BTreeMap<String, usize>,
     pending: BTreeMap<u64, Pending>,
     adopted: Option<(u64, String, u64)>,
+    /// The approvals that have begun, by the numbers of their calls.
+    letters: BTreeMap<usize, Letter>,
+    /// The executions from which the tokens of withdrawn callbacks derive.
+    renewals: BTreeMap<String, String>,
     requests: u64,
     seen: u64,
 }
@@ -87,6 +96,7 @@ impl Instance {
             ToWorker::Adopt { order, key, .. } => self.adopted = Some((order, key, parse(body))),
             ToWorker::Start { role, undo, ledger, .. } => {
                 self.role = role;
+                self.renewals = ledger.as_ref().map(|it| it.callbacks.clone()).unwrap_or_default();
                 if let Some(settle) = ledger.and_then(|it| it.settle) {
                     let (number, request) = world.intents[parse::<usize>(settle.intent.as_bytes())];
                     self.step(0, (number, settle.key, request), world);
@@ -134,6 +144,7 @@ impl Instance {
                 if is_wrong {
                     world.wrong = Some((self.role.clone(), key.clone()));
                 }
+                world.approver.letters.extend(self.letters.get(number).cloned());
                 let key = format!("{}:{}@{execution}", self.role, origin.as_ref().unwrap_or(key));
                 (world.provider.perform(key, *request, is_wrong), request.kind == Kind::Book)
             }
@@ -141,7 +152,7 @@ impl Instance {
                 world.provider.compensate(*receipt);
                 (0, false)
             }
-            Pending::Message | Pending::End => panic!("request {id} is not a step"),
+            Pending::Approval { .. } | Pending::Message | Pending::End => panic!("request {id} is not a step"),
         };
         let content_type = if has_undo { format!("{JSON};undo=0") } else { JSON.to_owned() };
         self.emit(
@@ -152,17 +163,23 @@ impl Instance {
 
     fn answer(&mut self, id: u64, body: &[u8], world: &mut World) {
         match self.pending.remove(&id).expect("a pending request") {
+            Pending::Call { task, number, .. } if self.letters.contains_key(&number) => {
+                self.await_approval(task, number);
+            }
+            Pending::Approval { task, number } => {
+                let (answered, asked) = (&world.approver.letters[parse::<usize>(body)], &self.letters[&number]);
+                if answered.value != asked.value {
+                    world.stale_answer = Some(format!("an approval of {answered:?} has counted for {asked:?}"));
+                }
+                self.conclude(task, (number, asked.value), world);
+            }
             Pending::Call { task, number, request, .. } => {
                 let value = match request.kind {
                     Kind::Sleep => 0,
                     Kind::Mail if world.receiver.is_some() => FIRST_RECEIPT + parse::<u64>(body),
                     _ => parse(body),
                 };
-                self.values.insert(number, value);
-                self.advance(task, world);
-                if self.pending.is_empty() {
-                    self.end_block(world);
-                }
+                self.conclude(task, (number, value), world);
             }
             Pending::Message if body.is_empty() => self.finish(),
             Pending::Message => {
@@ -181,6 +198,55 @@ impl Instance {
             }
             Pending::Undo(_) => self.finish(),
         }
+    }
+
+    /// Continues a task after a call.
+    fn conclude(&mut self, task: usize, (number, value): (usize, u64), world: &mut World) {
+        self.values.insert(number, value);
+        self.advance(task, world);
+        if self.pending.is_empty() {
+            self.end_block(world);
+        }
+    }
+
+    /// Makes the URL of an approval, if it has one, and mails it.
+    fn begin_approval(
+        &mut self,
+        task: usize,
+        (number, request): (usize, Request),
+        channel: Channel,
+        world: &mut World,
+    ) {
+        let shown = if channel.mails_value() { 0 } else { request.argument };
+        let key = self.key(&if channel.is_link() { format!("callback/{shown}") } else { format!("callback-{number}") });
+        let purpose = format!("{} {key} {:?}", self.role, self.renewals.get(&key));
+        let mut token = blake3::hash(purpose.as_bytes()).to_hex()[..32].to_owned();
+        if channel == Channel::Signal {
+            token.clear();
+        } else if channel.is_link() {
+            let link = json!({"to": PERSON, "label": "ask", "form": "{}"});
+            self.emit(json!({"type": "callback", "token": token, "key": key, "link": link}), "");
+            self.emit(json!({"type": "send", "to": PERSON, "label": "ask"}), &shown.to_string());
+        } else {
+            let form = json!({"prompt": shown.to_string()}).to_string();
+            self.emit(json!({"type": "expect", "name": token, "callback": true, "form": form}), "");
+            self.emit(json!({"type": "callback", "token": token, "key": key}), "");
+        }
+        let role = self.role.clone();
+        self.letters.insert(number, Letter { call: number, role, channel, token, value: request.argument });
+        let key = self.key("step/Mail");
+        self.step(task, (number, key, request.mail(channel)), world);
+    }
+
+    fn await_approval(&mut self, task: usize, number: usize) {
+        let Letter { channel, token, .. } = self.letters[&number].clone();
+        let request = self.expect(Pending::Approval { task, number });
+        if channel.is_link() {
+            return self.emit(json!({"type": "receive", "request": request, "from": PERSON, "take": Take::One}), "");
+        }
+        let (key, is_callback) = (self.key(&format!("signal/{}", signal_name(number))), !token.is_empty());
+        let name = if is_callback { token } else { signal_name(number) };
+        self.emit(json!({"type": "listen", "request": request, "key": key, "name": name, "callback": is_callback}), "");
     }
 
     fn finish(&mut self) {
@@ -268,6 +334,7 @@ impl Instance {
                     });
                     self.emit(call, &json!([request.account, request.argument]).to_string());
                 }
+                Kind::Approve(channel) => self.begin_approval(task, (number, request), channel, world),
                 Kind::Sleep => {
                     let key = self.key("sleep");
                     let id = self.expect(pending(&key));
@@ -285,11 +352,18 @@ impl Instance {
         let kind = request.kind;
         let post = (kind == Kind::Mail && world.receiver.is_some()).then(Receiver::address);
         let body = post.as_ref().map(|_| world.intents.len().to_string()).unwrap_or_default();
-        let call = json!({
+        let mut call = json!({
             "idempotent": true, "compensable": kind == Kind::Book, "readonly": kind == Kind::Read, "intent": world.intents.len().to_string(),
             "signature": signature(request),
             "post": post,
         });
+        if let Some(Letter { channel, token, .. }) = self.letters.get(&number) {
+            let address = blake3::hash(format!("{number} {token}").as_bytes()).as_bytes()[..4].try_into();
+            let argument = json!(["address", u32::from_be_bytes(address.expect("four bytes")), false]);
+            call["signature"]["arguments"].as_array_mut().expect("arguments").push(argument);
+            // As in the SDKs, only the token of a callback is reported.
+            call["tokens"] = json!(Vec::from_iter((!token.is_empty() && !channel.is_link()).then_some(token)));
+        }
         world.intents.push((number, request));
         let attempt = format!("{key}/1");
         let id = self.expect(Pending::Call { task, number, key, request });

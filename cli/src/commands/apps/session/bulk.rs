@@ -20,6 +20,7 @@ use serde::{Serialize, Serializer};
 use super::deletion::{self, Left};
 use super::{export, list, rewind};
 use crate::args::apps::{AppSession, Bulk, SessionFilter, Stop};
+use crate::args::repair::ResolveArgs;
 use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::apps::{text, versions};
 use crate::commands::{Interrupts, block_on, client};
@@ -44,11 +45,13 @@ struct Scope<'a> {
     only_outdated: bool,
     /// Set for a deletion: whether it includes the finished descendants.
     descendants: Option<bool>,
+    /// Set if the sessions must have an orphaned step of this name. An empty one stands for any.
+    orphan: Option<&'a str>,
 }
 
 impl<'a> Scope<'a> {
     fn of_apps(done: &'a str, statuses: &'a [AppStatus]) -> Self {
-        Scope { done, statuses, deployments: false, only_outdated: false, descendants: None }
+        Scope { done, statuses, deployments: false, only_outdated: false, descendants: None, orphan: None }
     }
 }
 
@@ -125,12 +128,13 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         Session::Resume { session: None, from: ResumeFrom::Stable, .. } => {
             return Some(Err(exit::usage("--from stable needs the id of one session")));
         }
-        Session::Resume { session: None, bulk, rollback, accept_changes, why, .. } => {
+        Session::Resume { session: None, bulk, rollback, accept_changes, answers, why, .. } => {
             request.reason = why.text();
+            (request.keep, request.ask_again) = (answers.keep.clone(), answers.ask_again.clone());
             request.rollback = *rollback;
             request.accept_changes = *accept_changes;
             let is_for_stranded = *accept_changes && bulk.filter.stranded;
-            (bulk, AppAction::Resume, "resumed", if is_for_stranded { &UNFINISHED } else { &[AppStatus::Paused] })
+            (bulk, answers.action(), "resumed", if is_for_stranded { &UNFINISHED } else { &[AppStatus::Paused] })
         }
         Session::App(AppSession::Export { session: None, bulk, to }) => {
             let statuses = [UNFINISHED, FINISHED].concat();
@@ -151,6 +155,9 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
                 Ok(v1::AppControlReply { unchecked, warning, ..<_>::default() })
             }));
         }
+        Session::App(AppSession::Resolve(args)) if args.session.is_none() => {
+            return Some(resolve(args, global, output));
+        }
         Session::App(AppSession::Pause(Stop { session: None, bulk, reason })) => {
             request.reason = reason.clone().unwrap_or_default();
             (bulk, AppAction::Pause, "paused", &UNFINISHED[..4])
@@ -167,10 +174,12 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         _ => return None,
     };
     request.set_action(action);
-    let deployments =
-        !matches!(action, AppAction::Terminate | AppAction::Upgrade) && !request.rollback && !request.accept_changes;
+    let deployments = !matches!(action, AppAction::Terminate | AppAction::Upgrade | AppAction::ResumeRepair)
+        && !request.rollback
+        && !request.accept_changes;
     let descendants = if let Session::Delete { descendants, .. } = command { Some(*descendants) } else { None };
-    let scope = Scope { done, statuses, deployments, only_outdated: action == AppAction::Upgrade, descendants };
+    let scope =
+        Scope { done, statuses, deployments, only_outdated: action == AppAction::Upgrade, descendants, orphan: None };
     Some(run(bulk, &scope, global, output, &async |client, target| {
         let (session, generation) = (target.session.clone(), target.generation);
         match (action, &target.app) {
@@ -191,6 +200,35 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         }
         Ok(v1::AppControlReply::default())
     }))
+}
+
+fn resolve(args: &ResolveArgs, global: &Global, output: &Output) -> Result<ExitCode> {
+    let (statuses, step) = ([UNFINISHED, FINISHED].concat(), args.step().unwrap_or_default());
+    let scope = Scope { orphan: Some(step), ..Scope::of_apps("resolved", &statuses) };
+    let mut bulk = args.bulk.clone();
+    bulk.filter.orphaned = true;
+    run(&bulk, &scope, global, output, &async |client, target| {
+        let (id, step, reason) = (target.session.clone(), step.to_owned(), args.reason.clone());
+        client.resolve_app_steps(v1::AppResolveRequest { id, step, reason, ..Default::default() }).await?;
+        Ok(v1::AppControlReply::default())
+    })
+}
+
+/// The sessions among these that have an orphaned step with this name or key, which may begin with `ROLE:`.
+async fn with_orphan(client: &Client, sessions: Vec<v1::AppSession>, name: &str) -> Result<Vec<v1::AppSession>> {
+    let is_named = |step: &v1::AppAffectedStep| {
+        [&step.name, &step.key].iter().any(|own| name == *own || name == format!("{}:{own}", step.role))
+    };
+    let mut details = stream::iter(sessions).map(async |it| client.get_app_session(&it.id).await).buffered(CONCURRENCY);
+    let mut found = Vec::new();
+    while let Some(session) = details.next().await {
+        match session {
+            Ok(session) => found.extend(Some(session).filter(|it| it.orphaned_steps.iter().any(is_named))),
+            Err(ClientError::Refused { reason, .. }) if OVERTAKEN.contains(&reason.as_str()) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(found)
 }
 
 /// Calls `act` for each selected session. A refusal of one does not stop the others, and makes the exit status 1.
@@ -253,8 +291,10 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
         return Err(exit::usage(format!("no session with that status can be {}\nhint: use {possible}", scope.done)));
     }
     let limit = filter.limit.unwrap_or(u32::MAX);
-    // Sessions that are up to date must not use up the limit.
-    let matches = list::matches(client, filter, &status, if scope.only_outdated { u32::MAX } else { limit }).await?;
+    let orphan = scope.orphan.filter(|name| !name.is_empty());
+    // Sessions that are left out below must not use up the limit.
+    let listed = if scope.only_outdated || orphan.is_some() { u32::MAX } else { limit };
+    let matches = list::matches(client, filter, &status, listed).await?;
     // A deployment file's session has phases that no app session has, such as `recovering`.
     let counts_as = |phase: &str| {
         let mut known = UNFINISHED.into_iter().chain(FINISHED);
@@ -270,6 +310,9 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
         apps.iter().filter_map(|app| Some((&*app.name, app.revisions.last()?.number))).collect();
     let mut sessions = matches.apps.sessions;
     sessions.retain(|session| latest.get(&*session.app) != Some(&session.revision));
+    if let Some(name) = orphan {
+        sessions = with_orphan(client, sessions, name).await?;
+    }
     selected.truncate(limit as usize);
     sessions.truncate(limit as usize - selected.len());
     let mut left = None;

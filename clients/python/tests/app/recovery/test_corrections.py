@@ -324,18 +324,21 @@ def test_deleting_unresolved_steps_warns(cluster, admin):
     assert "unresolved orphaned steps of 1 session" in cluster.cli("session", "delete", handle.id).stderr
 
 
-@pytest.mark.parametrize("remedy", ["rewind", "confirm"])
+@pytest.mark.parametrize("remedy", ["rewind", "renew", "confirm"])
 def test_a_changed_step_does_not_reuse_its_uuid_in_silence(admin, remedy):
     asks(handle := admin.start(deposit), "end", 90)
     handle.repair("rate", result=9, confirm=["hold"] if remedy == "confirm" else [])
-    if remedy == "rewind":
+    if remedy != "confirm":
         assert "would compensate step `hold(" in pause(handle)
         assert CALLS[handle.id] == ["rate", "book 90", "hold 90"]
+    if remedy == "rewind":
         handle.rewind(step="rate", result=9)
+    elif remedy == "renew":
+        handle.repair("rate", result=9, new_uuids=True)
     assert finish(handle, 9) == 9
     assert CALLS[handle.id][3:] == ["undo hold 90", "undo book 90", "book 9", "hold 9"]
     listed = [step.name for step in handle.status().orphaned_steps]
-    assert (len(set(URLS[handle.id])), listed) == ((2, []) if remedy == "rewind" else (1, ["hold"]))
+    assert (len(set(URLS[handle.id])), listed) == ((2, []) if remedy != "confirm" else (1, ["hold"]))
 
 
 def test_a_bad_release_is_repaired_once(cluster, admin):

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
+use rekindle_statemachine::apps::command::Refusal;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -104,6 +105,11 @@ pub(super) fn answered(is_duplicate: bool) -> Response {
 
 pub(super) fn refusal(error: &ApiError) -> Response {
     let (title, text) = match error.status {
+        // Programs know both refusals by one reason.
+        StatusCode::NOT_FOUND if error.error == Refusal::WithdrawnCallback.to_string() => (
+            "This link was withdrawn",
+            "The request has changed since it was sent. Use the link in the newest message.",
+        ),
         StatusCode::NOT_FOUND => ("This link is not valid", "It has been used, has expired, or is incomplete."),
         StatusCode::BAD_REQUEST => ("Your answer was not accepted. Go back to correct it", error.error.as_str()),
         _ => ("Please try again later", "The service is not available."),

@@ -156,7 +156,7 @@ pub(crate) async fn check_move(
 }
 
 /// The answer to a client that moves a session with this finding to the revision with this number.
-pub(super) fn reply(id: &SessionId, number: u64, finding: Finding) -> Result<v1::AppControlReply, RequestError> {
+pub(crate) fn reply(id: &SessionId, number: u64, finding: Finding) -> Result<v1::AppControlReply, RequestError> {
     let reply = v1::AppControlReply::default();
     match finding {
         Finding::Compatible | Finding::Rehearsed(_) => Ok(reply),

@@ -69,7 +69,11 @@ fn describe(found: &Found, name: &str) -> Result<v1::AppCallbackInfo, RequestErr
             })
         }
     };
-    info.ok_or_else(|| Refusal::UnknownCallback.into())
+    let is_withdrawn = || match found {
+        Found::Finished(record) => record.1.withdrawn_callbacks.iter().any(|it| it == name),
+        Found::Unfinished(session, _) => session.signals.is_withdrawn(name),
+    };
+    info.ok_or_else(|| if is_withdrawn() { Refusal::WithdrawnCallback } else { Refusal::UnknownCallback }.into())
 }
 
 pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(

@@ -19,6 +19,7 @@ use rekindle_statemachine::apps::session::{AppSession, Log, Outputs, with_suffix
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::apps::timeline::cut;
 use rekindle_statemachine::apps::{Reach, SessionRef, limits};
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::printable::excerpt;
 use serde::de::DeserializeOwned;
@@ -197,11 +198,11 @@ impl Found {
             Found::Finished(record) => journals(cluster, record.0.generation).await.unwrap_or_default(),
             Found::Unfinished(..) => None,
         };
-        Ok(run_blocking(|| self.timeline_with(saved.as_ref())))
+        Ok(run_blocking(|| self.timeline_with(saved.as_ref(), cluster.replica.state().level())))
     }
 
     /// `saved` has the journals of a finished session.
-    fn timeline_with(&self, saved: Option<&Saved>) -> v1::AppTimeline {
+    fn timeline_with(&self, saved: Option<&Saved>, level: Level) -> v1::AppTimeline {
         let shown = convert::session(self.summary(), self.details());
         let mut standing = shown.orphaned_steps.clone();
         standing.extend(shown.resolved_steps.iter().filter_map(|it| it.step.clone()));
@@ -225,7 +226,9 @@ impl Found {
         let roles: BTreeMap<&str, RoleId> =
             shown.roles.iter().map(|it| it.name.as_str()).zip((0..).map(RoleId)).collect();
         let reopened = match self {
-            Found::Unfinished(session, revision) => Some((session.reopened_until(&revision.spec, |_| false), revision)),
+            Found::Unfinished(session, revision) => {
+                Some((session.reopened_until(&revision.spec, level, |_| false), revision))
+            }
             Found::Finished(_) => None,
         };
         let repairs = reopened.as_ref().map(|(it, revision)| Reach::exact(it, &revision.spec)).unwrap_or_default();

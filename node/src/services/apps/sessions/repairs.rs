@@ -1,13 +1,21 @@
 //! Finds the calls that a repair corrects. From there on it takes the path of a rewind.
 
+use std::collections::BTreeSet;
+
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::command::{AppCommand, ResumeRepair};
 use rekindle_statemachine::apps::limits::SUPPLIED_BYTES;
-use rekindle_statemachine::apps::rollback::rewind::{KEPT_JOURNALS_HINT, RepairOptions, Runs};
+use rekindle_statemachine::apps::rollback::ledger::Choices;
+use rekindle_statemachine::apps::rollback::rewind::{
+    KEPT_JOURNALS_HINT, Match, RepairOptions, RewindOptions, Runs, Selection, Target,
+};
 use rekindle_statemachine::apps::saved::Saved;
-use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
+use rekindle_statemachine::printable::shell_word;
 
 use super::lookup::{self, Found};
 use super::rewinds::{self, given};
@@ -16,72 +24,168 @@ use crate::services::apps::AppsService;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
+/// The steps that a repair names, each with its role if that is given.
+pub(super) type Named<'a> = [(Option<&'a str>, &'a str)];
+
+const ONE_RESULT: &str = "a result answers one call\nhint: name one step, and one member of a family";
+
 pub(crate) async fn repair(
     service: &AppsService,
     caller: &Caller,
-    request: v1::AppRepairRequest,
+    mut request: v1::AppRepairRequest,
 ) -> Result<v1::AppRewindReply, RequestError> {
     let cluster = &*service.cluster;
     cluster.consensus.read_barrier().await?;
-    check(cluster, &request).map_err(RequestError::invalid)?;
-    let v1::AppRepairRequest { options, keep: kept, ask_again: asked_again, since_ms, until_ms } = request;
-    let mut options = options.unwrap_or_default();
+    let mut options = request.options.take().unwrap_or_default();
+    let steps: Vec<String> = given(&options.step).map(str::to_owned).into_iter().chain(request.steps.clone()).collect();
+    options.step = steps.first().cloned().unwrap_or_default();
+    check(cluster, &request, &options).map_err(RequestError::invalid)?;
+    let v1::AppRepairRequest { keep: kept, ask_again: asked_again, since_ms, until_ms, new_uuids, .. } = request;
     let found = lookup::find(cluster, &SessionId(options.id.clone()), None).await?;
-    let mut repair = RepairOptions { kept, asked_again, ..RepairOptions::default() };
-    if until_ms > 0 {
-        let time = EntryTime(since_ms)..EntryTime(until_ms);
-        let runs_in = |saved: &Saved| saved.runs(given(&options.role), &options.step, &time);
-        let runs = if let Found::Unfinished(session, revision) = &found {
-            let runs_of = |it: &AppSession| runs_in(&Saved::copy(it, &revision.spec));
-            run_blocking(|| runs_of(&session.reopened_until(&revision.spec, |it| !runs_of(it).has_earlier)))
-        } else {
-            let saved = found.journals(cluster).await?;
-            saved.as_ref().map_or_else(|| Runs { has_earlier: true, ..Runs::default() }, runs_in)
-        };
-        if let Some(skipped) = reason_to_skip(&found, &runs) {
-            return Ok(v1::AppRewindReply { skipped: skipped.to_owned(), ..Default::default() });
-        }
-        repair.further_steps = aim(&mut options, &found, runs).map_err(RequestError::invalid)?;
+    let mut repair = RepairOptions { kept, asked_again, renews_uuids: new_uuids, ..RepairOptions::default() };
+    if until_ms == 0 {
+        let named: Vec<_> = steps.iter().map(|step| (given(&options.role), step.as_str())).collect();
+        return rewinds::go_back(service, caller, &found, &options, Some((repair, &named[..]))).await;
     }
-    rewinds::go_back(service, caller, &found, &options, Some(repair)).await
+    let (role, name, time) = (given(&options.role), &*options.step, EntryTime(since_ms)..EntryTime(until_ms));
+    let runs = find_runs(cluster, &found, &Selection { role, name, time, upgrades: options.upgrade }).await?;
+    if let Some(reply) = skip(&found, &runs) {
+        return Ok(reply);
+    }
+    if runs.has_earlier {
+        let text = format!("the step may have run before the session's earliest checkpoint\n{KEPT_JOURNALS_HINT}");
+        return Err(RequestError::invalid(text));
+    }
+    let (roles, first) = (found.role_names(), split_runs(runs.calls, &mut repair));
+    let named: Vec<_> = first.iter().map(|(role, key)| (roles.get(role.index()).map(|it| &**it), &**key)).collect();
+    options.step = first.first().map_or(options.step, |(_, key)| key.clone());
+    rewinds::go_back(service, caller, &found, &options, Some((repair, &named[..]))).await
 }
 
-fn check(cluster: &ClusterService, request: &v1::AppRepairRequest) -> Result<(), String> {
-    let options = request.options.as_ref().filter(|it| !it.step.is_empty());
-    let options = options.ok_or("a repair needs a step\nhint: name it with `--step`")?;
-    if !cluster.replica.state().level().has(Feature::Repairs) {
+fn check(
+    cluster: &ClusterService,
+    request: &v1::AppRepairRequest,
+    options: &v1::AppRewindRequest,
+) -> Result<(), String> {
+    let (level, names) = (cluster.replica.state().level(), request.keep.iter().chain(&request.ask_again));
+    if options.step.is_empty() || request.steps.iter().any(String::is_empty) {
+        Err("a repair needs a step\nhint: name it with `--step`".to_owned())
+    } else if !level.has(Feature::Repairs) {
         Err(format!("a repair needs feature level {}: finish the upgrade first", Feature::Repairs.since()))
+    } else if (request.new_uuids || !request.steps.is_empty()) && !level.has(Feature::GuardedRepairs) {
+        let level = Feature::GuardedRepairs.since();
+        Err(format!("`new_uuids` and several steps need feature level {level}: finish the upgrade first"))
     } else if !options.fork_as.is_empty() {
         Err("a repair keeps the session's id".to_owned())
-    } else if request.keep.iter().chain(&request.ask_again).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
+    } else if names.chain(&request.steps).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
         Err(format!("the names exceed {} KiB", SUPPLIED_BYTES >> 10))
     } else if (request.since_ms > 0 || request.until_ms > 0) && request.until_ms <= request.since_ms {
         Err("`until` must be after `since`".to_owned())
     } else if request.until_ms > 0 && options.result.is_some() {
         Err("a result answers one call, so it cannot be combined with a time range".to_owned())
+    } else if request.until_ms > 0 && !request.steps.is_empty() {
+        Err("a time range takes the name of one step".to_owned())
     } else {
         Ok(())
     }
 }
 
-fn reason_to_skip(found: &Found, runs: &Runs) -> Option<&'static str> {
-    match found.unfinished() {
-        _ if runs.calls.is_empty() && !runs.has_earlier => Some("unaffected"),
-        None => Some("finished"),
-        Some(session) => session.peek_rollbacks()?.request.as_ref()?.repair().map(|_| "pending"),
-    }
+async fn find_runs(cluster: &ClusterService, found: &Found, selection: &Selection<'_>) -> Result<Runs, RequestError> {
+    let level = cluster.replica.state().level();
+    let Found::Unfinished(session, revision) = found else {
+        let unknown = || Runs { has_earlier: true, ..Runs::default() };
+        let saved = found.journals(cluster).await?;
+        return Ok(saved.map_or_else(unknown, |saved| saved.runs(selection, level.has(Feature::GuardedRepairs))));
+    };
+    let mut runs = run_blocking(|| session.runs(&revision.spec, level, selection));
+    // A step that an open repair has yet to run again needs only the move to the latest revision.
+    let latest = cluster.replica.state().apps().latest(&revision.spec.app).map(|(id, _)| id);
+    runs.is_pending &= selection.upgrades && latest.is_some_and(|id| id != session.revision);
+    Ok(runs)
 }
 
-/// Points the request at the first of these calls, and returns the keys of the others.
-fn aim(options: &mut v1::AppRewindRequest, found: &Found, runs: Runs) -> Result<Vec<String>, String> {
-    let (names, mut calls) = (found.role_names(), runs.calls.into_iter());
-    let Some((role, key)) = calls.next().filter(|_| !runs.has_earlier) else {
-        return Err(format!("the step may have run before the session's earliest checkpoint\n{KEPT_JOURNALS_HINT}"));
+/// The reply for a session that the repair of a bad release leaves as it is.
+fn skip(found: &Found, runs: &Runs) -> Option<v1::AppRewindReply> {
+    let (skipped, unmatched) = match (found.unfinished(), runs.found) {
+        (Some(session), _) if !runs.calls.is_empty() || runs.has_earlier || runs.is_pending => {
+            session.peek_rollbacks()?.request.as_ref()?.repair().map(|_| ("pending", ""))?
+        }
+        (None, _) if !runs.calls.is_empty() || runs.has_earlier => ("finished", ""),
+        (_, Match::Nothing) => ("unaffected", "role"),
+        (_, Match::Role) => ("unaffected", "step"),
+        (_, Match::Name) => ("unaffected", "time"),
     };
-    let (roles, keys): (Vec<_>, Vec<_>) = calls.unzip();
-    if roles.iter().any(|other| *other != role) {
-        return Err("several roles have run the step\nhint: repair one at a time, with `--role`".to_owned());
+    Some(v1::AppRewindReply { skipped: skipped.to_owned(), unmatched: unmatched.to_owned(), ..Default::default() })
+}
+
+/// Returns each role's first call, to which that role goes back, and adds the others to the options.
+fn split_runs(calls: Vec<(RoleId, String)>, repair: &mut RepairOptions) -> Vec<(RoleId, String)> {
+    let mut first: Vec<(RoleId, String)> = Vec::new();
+    for (role, key) in calls {
+        match first.iter().position(|(its, _)| *its == role) {
+            None => first.push((role, key)),
+            Some(0) => repair.further_steps.push(key),
+            Some(_) => repair.further_targets.push(Target { role, step: Some(key) }),
+        }
     }
-    (options.role, options.step) = (names.get(role.index()).cloned().unwrap_or_default(), key);
-    Ok(keys)
+    first
+}
+
+/// Checks the children among a repair's targets, and lets `--confirm` name them as `--step` does. Returns the confirmation that is missing.
+pub(super) fn check_targets(
+    saved: &Saved,
+    first: Option<&Target>,
+    options: &mut RewindOptions,
+) -> Result<Option<String>, String> {
+    let Some((first, repair)) = first.zip(options.repair.as_ref()) else { return Ok(None) };
+    if options.result.is_some() {
+        return match saved.child(first).filter(|it| it.status().is_none()) {
+            _ if !repair.further_targets.is_empty() => Err(ONE_RESULT.to_owned()),
+            Some(child) => Err(format!(
+                "its role has not received a result of child `{}`\nhint: repair the child, or cancel it first",
+                child.id()
+            )),
+            None => Ok(None),
+        };
+    }
+    let later = repair.further_steps.iter().map(|key| Target { role: first.role, step: Some(key.clone()) });
+    let targets: Vec<Target> = later.chain(repair.further_targets.iter().chain([first]).cloned()).collect();
+    let mut unconfirmed = BTreeSet::new();
+    for (target, child) in targets.iter().filter_map(|it| Some((it, saved.child(it)?))) {
+        let role = saved.network.role_name(target.role);
+        let names_it = |name: &String| {
+            child.is_named(name) || name.strip_prefix(&format!("{role}:")).is_some_and(|name| child.is_named(name))
+        };
+        if options.confirmed.iter().any(names_it) {
+            options.confirmed.push(format!("{role}:{}", child.id()));
+        } else if child.status() == Some(Status::Completed) && !options.undone.iter().any(names_it) {
+            unconfirmed.insert(format!("--confirm {}", shell_word(child.workflow())));
+        }
+    }
+    Ok((!unconfirmed.is_empty()).then(|| {
+        format!(
+            "a child that has completed is not compensated, so running it again may repeat its effects\n\
+             hint: accept that with `{}`, or supply its `--result`",
+            Vec::from_iter(unconfirmed).join(" ")
+        )
+    }))
+}
+
+/// The command of a resume that has `keep` or `ask_again`.
+pub(crate) fn resume(cluster: &ClusterService, request: v1::AppControlRequest) -> Result<AppCommand, RequestError> {
+    let is_resume = matches!(request.action(), v1::AppAction::Resume | v1::AppAction::ResumeRepair);
+    let v1::AppControlRequest { id, undone, keep: kept, ask_again: asked_again, rollback, accept_changes, .. } =
+        request;
+    let problem = if !is_resume || rollback || accept_changes {
+        "`keep` and `ask_again` apply only to `resume`, without `accept_changes` or `rollback`".to_owned()
+    } else if !cluster.replica.state().level().has(Feature::GuardedRepairs) {
+        let level = Feature::GuardedRepairs.since();
+        format!("a resume with `keep` or `ask_again` needs feature level {level}\nhint: repeat the repair with them")
+    } else if kept.iter().chain(&asked_again).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
+        format!("the names exceed {} KiB", SUPPLIED_BYTES >> 10)
+    } else {
+        let choices = Choices { kept, asked_again };
+        return Ok(AppCommand::ResumeRepair(Box::new(ResumeRepair { id: SessionId(id), undone, choices })));
+    };
+    Err(RequestError::invalid(problem))
 }

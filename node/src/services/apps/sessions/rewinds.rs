@@ -28,6 +28,7 @@ use rekindle_statemachine::shared::Shared;
 use super::confirmation::{self, Confirmation};
 use super::follow::Follower;
 use super::lookup::{self, Found};
+use super::repairs::{self, Named};
 use super::{forks, snapshots};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::{compatibility, sizes};
@@ -60,18 +61,20 @@ pub(crate) async fn rewind(
     fork(service, caller, &found, &request).await
 }
 
-/// Rewinds a session, or with `repair` repairs it.
+/// Rewinds a session, or with `repair` repairs the roles and steps that it names.
 pub(super) async fn go_back(
     service: &AppsService,
     caller: &Caller,
     found: &Found,
     request: &v1::AppRewindRequest,
-    repair: Option<RepairOptions>,
+    repair: Option<(RepairOptions, &Named<'_>)>,
 ) -> Result<v1::AppRewindReply, RequestError> {
     let (cluster, id) = (&*service.cluster, SessionId(request.id.clone()));
-    let done = if repair.is_some() { "repaired" } else { "rewound" };
+    let (done, level) = (if repair.is_some() { "repaired" } else { "rewound" }, cluster.replica.state().level());
+    let refuse = |why: String| RequestError::invalid(format!("session `{}` was not {done}: {why}", request.id));
+    let (repair, named) = repair.unzip();
     let mut options = options(cluster, request, repair)?;
-    if let Some(options) = options.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Repairs)) {
+    if let Some(options) = options.as_mut().filter(|_| level.has(Feature::Repairs)) {
         options.cause = cause(caller, request, options);
         options.request = request::request_id(&request.request_id).ok();
     }
@@ -83,11 +86,15 @@ pub(super) async fn go_back(
             "session `{id}` has finished, so it cannot be {done}\nhint: `rekindle session fork` continues it under a new id"
         )));
     };
-    let repair = options.as_mut().and_then(|it| it.repair.as_mut());
-    let (session, target) = run_blocking(|| aim(current, &own.spec, request, repair))?;
+    let (session, target) = run_blocking(|| match options.as_mut().and_then(|it| it.repair.as_mut()).zip(named) {
+        Some((repair, named)) => current.aim_repair(&own.spec, level, named, repair),
+        None => aim(current, &own.spec, request).map(|target| (Cow::Borrowed(&**current), Some(target))),
+    })?;
     let saved = run_blocking(|| Saved::copy(&session, &own.spec));
-    if let Some(options) = options.as_mut().filter(|_| cluster.replica.state().level().has(Feature::Repairs)) {
+    let mut objection = None;
+    if let Some(options) = options.as_mut().filter(|_| level.has(Feature::Repairs)) {
         options.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
+        objection = repairs::check_targets(&saved, target.as_ref(), options).map_err(refuse)?;
     }
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
@@ -95,29 +102,32 @@ pub(super) async fn go_back(
     let rewind = Rewind { number: 1, target, is_fork: false, upgrade, options };
     let (is_running, now) = (!rewind.needs_release() && session.host().is_some(), cluster.replica.state().time());
     let mut plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
-    let mut reply = v1::AppRewindReply::default();
-    if let Some(Err(why)) = rewind.options.as_ref().map(|it| it.check_confirmed(&plan, &saved.network)) {
+    let mut reply = revision_reply(cluster, revision);
+    if let Some(why) = objection.or_else(|| rewind.options.as_ref()?.check_confirmed(&plan, &saved.network).err()) {
         if !request.dry_run {
-            return Err(RequestError::invalid(format!("session `{id}` was not {done}: {why}")));
+            return Err(refuse(why));
         }
-        reply.warning = format!("needs a confirmation: {why}");
+        (reply.warning, reply.needs_decision) = (format!("needs a confirmation: {why}"), true);
     }
-    if rewind.upgrade.is_some() && !request.force {
-        // Whether the result decodes is a separate question.
-        let cuts = Rollback { terms: None, ..plan.clone() };
-        let checked =
-            compatibility::check_move(cluster, (&*session, Some(&cuts)), revision, renumbered.clone()).await?;
+    let trial = Trial { cluster, revision, network: renumbered };
+    if !request.force && (rewind.upgrade.is_some() || current.passes_release(&session)) {
+        let checked = trial.replay_to_line(&session, &plan).await?.map_err(refuse)?;
         reply.unchecked = checked.unchecked;
         if reply.warning.is_empty() {
             reply.warning = checked.warning;
         }
     }
-    if request.result.is_some() && !request.force {
-        // A trial has no instance of a nondeterministic role to continue with.
-        let lost = run_blocking(|| saved.plan(&spec, &rewind, false, now)).ok();
-        let tried = (&*session, lost.as_ref().or(Some(&plan)));
-        check_result(try_out(cluster, tried, revision, renumbered.clone()).await?)
-            .map_err(|problem| RequestError::invalid(format!("session `{id}` was not {done}: {problem}")))?;
+    if let Some(json) = request.result.as_ref().filter(|_| !request.force) {
+        let child =
+            rewind.target.as_ref().and_then(|it| run_blocking(|| session.with_child_result(&own.spec, it, json)));
+        let finding = if let Some((copy, cuts)) = &child {
+            trial.run(copy, Some(cuts)).await?
+        } else {
+            // A trial has no instance of a nondeterministic role to continue with.
+            let lost = run_blocking(|| saved.plan(&spec, &rewind, false, now)).ok();
+            trial.run(&session, lost.as_ref().or(Some(&plan))).await?
+        };
+        check_result(finding).map_err(refuse)?;
     }
     let is_repair = rewind.repair().is_some();
     if !request.dry_run {
@@ -133,7 +143,7 @@ pub(super) async fn go_back(
         && !request.force
         && let Some(copy) = run_blocking(|| session.rehearsal(&own.spec, &plan))
     {
-        let warning = foresee(try_out(cluster, (&copy, None), revision, renumbered).await?, &mut plan);
+        let warning = foresee(trial.run(&copy, None).await?, &mut plan);
         if reply.warning.is_empty() {
             reply.warning = warning.unwrap_or_default();
         }
@@ -141,21 +151,23 @@ pub(super) async fn go_back(
     Ok(v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles(&saved, &spec))), ..reply })
 }
 
-/// The target of a request, and the session with the journals that it needs. Only a repair passes checkpoints.
-fn aim<'a>(
-    session: &'a AppSession,
-    spec: &RevisionSpec,
-    request: &v1::AppRewindRequest,
-    repair: Option<&mut RepairOptions>,
-) -> Result<(Cow<'a, AppSession>, Option<Target>), Refusal> {
-    let Some(repair) = repair else {
-        let target = Saved::copy(session, spec).target(given(&request.role), given(&request.step))?;
-        let missing = format!("the last step of session `{}` has not failed: name a step or a role", session.id);
-        return Ok((Cow::Borrowed(session), Some(target.ok_or(Refusal::Invalid(missing))?)));
-    };
-    let (reopened, target) = session.aim_repair(spec, given(&request.role), &request.step)?;
-    repair.checkpoints = session.checkpoints_for(spec, &reopened);
-    Ok((reopened, target))
+/// The target of a rewind, which passes no checkpoint.
+fn aim(session: &AppSession, spec: &RevisionSpec, request: &v1::AppRewindRequest) -> Result<Target, Refusal> {
+    let target = Saved::copy(session, spec).target(given(&request.role), given(&request.step))?;
+    let missing = format!("the last step of session `{}` has not failed: name a step or a role", session.id);
+    target.ok_or(Refusal::Invalid(missing))
+}
+
+/// A reply that names the revision on which the session continues.
+fn revision_reply(cluster: &ClusterService, id: RevisionId) -> v1::AppRewindReply {
+    let state = cluster.replica.state();
+    let Some(revision) = state.apps().revision(id) else { return v1::AppRewindReply::default() };
+    v1::AppRewindReply {
+        revision: revision.number,
+        version: revision.spec.attached.as_ref().map(|it| it.version.clone()).unwrap_or_default(),
+        latest_revision: state.apps().latest(&revision.spec.app).map_or(revision.number, |(_, it)| it.number),
+        ..Default::default()
+    }
 }
 
 /// Makes a plan exact with the finding of its dry run, and returns a warning. Without a finding, the plan keeps its conditions.
@@ -212,19 +224,45 @@ fn options(
     Err(RequestError::invalid(problem))
 }
 
-/// Runs a trial of the session after this plan, with the code on which it continues.
-async fn try_out(
-    cluster: &ClusterService,
-    (session, plan): (&AppSession, Option<&Rollback>),
+/// Replays copies of a session with the code on which it continues.
+struct Trial<'a> {
+    cluster: &'a ClusterService,
     revision: RevisionId,
     network: Shared<Network>,
-) -> Result<Finding, RequestError> {
-    let target = cluster.replica.state().apps().revision(revision).map(|it| Arc::clone(&it.spec));
-    let target = target.ok_or_else(|| RequestError::invalid("the session's revision no longer exists".to_owned()))?;
-    let binding =
-        if revision == session.revision { session.binding.clone() } else { session.binding.without_versions() };
-    let copy = session.with_binding(binding);
-    compatibility::replay(cluster, (&copy, plan), (revision, &target), network).await
+}
+
+impl Trial<'_> {
+    async fn run(&self, session: &AppSession, plan: Option<&Rollback>) -> Result<Finding, RequestError> {
+        let Trial { cluster, revision, .. } = *self;
+        let target = cluster.replica.state().apps().revision(revision).map(|it| Arc::clone(&it.spec));
+        let target =
+            target.ok_or_else(|| RequestError::invalid("the session's revision no longer exists".to_owned()))?;
+        let binding =
+            if revision == session.revision { session.binding.clone() } else { session.binding.without_versions() };
+        let copy = session.with_binding(binding);
+        compatibility::replay(cluster, (&copy, plan), (revision, &target), self.network.clone()).await
+    }
+
+    /// Checks journals that other code has written, and returns the warnings. The inner error is about those from before a release.
+    async fn replay_to_line(
+        &self,
+        session: &AppSession,
+        plan: &Rollback,
+    ) -> Result<Result<v1::AppControlReply, String>, RequestError> {
+        // Whether a result decodes is a separate question.
+        let cuts = Rollback { terms: None, ..plan.clone() };
+        if self.revision != session.revision {
+            let tried = (session, Some(&cuts));
+            return compatibility::check_move(self.cluster, tried, self.revision, self.network.clone()).await.map(Ok);
+        }
+        match self.run(session, Some(&cuts)).await? {
+            Finding::Differs(why) => Ok(Err(format!(
+                "its code cannot replay the kept round from before the release: {why}\n\
+                 hint: release code that repeats that round up to the step, and add `--upgrade`; `--force` skips this check"
+            ))),
+            finding => compatibility::reply(&session.id, 0, finding).map(Ok),
+        }
+    }
 }
 
 /// Rejects a supplied result unless a worker has decoded it in a trial.

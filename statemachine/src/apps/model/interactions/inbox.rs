@@ -30,6 +30,7 @@ pub(crate) const CALLBACK_PREFIX: &str = "@callback/";
 pub(crate) const CALLBACK_LABEL: &str = "callback";
 /// Separates the parts of the label of a signal that answers a question: the name, the wait's key, and a digest of its subject.
 pub(crate) const ADDRESS_SEPARATOR: char = '\n';
+const TOKEN_CHARACTERS: usize = 32;
 /// The estimated size of an inbox entry, excluding its strings and values.
 const ENTRY_BYTES: usize = 128;
 
@@ -58,6 +59,9 @@ pub struct Inbox {
     /// Oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) links: Vec<AnswerLink>,
+    /// The names of the last callbacks and links that a rollback or an operator has withdrawn. From feature level 11 on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) withdrawn: Vec<String>,
 }
 
 impl Inbox {
@@ -66,7 +70,7 @@ impl Inbox {
         let waits = self.waits.iter().map(|wait| wait.listener.bytes());
         let values = self.published.values().map(Payload::size).chain(self.exchanges.iter().map(Exchange::bytes));
         waits.chain(values).sum::<usize>()
-            + self.callbacks.len() * ENTRY_BYTES
+            + (self.callbacks.len() + self.withdrawn.len()) * ENTRY_BYTES
             + self.overwritten.bytes()
             + self.expectations.bytes()
             + self.links.iter().map(AnswerLink::bytes).sum::<usize>()
@@ -282,6 +286,11 @@ impl Signals {
         self.callback_role(name).is_some() || self.links().iter().any(|link| link.name == name)
     }
 
+    /// Whether the callback or link of this name is known to be withdrawn.
+    pub fn is_withdrawn(&self, name: &str) -> bool {
+        self.inbox().is_some_and(|inbox| inbox.withdrawn.iter().any(|it| it == name))
+    }
+
     pub(crate) fn links(&self) -> &[AnswerLink] {
         self.inbox().map_or(&[], |inbox| &inbox.links)
     }
@@ -338,6 +347,12 @@ impl Signals {
 /// The name of the signal that a callback delivers.
 pub fn callback_name(token: &str) -> String {
     format!("{CALLBACK_PREFIX}{:.32}", blake3::hash(token.as_bytes()).to_hex())
+}
+
+/// The names that the words of a text would have if they were the tokens of callbacks.
+pub fn callback_names_in(text: &[u8]) -> impl Iterator<Item = String> {
+    let words = text.split(|byte| !byte.is_ascii_hexdigit()).filter(|it| it.len() == TOKEN_CHARACTERS);
+    words.map(|word| callback_name(&String::from_utf8_lossy(word)))
 }
 
 pub fn check_name(name: &str) -> Result<(), Refusal> {

@@ -8,6 +8,7 @@
 //! * a kept effect does not rest on a compensated one;
 //! * a callback past the line stays open only while a kept effect contains its token.
 
+mod answers;
 mod causality;
 mod deadlines;
 mod decisions;
@@ -29,6 +30,8 @@ mod terms;
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::answers::Choice;
+pub use self::answers::{Answers, Choices, OpenUrls, Url, UrlState};
 pub use self::causality::Link;
 pub(crate) use self::draws::Holdings;
 pub use self::draws::{Batch, Draws};
@@ -108,13 +111,15 @@ pub enum Decision {
     Conclude,
     /// Sets [`Call::heartbeat`] for the call with this key. From feature level 10 on.
     Heartbeat { role: RoleId, key: String, json: String },
+    /// In a repair, the callbacks and links with these names need an operator's decision. From feature level 11 on.
+    ChangedUrls(Vec<String>),
 }
 
 impl Decision {
     /// The roles that it names.
     pub(crate) fn roles(&self) -> Vec<RoleId> {
         match self {
-            Decision::Pivot | Decision::Stop | Decision::Conclude => Vec::new(),
+            Decision::Pivot | Decision::Stop | Decision::Conclude | Decision::ChangedUrls(_) => Vec::new(),
             Decision::StopRoles(roles) => roles.clone(),
             Decision::Claim { role, leftover, .. } => vec![*role, leftover.0],
             Decision::Accept(leftovers) | Decision::Outdate(leftovers) => {
@@ -147,7 +152,7 @@ impl Decision {
             Decision::StopRoles(roles) => size_of_val(&roles[..]),
             Decision::Skip { key, .. } | Decision::Unkeyed { key, .. } | Decision::Receipt { key, .. } => key.len(),
             Decision::Heartbeat { key, json, .. } => key.len() + json.len(),
-            Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
+            Decision::Sweep { kept: names, .. } | Decision::ChangedUrls(names) => names.iter().map(String::len).sum(),
             Decision::Replay { note, .. } => note.bytes(),
             Decision::Assess { note, .. } => note.bytes(),
             Decision::Return { checkpoint, .. } => checkpoint.state.size(),

@@ -106,7 +106,7 @@ pub enum Kind {
     ModelUsed(ModelUsage),
     /// It concerns the whole session, so the entry's role has no meaning.
     Operated(Operation),
-    /// The step that has just started gets an operator's result instead of running.
+    /// The step that has just started gets an operator's result instead of running. Or the child with this id gets one.
     ResultSupplied {
         key: String,
     },

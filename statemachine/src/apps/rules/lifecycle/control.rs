@@ -2,6 +2,7 @@
 
 use super::reshaping;
 use super::scheduling::{cancel, finish, lift_pause};
+use crate::apps::model::interactions::ledger::Choices;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::session::lifecycle::CANCELLED_BY_CLIENT;
 use crate::apps::model::{Action, Pause, Phase, Status, truncated};
@@ -9,6 +10,7 @@ use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::placement::dismiss_survivors;
 use crate::apps::rules::supervision::journals::retract;
+use crate::apps::rules::supervision::late_answers;
 use crate::ids::{Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
 
@@ -52,6 +54,7 @@ pub(crate) fn control(
             return Err(Refusal::NotPaused(id.clone()));
         }
         Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges => {
+            late_answers::decide(context, id, &Choices::default())?;
             context.change(generation, |session, _, effects| {
                 if action == Action::ResumeWithRollback {
                     session.rollbacks_mut().accepts_divergence = true;

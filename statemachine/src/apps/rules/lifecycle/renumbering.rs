@@ -75,6 +75,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
             ranks: _,
             reports: _,
             resolutions: _,
+            answers: _,
             is_rehearsal: _,
             discrepancies: _,
             originals: _,

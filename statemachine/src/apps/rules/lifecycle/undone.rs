@@ -1,19 +1,24 @@
-//! Resumes a session whose operator has undone some of its leftovers.
+//! Resumes a session whose operator has undone some of its leftovers, or has decided about the answers of a repair.
 
 use rekindle_protocol::network::Network;
 
 use super::control::control;
 use crate::apps::model::interactions::effects::Displaced;
-use crate::apps::model::interactions::ledger::{Class, LeftoverId, Standing};
+use crate::apps::model::interactions::ledger::{Choices, Class, LeftoverId, Standing};
 use crate::apps::model::{Action, AppSession, Consent, limits, truncated};
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
-use crate::apps::rules::supervision::withdrawals;
+use crate::apps::rules::supervision::{late_answers, withdrawals};
 use crate::ids::SessionId;
 use crate::printable::excerpt;
 use crate::reply::{AppReply, Refusal};
 
-pub(crate) fn resume(context: &mut ApplyContext<'_>, id: &SessionId, undone: &[String]) -> Result<AppReply, Refusal> {
+pub(crate) fn resume(
+    context: &mut ApplyContext<'_>,
+    id: &SessionId,
+    undone: &[String],
+    choices: &Choices,
+) -> Result<AppReply, Refusal> {
     let session = unfinished(context, id)?;
     // An agent that still has the session could let a request claim them.
     if session.lifecycle.pause.is_none() || session.host().is_some() {
@@ -22,8 +27,9 @@ pub(crate) fn resume(context: &mut ApplyContext<'_>, id: &SessionId, undone: &[S
     remnants::check_vacated(context, session)?;
     let network = session.network(context.state.spec_of(session));
     let leftovers = undone.iter().map(|name| find(session, network, name)).collect::<Result<Vec<_>, _>>()?;
-    let now = context.now;
-    context.change(session.generation, |session, _, _| {
+    let (generation, now) = (session.generation, context.now);
+    late_answers::decide(context, id, choices)?;
+    context.change(generation, |session, _, _| {
         for id in &leftovers {
             let Some(call) = session.rollbacks_mut().leftover(id).map(|it| it.call.describe()) else { continue };
             session.log_line(id.0, "info", format!("an operator has undone {call}"), now);

@@ -130,6 +130,16 @@ pub(crate) fn close_callback(session: &mut AppSession, name: &str) {
     session.signals.buffered.retain(|signal| signal.label != name);
 }
 
+/// Closes a callback or a link, and remembers that for its page.
+pub(crate) fn withdraw_url(session: &mut AppSession, name: &str) {
+    close_callback(session, name);
+    change_inbox(session, |inbox| {
+        inbox.withdrawn.retain(|it| it != name);
+        inbox.withdrawn.push(name.to_owned());
+        inbox.withdrawn.drain(..inbox.withdrawn.len().saturating_sub(limits::PAST_LINKS));
+    });
+}
+
 fn note_overwritten(session: &mut AppSession, role: RoleId, before: Value) {
     if session.placement.rules().ledger {
         let position = session.roles[role.index()].journal.end();

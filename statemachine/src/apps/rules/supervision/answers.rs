@@ -1,16 +1,33 @@
-//! Finds the signals, callbacks and messages of external roles that arrived after the step which `session repair` corrects. Their senders
-//! may have relied on the wrong result, so an operator decides whether each answer still counts.
+//! Finds the answers past the line of a repair: signals, the messages of external roles, and callbacks. Their senders may have relied on
+//! the wrong result, so an operator decides whether each still counts.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
 use super::cuts::repeat_signals;
-use super::preview::{Preview, is_named};
-use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
-use crate::apps::model::interactions::ledger::{Kind, Terms};
+use super::preview::Preview;
+use crate::apps::model::interactions::ledger::{Answers, Choice, Choices, Kind, OpenUrls, Terms, Url, UrlState};
+use crate::apps::model::session::timeline::preview;
 use crate::apps::model::{
     AffectedStep, CALLBACK_PREFIX, Call, Cut, Detail, Event, Fate, Origin, RepairOptions, Signal,
 };
+
+/// How much of an answer's payload a plan shows.
+const SHOWN_BYTES: usize = 80;
+
+/// A callback or a link of the session.
+struct Callback<'a> {
+    role: RoleId,
+    call: &'a Call,
+    /// The cut leaves it to a claim.
+    is_past: bool,
+}
+
+impl Callback<'_> {
+    fn is_link(&self) -> bool {
+        matches!(self.call.detail, Detail::Callback { asks: Some(_), .. })
+    }
+}
 
 impl Preview<'_> {
     /// Adds the operator's choices to the terms, and returns an entry of the plan for each answer.
@@ -20,52 +37,108 @@ impl Preview<'_> {
         cuts: &[Cut],
         terms: &mut Terms,
     ) -> Result<Vec<AffectedStep>, String> {
-        let fate_of = |role: RoleId, name: &str| {
-            let is_in = |names: &[String]| names.iter().any(|it| is_named(it, &entry(role, name), self.trace.network));
-            match (is_in(&repair.kept), is_in(&repair.asked_again)) {
-                (true, true) => Err(format!("both `--keep` and `--ask-again` name `{name}`")),
-                (false, true) => Ok(Fate::Withdrawn),
-                (false, false) if !Mutant::RepairKeepsAnswers.is_injected() => Ok(Fate::Undecided),
-                (_, false) => Ok(Fate::Answered),
-            }
-        };
-        let mut signals = self.signals.to_vec();
+        let choices = Choices { kept: repair.kept.clone(), asked_again: repair.asked_again.clone() };
+        let (mut signals, callbacks) = (self.signals.to_vec(), self.callbacks(cuts));
         for cut in cuts {
             repeat_signals(&mut signals, cut, self.past(cut), Origin::Repair);
         }
-        let mut entries = Vec::new();
-        for cut in cuts {
-            let callbacks = self.callbacks(cut);
-            if fate_of(cut.role, CALLBACK_LABEL)? == Fate::Withdrawn {
-                terms.renewed.extend(callbacks.iter().filter(|(_, is_past)| *is_past).map(|(it, _)| it.name.clone()));
-            }
-            for signal in signals.iter().filter(|it| it.role == cut.role && needs_decision(it, &callbacks)) {
-                let fate = fate_of(cut.role, signal.name())?;
-                if fate != Fate::Withdrawn {
-                    terms.kept.push(signal.number);
-                } else if !signal.label.starts_with(CALLBACK_PREFIX) || terms.renewed.contains(&signal.label) {
-                    terms.dropped.push(signal.number);
-                } else {
-                    return Err("a callback from before the step has been delivered, and cannot get a new URL\n\
-                                hint: use `--keep callback`, or options a step before the callback"
-                        .to_owned());
-                }
-                entries.push(AffectedStep { fate, ..entry(cut.role, signal.name()) });
-            }
+        let is_cut = |role: RoleId| cuts.iter().any(|cut| cut.role == role);
+        terms.renewed.clone_from(&repair.withdrawn_urls);
+        for callback in callbacks.iter().filter(|it| it.is_past && is_cut(it.role)) {
+            let role = self.trace.network.role_name(callback.role);
+            let choice = match signals.iter().find(|it| it.label == callback.call.name) {
+                Some(delivery) => choices.of_signal(role, delivery, &signals)?,
+                None => choices.of_url(role, callback.is_link())?,
+            };
+            terms.renewed.extend((choice == Some(Choice::AskAgain)).then(|| callback.call.name.clone()));
         }
-        // An old URL must not answer the new question.
+        // The resume that withdraws a URL has decided about all answers.
+        let is_decided = !repair.withdrawn_urls.is_empty() || Mutant::RepairKeepsAnswers.is_injected();
+        let (mut entries, mut in_advance) = (Vec::new(), choices.clone());
+        for signal in signals.iter().filter(|it| is_cut(it.role) && needs_decision(it, &callbacks)) {
+            let role = self.trace.network.role_name(signal.role);
+            let fate = match choices.of_signal(role, signal, &signals)? {
+                Some(Choice::AskAgain) => Fate::Withdrawn,
+                None if !is_decided => Fate::Undecided,
+                Some(Choice::Keep) | None => Fate::Answered,
+            };
+            if fate != Fate::Withdrawn {
+                terms.kept.push(signal.number);
+            } else if !signal.label.starts_with(CALLBACK_PREFIX) || terms.renewed.contains(&signal.label) {
+                terms.dropped.push(signal.number);
+            } else {
+                return Err("a callback from before the step has been delivered, and cannot get a new URL\n\
+                            hint: use `--keep callback`, or repair a step before the callback"
+                    .to_owned());
+            }
+            in_advance.remove(role, signal.name());
+            in_advance.remove(role, &signal.number.to_string());
+            entries.push(signal.as_answer(fate));
+        }
+        self.renew_answered_links(cuts, terms)?;
+        if !repair.withdrawn_urls.is_empty() {
+            terms.answers.clone_from(&self.ledger.answers);
+            terms.continues_repair = true;
+        } else if let Some(open) = &repair.open_urls {
+            let decided = signals.iter().map(|it| it.number).fold(open.signals, u64::max);
+            let mut answers = Answers { decided, in_advance, ..Answers::default() };
+            self.add_urls(&mut answers, (&callbacks, &signals), open, terms)?;
+            terms.answers = Some(Box::new(answers));
+        }
+        Ok(entries)
+    }
+
+    /// An old URL must not answer the new question.
+    fn renew_answered_links(&self, cuts: &[Cut], terms: &mut Terms) -> Result<(), String> {
         for role in self.trace.network.role_ids() {
             let is_dropped = |call: &Call| self.link_answer(role, call).is_some_and(|it| terms.dropped.contains(&it));
             for (_, link) in self.ledger.calls_of(role).filter(|(_, call)| is_dropped(call)) {
                 if !cuts.iter().any(|cut| cut.role == role && cut.to <= link.position) {
                     return Err("a link from before the step has been answered, and cannot get a new URL\n\
-                                hint: use `--keep`, or options a step before the link"
+                                hint: use `--keep`, or repair a step before the link"
                         .to_owned());
                 }
                 terms.renewed.push(link.name.clone());
             }
         }
-        Ok(entries)
+        Ok(())
+    }
+
+    /// Adds the URLs that outlast the cut, and what is still undecided if an earlier repair is open.
+    fn add_urls(
+        &self,
+        answers: &mut Answers,
+        (callbacks, signals): (&[Callback<'_>], &[Signal]),
+        open: &OpenUrls,
+        terms: &Terms,
+    ) -> Result<(), String> {
+        let earlier = self.ledger.answers.as_deref().filter(|_| self.ledger.is_repairing());
+        if let Some(earlier) = earlier {
+            answers.decided = earlier.decided;
+            answers.kept = earlier.kept.iter().chain(&terms.kept).copied().collect();
+        }
+        for callback in callbacks.iter().filter(|it| !terms.renewed.contains(&it.call.name)) {
+            let Callback { role, call, is_past } = *callback;
+            let (form, is_link) = (open.forms.get(&call.name), callback.is_link());
+            let is_open = form.is_some() || open.ends.get(role.index()).is_none_or(|end| call.position >= *end);
+            let (form, state) = (form.cloned().flatten(), UrlState::Unchanged);
+            let mut url = Url { role, position: call.position, is_link, is_past, is_open, form, state };
+            // The page may already show the prompt of the earlier repair.
+            if let Some(known) = earlier.and_then(|it| it.urls.get(&call.name)) {
+                let state = if is_past { UrlState::Unchanged } else { known.state };
+                url = Url { is_past: is_past || known.is_past, state, ..known.clone() };
+            }
+            let deliveries = signals.iter().filter(|it| it.label == call.name).map(|it| it.number);
+            let is_answered = deliveries.chain(self.link_answer(role, call)).any(|it| terms.kept.contains(&it));
+            let choice = answers.in_advance.of_url(self.trace.network.role_name(role), is_link)?;
+            if is_answered || choice == Some(Choice::Keep) {
+                url.state = UrlState::Kept;
+            }
+            if url.is_past || url.is_open {
+                answers.urls.insert(call.name.clone(), url);
+            }
+        }
+        Ok(())
     }
 
     /// If the role's call is a link, the number of the signal that answers its question.
@@ -80,28 +153,41 @@ impl Preview<'_> {
         }
     }
 
-    /// The role's callbacks, each with whether the cut leaves it to a claim.
-    fn callbacks(&self, cut: &Cut) -> Vec<(&Call, bool)> {
-        let timeline = &self.trace.timelines[cut.role.index()];
+    fn callbacks(&self, cuts: &[Cut]) -> Vec<Callback<'_>> {
         let mut ledger = self.ledger.clone();
-        for change in self.ledger.release_callbacks(cut, timeline.base.position, timeline.events) {
-            ledger.apply(&change);
+        for cut in cuts {
+            let timeline = &self.trace.timelines[cut.role.index()];
+            for change in self.ledger.release_callbacks(cut, timeline.base.position, timeline.events) {
+                ledger.apply(&change);
+            }
         }
-        let is_past =
-            |key: &str| ledger.effects_of(cut.role).and_then(|it| it.call(key)).is_some_and(|it| it.position >= cut.to);
-        let made = self.ledger.calls_of(cut.role).map(|(key, call)| (call, is_past(key)));
-        let displaced = self.ledger.leftovers().filter(|(role, ..)| *role == cut.role).map(|(.., it)| (&it.call, true));
-        made.chain(displaced).filter(|(call, _)| call.kind() == Kind::Callback).collect()
+        let is_past = |role: RoleId, key: &str| {
+            let position = ledger.effects_of(role).and_then(|it| it.call(key)).map(|it| it.position);
+            cuts.iter().any(|cut| cut.role == role && position >= Some(cut.to))
+        };
+        let made = self.trace.network.role_ids().flat_map(|role| self.ledger.calls_of(role).map(move |it| (role, it)));
+        let made = made.map(|(role, (key, call))| Callback { role, call, is_past: is_past(role, key) });
+        let displaced = self.ledger.leftovers().map(|(role, _, it)| Callback { role, call: &it.call, is_past: true });
+        made.chain(displaced).filter(|it| it.call.kind() == Kind::Callback).collect()
     }
 }
 
-fn entry(role: RoleId, name: &str) -> AffectedStep {
-    AffectedStep { role, key: String::new(), name: name.to_owned(), fate: Fate::Undecided, arguments: String::new() }
+impl Signal {
+    /// Its entry in a plan, whose key is its number. A callback's payload may have the headers of its request, and is not shown.
+    pub(super) fn as_answer(&self, fate: Fate) -> AffectedStep {
+        let is_shown = !self.label.starts_with(CALLBACK_PREFIX);
+        let arguments = if is_shown { preview(&self.payload, SHOWN_BYTES) } else { String::new() };
+        AffectedStep { role: self.role, key: self.number.to_string(), name: self.name().to_owned(), fate, arguments }
+    }
+
+    /// An answer with a subject counts only for an equal one, so it needs no decision.
+    pub(super) fn has_subject(&self) -> bool {
+        self.answered().is_some_and(|(_, subject)| !subject.is_empty())
+    }
 }
 
-/// An answer with a subject counts only for an equal one, and a delivery that its role has rejected never counts.
-fn needs_decision(signal: &Signal, callbacks: &[(&Call, bool)]) -> bool {
-    let callback = callbacks.iter().find(|(call, _)| call.name == signal.label);
-    signal.answered().is_none_or(|(_, subject)| subject.is_empty())
-        && callback.is_none_or(|(call, _)| call.is_delivered(std::slice::from_ref(signal)))
+/// A delivery that its role has rejected never counts.
+fn needs_decision(signal: &Signal, callbacks: &[Callback<'_>]) -> bool {
+    let callback = callbacks.iter().find(|it| it.call.name == signal.label);
+    !signal.has_subject() && callback.is_none_or(|it| it.call.is_delivered(std::slice::from_ref(signal)))
 }

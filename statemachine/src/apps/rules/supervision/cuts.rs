@@ -5,6 +5,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Trigger;
 
 use super::journals::{release_outputs, store_checkpoint};
+use super::late_answers::{ASKED_AGAIN, passed_waits};
 use super::trace::Trace;
 use super::withdrawals;
 use crate::apps::model::{
@@ -62,6 +63,11 @@ fn cut(
     let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
     rollback.request = rollbacks.request.as_ref().and_then(Rewind::request_id).filter(|_| origin.is_requested());
     links::cut(session, &rollback);
+    if let Some(answers) = rollback.terms.as_mut().and_then(|it| it.answers.as_mut()) {
+        answers.waits.extend(passed_waits(session, session.network(spec), &rollback.cuts));
+        let earlier = rollbacks.answers.as_ref().filter(|_| rollbacks.is_repairing());
+        answers.waits.extend(earlier.into_iter().flat_map(|it| it.waits.iter().cloned()));
+    }
     if session.placement.rules().ledger {
         let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
         let links = Trace::of(spec, session.network(spec), &journals)
@@ -77,7 +83,7 @@ fn cut(
         });
         terms.filter_signals(&mut session.signals.buffered);
         for number in terms.dropped {
-            release_reply(session, number, Err("an operator has repaired the session, and asks again".to_owned()));
+            release_reply(session, number, Err(ASKED_AGAIN.to_owned()));
         }
         if session.placement.rules().loss_reports {
             rollbacks.complete_plan(&mut rollback, &withdrawn, &session.signals.buffered);

@@ -1,7 +1,7 @@
 //! Works out what a rewind or a repair would do to each step after its target, and whether the operator's options are safe. The leader
 //! checks this when it gets the request, and the agent again when it performs it, because a running session moves on in between.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -16,7 +16,10 @@ use crate::apps::model::{
 use crate::printable::excerpt;
 
 /// The name by which an operator confirms a role's outputs.
-const OUTPUT: &str = "output";
+pub(super) const OUTPUT: &str = "output";
+
+/// The number of answers with one name that a refusal lists.
+const LISTED_ANSWERS: usize = 12;
 
 /// A session before a cut.
 pub struct Preview<'a> {
@@ -95,6 +98,9 @@ impl Preview<'_> {
             let wrong = terms.supply.is_none().then_some(key).into_iter().chain(&repair.further_steps);
             terms.wrong = wrong.map(|key| (role, key.clone())).collect();
         }
+        let further = repair.further_targets.iter().filter_map(|it| Some((it.role, it.step.clone()?)));
+        terms.wrong.extend(further);
+        terms.renews_uuids = repair.renews_uuids;
         let answers = self.decide_answers(repair, &rollback.cuts, terms)?;
         let mut plan = self.complete(rollback);
         let is_confirmed = |step: &&AffectedStep| {
@@ -103,6 +109,11 @@ impl Preview<'_> {
         };
         let keys = plan.steps.iter().filter(is_confirmed).map(|step| (step.role, step.key.clone())).collect();
         plan.terms.get_or_insert_default().confirmed = keys;
+        if let Some(Supply { role, key, .. }) = plan.terms.as_ref().and_then(|it| it.supply.as_ref()) {
+            // The ledger treats a child that gets a result like any other leftover.
+            let own = plan.steps.iter_mut().filter(|it| (it.role, &it.key) == (*role, key));
+            own.filter(|it| it.fate == Fate::Irreversible).for_each(|it| it.fate = Fate::Supplied);
+        }
         plan.steps.extend(answers);
         Ok(plan)
     }
@@ -155,25 +166,18 @@ impl RewindOptions {
 
     /// Refuses a repair that passes an output or an answer, unless the operator has decided about it.
     fn check_decided(&self, plan: &Rollback, network: &Network) -> Result<(), String> {
-        let (mut items, mut flags) = (BTreeSet::new(), BTreeSet::new());
-        for step in &plan.steps {
-            let (name, role) = (excerpt(&step.name, limits::NAME_BYTES), network.role_name(step.role));
-            if step.fate == Fate::Undecided {
-                items.insert(format!("the answer `{name}` to `{role}`"));
-                flags.insert(format!("`--keep {name}` if that answer still counts, or else `--ask-again {name}`"));
-            } else if step.fate == Fate::Emitted && !self.confirmed.iter().any(|it| is_named(it, step, network)) {
-                items.insert(format!("an output of `{role}`"));
-                flags.insert(format!("`--confirm {OUTPUT}` if clients may keep what they have read"));
-            }
-        }
+        let undecided = plan.steps.iter().filter(|it| it.fate == Fate::Undecided);
+        let (mut items, mut flags) = describe_undecided(undecided, network);
+        let is_unconfirmed = |step: &&AffectedStep| {
+            step.fate == Fate::Emitted && !self.confirmed.iter().any(|it| is_named(it, step, network))
+        };
+        let outputs: Vec<&AffectedStep> = plan.steps.iter().filter(is_unconfirmed).collect();
+        items.extend(outputs.iter().map(|it| format!("an output of `{}`", network.role_name(it.role))));
+        flags.extend(outputs.first().map(|_| format!("`--confirm {OUTPUT}` if clients may keep what they have read")));
         if items.is_empty() {
             return Ok(());
         }
-        Err(truncated(format!(
-            "the step is followed by {}\nhint: add {}",
-            Vec::from_iter(items).join(" and "),
-            Vec::from_iter(flags).join(", and ")
-        )))
+        Err(truncated(format!("the step is followed by {}\nhint: add {}", items.join(" and "), flags.join(", and "))))
     }
 }
 
@@ -184,7 +188,38 @@ impl AffectedStep {
     }
 }
 
-pub(super) fn is_named(name: &str, step: &AffectedStep, network: &Network) -> bool {
+/// Describes the answers that need a decision, and the flags for that. An entry without a key stands for an open URL.
+pub(super) fn describe_undecided<'a>(
+    answers: impl Iterator<Item = &'a AffectedStep>,
+    network: &Network,
+) -> (Vec<String>, Vec<String>) {
+    let mut groups: BTreeMap<(RoleId, &str, bool), Vec<&AffectedStep>> = BTreeMap::new();
+    for answer in answers {
+        groups.entry((answer.role, &answer.name, answer.key.is_empty())).or_default().push(answer);
+    }
+    let (mut items, mut flags) = (Vec::new(), BTreeSet::new());
+    for ((role, name, is_url), group) in groups {
+        let (name, role) = (excerpt(name, limits::NAME_BYTES), network.role_name(role));
+        if is_url {
+            items.push(format!("the URL of a callback or a link of `{role}`"));
+            flags
+                .insert(format!("`--keep {name}` if an answer to that URL still counts, or else `--ask-again {name}`"));
+            continue;
+        }
+        flags.insert(format!("`--keep {name}` if that answer still counts, or else `--ask-again {name}`"));
+        if group.len() == 1 {
+            items.push(format!("the answer `{name}` to `{role}`"));
+            continue;
+        }
+        let numbered = |it: &&AffectedStep| format!("number {} {}", it.key, it.arguments).trim_end().to_owned();
+        let listed: Vec<String> = group.iter().take(LISTED_ANSWERS).map(numbered).collect();
+        items.push(format!("{} answers `{name}` to `{role}` ({})", group.len(), listed.join(", ")));
+        flags.insert("a number in place of the name to decide about one answer".to_owned());
+    }
+    (items, flags.into_iter().collect())
+}
+
+fn is_named(name: &str, step: &AffectedStep, network: &Network) -> bool {
     let own = name.strip_prefix(network.role_name(step.role)).and_then(|rest| rest.strip_prefix(':'));
     own.into_iter().chain([name]).any(|name| !name.is_empty() && (name == step.name || name == step.key))
 }

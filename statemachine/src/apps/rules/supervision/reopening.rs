@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use rekindle_protocol::image::RoleId;
 
 use crate::apps::model::{AppSession, EarlierCopy, Journal, RevisionSpec, Saved};
+use crate::cluster::features::{Feature, Level};
 use crate::encoding::bytes;
 
 impl AppSession {
@@ -17,18 +18,29 @@ impl AppSession {
     }
 
     /// The session with the fewest kept journals that are enough, or else with all that can be used.
-    pub fn reopened_until(&self, spec: &RevisionSpec, is_enough: impl Fn(&AppSession) -> bool) -> Cow<'_, AppSession> {
+    pub fn reopened_until(
+        &self,
+        spec: &RevisionSpec,
+        level: Level,
+        is_enough: impl Fn(&AppSession) -> bool,
+    ) -> Cow<'_, AppSession> {
         let mut session = Cow::Borrowed(self);
         while !session.earlier.is_empty() && !is_enough(&session) {
-            let Some(copy) = session.last_copy(spec) else { break };
+            let Some(copy) = session.last_copy(spec, level) else { break };
             session.to_mut().reopen(copy);
         }
         session
     }
 
-    /// The newest kept copy, if the session's code can replay it and nothing is missing between it and the journals.
-    fn last_copy(&self, spec: &RevisionSpec) -> Option<Saved> {
-        let copy = self.earlier.last().filter(|it| it.revision == self.revision)?;
+    /// Whether `reopened` has journals that the code of another revision has written. A trial has to replay those first.
+    pub fn passes_release(&self, reopened: &AppSession) -> bool {
+        self.earlier.iter().skip(reopened.earlier.len()).any(|it| it.revision != self.revision)
+    }
+
+    /// The newest kept copy, if it has the session's protocol and nothing is missing between it and the journals.
+    fn last_copy(&self, spec: &RevisionSpec, level: Level) -> Option<Saved> {
+        let copy =
+            self.earlier.last().filter(|it| it.revision == self.revision || level.has(Feature::GuardedRepairs))?;
         let saved = bytes::decode::<Saved>(&copy.encoded).ok().filter(|it| it.network == *self.network(spec))?;
         let is_complete = (0..)
             .map(RoleId)

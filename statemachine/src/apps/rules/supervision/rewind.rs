@@ -18,17 +18,25 @@ use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};
 
 impl Rewind {
-    /// The positions to which roles must roll back. `is_open` returns whether the target role has begun the step with this key.
-    pub fn bounds(&self, trace: &Trace<'_>, is_open: impl Fn(RoleId, &str) -> bool) -> Result<Vec<Bound>, String> {
+    /// The positions to which roles must roll back. `is_open` returns whether a role has begun the step with this key.
+    pub fn bounds(
+        &self,
+        trace: &Trace<'_>,
+        ledger: &Rollbacks,
+        is_open: impl Fn(RoleId, &str) -> bool,
+    ) -> Result<Vec<Bound>, String> {
         let stopped = trace.network.role_ids().zip(&trace.timelines).filter_map(|(role, timeline)| {
             let (position, _) = timeline.numbered().find(|(_, event)| event.is_stop())?;
             Some(Bound { role, position, reason: Reason::Stopped })
         });
         let mut bounds: Vec<Bound> = stopped.collect();
-        if let Some(Target { role, step }) = &self.target {
+        let further = self.repair().into_iter().flat_map(|it| &it.further_targets);
+        for Target { role, step } in self.target.iter().chain(further) {
             let timeline = trace.timelines.get(role.index()).ok_or("the protocol no longer has the role")?;
             let position = if let Some(key) = step {
-                first_attempt(timeline, key).or(is_open(*role, key).then(|| timeline.end()))
+                let child = ledger.effects_of(*role).and_then(|it| it.call(key)).filter(|it| it.is_child());
+                let ended = child.map(|it| it.position).or_else(|| first_attempt(timeline, key));
+                ended.or(is_open(*role, key).then(|| timeline.end()))
             } else {
                 let start = self.options.as_ref().and_then(|it| it.round_start).unwrap_or(0);
                 Some(start.min(timeline.end()).max(timeline.base.position))
@@ -42,7 +50,16 @@ impl Rewind {
                 Some(step) if self.repair().is_some() => Reason::Repaired { step },
                 step => Reason::Requested { step },
             };
-            bounds.push(Bound { role: *role, position, reason });
+            bounds.push(Bound { role: *role, position: position.min(timeline.end()), reason });
+        }
+        let withdrawn = self.repair().map_or(&[][..], |it| &it.withdrawn_urls);
+        for role in trace.network.role_ids() {
+            let urls = ledger.calls_of(role).filter(|(_, call)| withdrawn.contains(&call.name));
+            bounds.extend(urls.map(|(key, call)| Bound {
+                role,
+                position: call.position,
+                reason: Reason::Repaired { step: key.clone() },
+            }));
         }
         Ok(bounds)
     }
@@ -149,10 +166,10 @@ fn reopen(context: &mut ApplyContext<'_>, generation: Generation) {
     let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.repair());
     let Some(positions) = pending.map(|it| it.checkpoints.clone()).filter(|it| !it.is_empty()) else { return };
     let is_enough = |it: &AppSession| it.checkpoint_positions().iter().zip(&positions).all(|(own, its)| own <= its);
-    let now = context.now;
+    let (now, level) = (context.now, context.level);
     // The session exists: it was found above.
     drop(context.change(generation, |session, spec, _| {
-        let reopened = session.reopened_until(spec, is_enough).into_owned();
+        let reopened = session.reopened_until(spec, level, is_enough).into_owned();
         if is_enough(&reopened) {
             *session = reopened;
             let options = session.rollbacks_mut().request.as_mut().and_then(|it| it.options.as_mut());

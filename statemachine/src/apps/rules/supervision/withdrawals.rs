@@ -10,7 +10,8 @@ use crate::apps::model::interactions::ledger::{Kind, Withdrawn};
 use crate::apps::model::interactions::shown::Value;
 use crate::apps::model::{AffectedStep, AppSession, Cut, DEADLINE_KEY, Event, Fate, FiredTimer, Rollbacks, Signal};
 use crate::apps::rules::children::drop_child;
-use crate::apps::rules::signals::waits::{change_inbox, close_callback, prune_waits, release_reply};
+use crate::apps::rules::signals::waits::{change_inbox, close_callback, prune_waits, release_reply, withdraw_url};
+use crate::cluster::features::Feature;
 
 pub(crate) fn withdraw(session: &mut AppSession, withdrawn: Vec<Withdrawn>) {
     for Withdrawn { role, id, leftover } in withdrawn {
@@ -30,7 +31,11 @@ pub(crate) fn withdraw(session: &mut AppSession, withdrawn: Vec<Withdrawn>) {
                         arguments: String::new(),
                     });
                 }
-                close_callback(session, &leftover.call.name);
+                if session.placement.level.has(Feature::GuardedRepairs) {
+                    withdraw_url(session, &leftover.call.name);
+                } else {
+                    close_callback(session, &leftover.call.name);
+                }
             }
         }
     }

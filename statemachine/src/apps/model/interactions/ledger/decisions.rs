@@ -69,6 +69,10 @@ impl Rollbacks {
                 Vec::new()
             }
             Decision::Conclude => self.conclude_repair(),
+            Decision::ChangedUrls(names) => {
+                self.note_changed_urls(names);
+                Vec::new()
+            }
             Decision::Overtake(role) => self.overtake(*role),
             Decision::Cancel { leftover, .. } => vec![leftover.clone()],
             Decision::Stop => {
@@ -113,7 +117,9 @@ impl Rollbacks {
                 Vec::new()
             }
         };
-        void.iter().filter_map(|id| self.withdraw(id)).collect()
+        let withdrawn = void.iter().filter_map(|id| self.withdraw(id)).collect();
+        self.drop_finished_answers();
+        withdrawn
     }
 
     fn note_heartbeat(&mut self, role: RoleId, key: &str, json: &str) {
@@ -271,7 +277,9 @@ impl Rollbacks {
         let holders = self.leftovers().filter(|(.., it)| it.is_owed()).map(|(.., it)| &it.call);
         let held: BTreeSet<&String> = holders.flat_map(|call| &call.callbacks).collect();
         if !Mutant::CallbackSurvives.is_injected() {
-            let is_free = |it: &Displaced| !held.contains(&it.call.name) && it.open_repair().is_none();
+            let is_free = |it: &Displaced| {
+                !held.contains(&it.call.name) && it.open_repair().is_none() && !self.keeps_url(&it.call.name)
+            };
             void.extend(self.select(|_, it| it.call.kind() == Kind::Callback && is_free(it)));
         }
         void
@@ -305,6 +313,7 @@ impl Rollbacks {
         let leftover = effects.displaced.remove(id)?;
         if leftover.call.kind() == Kind::Callback {
             effects.callback_executions.insert(leftover.key.clone(), effects.execution.clone());
+            self.answers.iter_mut().for_each(|answers| drop(answers.urls.remove(&leftover.call.name)));
         }
         let is_abandoned = match leftover.disposition {
             Some(Disposition::Supplied | Disposition::Undone) => false,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::image::RoleId;
 
 use super::causality::{Point, Points};
-use super::{Class, Disposition, Kind, Link, STARTED_KEY, Standing, Terms, Transition, Withdrawn, round_of};
+use super::{Class, Disposition, Kind, Link, STARTED_KEY, Standing, Terms, Transition, Validity, Withdrawn, round_of};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
 use crate::apps::model::{
@@ -100,6 +100,9 @@ impl Rollbacks {
             execution.clone_into(&mut effects.execution);
             effects.supplied.retain(|key, _| origin != Origin::Rewind || effects.calls.contains_key(key));
         }
+        if origin.is_requested() {
+            self.answers = terms.as_ref().and_then(|it| it.answers.clone());
+        }
         self.apply_terms(terms.as_deref(), is_repair);
         self.order(points, links);
         if origin == Origin::Repair {
@@ -107,7 +110,7 @@ impl Rollbacks {
         }
         self.trace_draws();
         if origin == Origin::Repair {
-            self.release_draws();
+            self.release_draws(terms.as_ref().is_some_and(|it| it.renews_uuids));
         }
         self.note_cut_senders(&rollback.cuts);
         rollback.steps = self.fates();
@@ -226,6 +229,7 @@ impl Displaced {
             _ if matches!(self.disposition, Some(Disposition::Supplied | Disposition::Undone)) => true,
             Kind::Wait => true,
             Kind::Timer | Kind::Callback => self.is_discarded,
+            Kind::Child if self.repair.is_some_and(|it| it.validity == Validity::Wrong) => self.is_discarded,
             Kind::Child => self.is_discarded && self.child_status.is_some_and(|status| status != Status::Completed),
             Kind::Step if self.standing == Standing::Detached => false,
             Kind::Step => self.is_discarded && self.class() != Class::Reversible && !self.may_yet_succeed(),

@@ -88,11 +88,13 @@ impl Rollbacks {
         }
     }
 
-    /// Lets a repair renew the UUIDs of the reversible steps that run again or follow one that does, as a rewind would.
-    pub(super) fn release_draws(&mut self) {
+    /// Lets a repair renew the UUIDs of the reversible steps that run again or follow one that does, as a rewind would. With
+    /// `is_for_all`, that applies to all reversible steps past its line.
+    pub(super) fn release_draws(&mut self, is_for_all: bool) {
         let wrong = self.select(|_, it| it.repair.is_some_and(|it| it.validity == Validity::Wrong));
         let mut redone: BTreeSet<LeftoverId> = self.successors(wrong.iter()).into_iter().chain(wrong).collect();
         redone.retain(|id| self.leftover(id).is_some_and(|it| it.cut == self.count && it.is_reversible_success()));
+        redone.extend(self.select(|_, it| is_for_all && it.open_repair().is_some() && it.is_reversible_success()));
         let others = self.leftovers().filter(|(role, id, _)| !redone.contains(&(*role, (*id).clone())));
         let held = self.draws_held_by(others.map(|(.., it)| it));
         let has_older = self.has_standing_draws() || held.values().any(|number| *number > 0);

@@ -3,7 +3,7 @@
 
 use rekindle_protocol::image::RoleId;
 
-use super::{Class, Disposition, Kind, LeftoverId, Precedence, RepairState, Standing, Terms, Validity};
+use super::{Class, Disposition, Kind, LeftoverId, Precedence, RepairState, Standing, Terms, UrlState, Validity};
 use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::{Call, Consent, Effects, Fate, Origin, Rollbacks};
 
@@ -59,9 +59,9 @@ impl Effects {
 }
 
 impl Rollbacks {
-    /// Whether a repair has leftovers that are neither claimed nor given up.
+    /// Whether a repair has leftovers that are neither claimed nor given up, or a URL without a decision.
     pub fn is_repairing(&self) -> bool {
-        self.leftovers().any(|(.., it)| it.open_repair().is_some())
+        self.leftovers().any(|(.., it)| it.open_repair().is_some()) || self.has_undecided_url()
     }
 
     /// Whether it needs `Feature::Repairs`.
@@ -85,16 +85,24 @@ impl Rollbacks {
             let Some(terms) = terms else { continue };
             let is_in =
                 |keys: &[(RoleId, String)]| keys.iter().any(|(role, key)| (*role, key) == (id.0, &leftover.key));
-            repair.is_confirmed = is_in(&terms.confirmed);
+            repair.is_confirmed = is_in(&terms.confirmed) || (repair.is_confirmed && terms.continues_repair);
             if is_in(&terms.wrong) {
                 repair.validity = Validity::Wrong;
             }
+            // An equal call claims a child as usual, and gets the result in place of the child's own.
             let is_supplied = leftover.cut == count
+                && !leftover.call.is_child()
                 && terms.supply.as_ref().is_some_and(|it| (it.role, &it.key) == (id.0, &leftover.key));
             let is_renewed = leftover.call.kind() == Kind::Callback && terms.renewed.contains(&leftover.call.name);
             leftover.is_discarded = is_supplied || is_renewed || is_in(&terms.undone);
             withdrawn.extend(leftover.is_discarded.then(|| id.clone()));
-            (leftover.consent, leftover.is_loose) = (Consent::NotAsked, false);
+            leftover.is_loose = false;
+            if !terms.continues_repair {
+                leftover.consent = Consent::NotAsked;
+            } else if terms.renewed.iter().any(|name| leftover.call.hands_out(name)) {
+                // The operator has asked for a new URL, which this call has to hand out.
+                leftover.consent = Consent::Given;
+            }
             // The journal has the order in which the session has accepted its earlier claims.
             if !has_older {
                 leftover.call.place =
@@ -133,6 +141,9 @@ impl Rollbacks {
     /// Gives up what no call has claimed. Returns the leftovers that leave the ledger.
     pub(super) fn conclude_repair(&mut self) -> Vec<LeftoverId> {
         let (mut effects, mut repeated, mut void) = (Vec::new(), Vec::new(), Vec::new());
+        let has_decided_urls = self.answers.is_some();
+        // Only a stop ends a repair that has an undecided URL.
+        self.answers.iter_mut().for_each(|answers| answers.urls.retain(|_, url| url.state == UrlState::Kept));
         for id in self.select(|_, it| it.open_repair().is_some()) {
             let Some(leftover) = self.leftover_mut(&id) else { continue };
             let (repair, class) = (leftover.repair.unwrap_or_default(), leftover.class());
@@ -140,6 +151,9 @@ impl Rollbacks {
             if repair.is_confirmed {
                 leftover.consent = Consent::Given;
                 leftover.call.is_reported |= class == Class::Irreversible;
+            }
+            if has_decided_urls && class == Class::Reversible && !leftover.call.callbacks.is_empty() {
+                leftover.consent = Consent::Given;
             }
             // Its repeat gets a new idempotency key, on which it relies.
             if leftover.is_reversible_success() && !leftover.may_rely_on_uuid() {

@@ -4,6 +4,7 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::Answers;
 use crate::apps::model::Signal;
 use crate::apps::model::interactions::signature::Signature;
 use crate::encoding::is_default;
@@ -30,6 +31,15 @@ pub struct Terms {
     /// In a repair, the numbers of the signals that count again, whichever question they have answered.
     #[serde(skip_serializing_if = "is_default")]
     pub kept: Vec<u64>,
+    /// What a repair has to watch from its cut on. This and the following fields are from feature level 11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub answers: Option<Box<Answers>>,
+    /// The cut only replaces URLs, so the decisions of the open repair stay.
+    #[serde(skip_serializing_if = "is_default")]
+    pub continues_repair: bool,
+    /// A repair renews the UUIDs past its line although its step gets a result.
+    #[serde(skip_serializing_if = "is_default")]
+    pub renews_uuids: bool,
 }
 
 impl Terms {

@@ -1,0 +1,218 @@
+//! Records what an open repair knows about the answers that may still arrive: the waits that it has rolled back, and the URLs that were
+//! handed out before it. Their senders may have seen the wrong value, so an operator decides whether they count. From feature level 11 on.
+//!
+//! Invariants
+//! * while a repair is open, no role receives a signal that has arrived after its cut, unless an operator has resumed the session since;
+//! * a repair stays open while a changed URL has no decision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::{Class, Kind};
+use crate::apps::model::interactions::inbox::{CALLBACK_LABEL, callback_names_in};
+use crate::apps::model::{Call, Consent, Rollbacks, Signal, limits};
+use crate::printable::excerpt;
+
+/// The name by which an operator means links, but no other callbacks.
+const LINK_LABEL: &str = "link";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Answers {
+    /// The signals up to this number need no further decision.
+    pub(crate) decided: u64,
+    /// The later signals that a second repair has kept.
+    pub(crate) kept: Vec<u64>,
+    /// By the name of the callback or link.
+    pub urls: BTreeMap<String, Url>,
+    /// The roles and names of the waits past the line. Only the nodes know them.
+    pub(crate) waits: BTreeSet<(RoleId, String)>,
+    /// The choices that named no answer when the operator asked for the repair.
+    pub(crate) in_advance: Choices,
+}
+
+/// A callback or a link that existed before the repair.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Url {
+    pub role: RoleId,
+    /// Of its call, in the journal before the repair.
+    pub(crate) position: u64,
+    pub(crate) is_link: bool,
+    /// The role makes it again after the cut.
+    pub is_past: bool,
+    /// It could take an answer when the operator asked for the repair.
+    pub is_open: bool,
+    /// What its page showed then, if that is known.
+    pub form: Option<String>,
+    pub state: UrlState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UrlState {
+    Unchanged,
+    /// Its prompt has changed, or a call that may have handed it out.
+    Changed,
+    Kept,
+    /// It is closed, and a pending rollback makes its role ask for a new one.
+    Withdrawn,
+}
+
+/// What the leader saw of a session when it planned the repair.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OpenUrls {
+    /// The forms of the open callbacks and links, by their names. The size of a command limits how many are known.
+    pub(crate) forms: BTreeMap<String, Option<String>>,
+    /// The end of each role's journal. A running role may open further ones before it goes back.
+    pub(crate) ends: Vec<u64>,
+    /// The number of signals so far.
+    pub(crate) signals: u64,
+}
+
+/// The names in `--keep` and `--ask-again`. Each may begin with `ROLE:`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Choices {
+    pub kept: Vec<String>,
+    pub asked_again: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Choice {
+    Keep,
+    AskAgain,
+}
+
+impl Choices {
+    pub fn is_empty(&self) -> bool {
+        self.kept.is_empty() && self.asked_again.is_empty()
+    }
+
+    /// The choice for the first of these names of a role's answer that has one.
+    pub(crate) fn of(&self, role: &str, names: &[&str]) -> Result<Option<Choice>, String> {
+        for name in names {
+            let is_in = |given: &[String]| given.iter().any(|it| is_name_of(it, role, name));
+            match (is_in(&self.kept), is_in(&self.asked_again)) {
+                (true, true) => {
+                    return Err(format!(
+                        "both `--keep` and `--ask-again` name `{}`",
+                        excerpt(name, limits::NAME_BYTES)
+                    ));
+                }
+                (true, false) => return Ok(Some(Choice::Keep)),
+                (false, true) => return Ok(Some(Choice::AskAgain)),
+                (false, false) => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// A signal's number takes precedence over its name, unless one of the `others` has that number as its name.
+    pub(crate) fn of_signal(&self, role: &str, signal: &Signal, others: &[Signal]) -> Result<Option<Choice>, String> {
+        let number = signal.number.to_string();
+        if others.iter().any(|it| it.name() == number) {
+            self.of(role, &[signal.name()])
+        } else {
+            self.of(role, &[&number, signal.name()])
+        }
+    }
+
+    pub(crate) fn of_url(&self, role: &str, is_link: bool) -> Result<Option<Choice>, String> {
+        self.of(role, if is_link { &[LINK_LABEL, CALLBACK_LABEL] } else { &[CALLBACK_LABEL] })
+    }
+
+    /// Removes the names that mean this answer.
+    pub(crate) fn remove(&mut self, role: &str, name: &str) {
+        self.kept.retain(|it| !is_name_of(it, role, name));
+        self.asked_again.retain(|it| !is_name_of(it, role, name));
+    }
+}
+
+fn is_name_of(given: &str, role: &str, name: &str) -> bool {
+    given == name || given.strip_prefix(role).and_then(|rest| rest.strip_prefix(':')) == Some(name)
+}
+
+impl Answers {
+    /// Whether the signal has arrived since the repair, or since the last resume.
+    pub fn is_new(&self, signal: &Signal) -> bool {
+        signal.number > self.decided && !self.kept.contains(&signal.number)
+    }
+}
+
+impl Call {
+    /// Whether its worker has found the token of this callback in the request, or its displayed arguments have it.
+    pub(super) fn hands_out(&self, name: &str) -> bool {
+        self.callbacks.iter().any(|it| it == name) || callback_names_in(self.shown.as_bytes()).any(|it| it == name)
+    }
+
+    fn shows_all_arguments(&self) -> bool {
+        self.shown.len() > "()".len() && !self.shown.contains('…') && !self.shown.contains("...")
+    }
+}
+
+impl Rollbacks {
+    /// Whether a URL keeps the repair open.
+    pub fn has_undecided_url(&self) -> bool {
+        let mut urls = self.answers.iter().flat_map(|it| it.urls.values());
+        urls.any(|it| matches!(it.state, UrlState::Changed | UrlState::Withdrawn))
+    }
+
+    /// Whether the session's pause is a repair's, about an effect that cannot be undone or about a URL.
+    pub(crate) fn asks_about_answers(&self) -> bool {
+        let mut asked = self.leftovers().filter(|(.., it)| it.open_repair().is_some() && it.consent == Consent::Asked);
+        self.answers.as_ref().is_some_and(|answers| {
+            asked.any(|(.., it)| it.class() == Class::Irreversible)
+                || answers.urls.values().any(|it| it.state == UrlState::Changed)
+        })
+    }
+
+    /// The URLs that the roles use again, and that need a decision if the unclaimed effects are given up now.
+    pub fn changed_urls(&self) -> Vec<String> {
+        let is_changed = |(name, url): &(&String, &Url)| match url.state {
+            UrlState::Changed | UrlState::Withdrawn => true,
+            UrlState::Unchanged => !self.has_callback_leftover(name) && self.is_in_unclaimed_effect(name, url),
+            UrlState::Kept => false,
+        };
+        self.answers.iter().flat_map(|it| &it.urls).filter(is_changed).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// A worker reports only the tokens that it knows of, which may exclude links and those of other roles. Unless it has reported this
+    /// one, every later effect whose arguments do not rule that out counts as handing it out.
+    fn is_in_unclaimed_effect(&self, name: &str, url: &Url) -> bool {
+        let all = || self.calls().chain(self.leftovers().map(|(.., it)| &it.call));
+        let is_reported = all().any(|call| call.callbacks.iter().any(|it| it == name));
+        let is_untraced = url.is_link && url.is_past && !all().any(|call| call.hands_out(name));
+        let may_hand_out = |role: RoleId, call: &Call| {
+            let is_later = role != url.role || call.position >= url.position;
+            url.is_open && is_later && !is_reported && (is_untraced || !call.shows_all_arguments())
+        };
+        let mut unclaimed = self.leftovers().filter(|(.., it)| it.open_repair().is_some() && it.class().is_effect());
+        unclaimed.any(|(role, _, it)| it.call.hands_out(name) || may_hand_out(role, &it.call))
+    }
+
+    pub(crate) fn has_callback_leftover(&self, name: &str) -> bool {
+        self.leftovers().any(|(.., it)| it.call.kind() == Kind::Callback && it.call.name == name)
+    }
+
+    /// Whether a callback stays open past the end of the repair, until its role makes it again.
+    pub(super) fn keeps_url(&self, name: &str) -> bool {
+        let url = self.answers.as_ref().and_then(|it| it.urls.get(name));
+        url.is_some_and(|it| it.state == UrlState::Kept && !it.is_link)
+    }
+
+    pub(super) fn note_changed_urls(&mut self, names: &[String]) {
+        for (_, url) in self.answers.iter_mut().flat_map(|it| &mut it.urls).filter(|(name, _)| names.contains(name)) {
+            url.state = UrlState::Changed;
+        }
+    }
+
+    /// Deletes the record once the repair has ended, and no kept URL waits for its role.
+    pub(super) fn drop_finished_answers(&mut self) {
+        let is_awaited = |name: &String| self.keeps_url(name) && self.has_callback_leftover(name);
+        if self.answers.as_ref().is_some_and(|it| !self.is_repairing() && !it.urls.keys().any(is_awaited)) {
+            self.answers = None;
+        }
+    }
+}
