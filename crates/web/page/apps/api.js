@@ -27,7 +27,7 @@ import { Problem, call } from "../calls.js";
  * @typedef {{time_ms: number, cause: string, restarted: string[], unaffected: string[]}} Recovery
  * @typedef {{time_ms: number, origin: string, unaffected: string[],
  *   cuts: {role: string, from_position: number, to_position: number, reason: string}[],
- *   steps: {role: string, key: string, name: string, fate: string}[]}} Rollback
+ *   steps: {role: string, key: string, name: string, fate: string, arguments: string}[]}} Rollback
  * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
  *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[], patches_off: string[],

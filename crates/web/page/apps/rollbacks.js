@@ -119,6 +119,31 @@ function isJson(text) {
   }
 }
 
+/** @type {(at: number, subject: string) => HTMLElement} */
+const keepBox = (at, subject) => html("label", {}, html("input", { type: "checkbox", id: `keep-${at}` }), ` ${subject} still counts. Otherwise it is asked for again.`);
+const isKept = (/** @type {number} */ at) => /** @type {HTMLInputElement} */ (document.getElementById(`keep-${at}`)).checked;
+
+/**
+ * Resumes a session. If its repair needs decisions about answers or URLs, asks for each flag that the refusal offers.
+ * @param {string} id
+ */
+export async function resume(id) {
+  const path = ["v1", "sessions", id, "resume"];
+  try {
+    await call(path, { method: "POST" });
+  } catch (problem) {
+    const [cause, hint = ""] = problem instanceof Problem && problem.status === 400 ? problem.message.split("\nhint: ") : [];
+    const names = [...new Set([...hint.matchAll(/`--keep (.+?)` if /g)].map(([, name]) => name))];
+    if (names.length === 0) throw problem;
+    const choices = names.map((name, at) => keepBox(at, name === "callback" ? "An answer through the old URL" : `The answer ${name}`));
+    const reason = await askForReason([withCode(cause), choices], "Resume the session");
+    if (reason === undefined) return "";
+    const keep = names.filter((_, at) => isKept(at));
+    await call(path, { method: "POST", body: JSON.stringify({ reason, keep, ask_again: names.filter((name) => !keep.includes(name)) }) });
+  }
+  return "Resume requested.";
+}
+
 /**
  * Each button shows the plan of a dry run, and asks before it is carried out.
  * @param {import("./api.js").Session} session
@@ -126,7 +151,9 @@ function isJson(text) {
  * @param {import("./notice.js").Perform} perform
  */
 export function rewindButtons({ id, finished_ms }, entry, perform) {
-  const { role, name, key, compensation, undone_ms, refuses_rewind, refuses_result, refuses_fork } = entry;
+  const { role, name, compensation, undone_ms, refuses_rewind, refuses_result, refuses_fork } = entry;
+  const isChild = entry.kind === "child";
+  const key = isChild && finished_ms === null ? entry.session : entry.key;
   if (!key || compensation || undone_ms !== undefined || !may("operate")) return undefined;
   /** @type {(verb: string, keys: object, result?: string) => Promise<{id: string, plan: Rollback}>} */
   const post = async (verb, keys, result) => {
@@ -148,21 +175,23 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   /** @type {(question: string, act: string, result?: string) => Promise<string>} */
   const repair = async (question, act, result) => {
     const { plan } = await post("repair", { dry_run: true }, result);
-    const answers = [...new Set(plan.steps.filter(({ fate }) => fate === "undecided").map((it) => `${it.role}:${it.name}`))];
+    const undecided = plan.steps.filter(({ fate }) => fate === "undecided");
+    const answers = undecided.map((it) => `${it.role}:${it.key || it.name}`);
     const fates = stepFates({ ...plan, steps: plan.steps.filter(({ fate }) => fate !== "undecided") });
-    const choices = answers.map((answer, at) => html("label", {}, html("input", { type: "checkbox", id: `keep-${at}` }), ` The answer ${answer} still counts. Otherwise it is asked for again.`));
+    const choices = undecided.map((it, at) => keepBox(at, `The answer ${it.role}:${it.name}${it.arguments && ` (${it.arguments})`}`));
     const reason = await askForReason([describePlan(question, plan, fates), choices], act);
     if (reason === undefined) return "";
-    const keep = answers.filter((_, at) => /** @type {HTMLInputElement} */ (document.getElementById(`keep-${at}`)).checked);
+    const keep = answers.filter((_, at) => isKept(at));
     const outputs = plan.steps.some(({ fate }) => fate === "emitted") ? ["output"] : [];
-    await post("repair", { reason, keep, ask_again: answers.filter((it) => !keep.includes(it)), confirm: outputs }, result);
+    await post("repair", { reason, keep, ask_again: answers.filter((it) => !keep.includes(it)), confirm: [...outputs, ...(isChild ? [key] : [])] }, result);
     return "Repair requested.";
   };
   const setResult = async () => {
     const result = await askForResult(entry);
     return result === undefined ? "" : repair(`Give step ${name} of session ${id} this result?\n${result}\n`, "Set the result", result);
   };
-  const runAgain = () => repair(`Run step ${name} of session ${id} again?`, "Run it again");
+  const caution = isChild ? " The effects of a completed child are not undone." : "";
+  const runAgain = () => repair(`Run ${isChild ? "child" : "step"} ${name} of session ${id} again?${caution}`, "Run it again");
   const fork = async () => {
     const { id: target, plan } = await post("fork", { dry_run: true });
     if (!(await sure(describePlan(`Fork ${id} as ${target}, from before step ${name}?`, plan, stepFates(plan)), "Fork the session"))) return "";
@@ -170,12 +199,12 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     location.hash = appSessionUrl(target);
     return "Fork requested.";
   };
-  const mayRewind = finished_ms === null && !refuses_rewind;
+  const mayRewind = finished_ms === null && !refuses_rewind && !isChild;
   const actions = {
     ...(!refuses_result && { "Set result": setResult }),
     ...((mayRewind || !refuses_result) && { "Run again": runAgain }),
     ...(mayRewind && { Rewind: rewind }),
-    ...(!refuses_fork && { Fork: fork }),
+    ...(!refuses_fork && !isChild && { Fork: fork }),
   };
   return Object.entries(actions).map(([label, action]) => button(label, () => perform(action)));
 }

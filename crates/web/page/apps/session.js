@@ -11,7 +11,7 @@ import { modelCalls } from "./models.js";
 import { Notice } from "./notice.js";
 import { orphans } from "./orphans.js";
 import { DAY_MS, age, button, clock, date, labelLinks, note, payload, searchUrl, versionName, workflowName } from "./parts.js";
-import { fates } from "./rollbacks.js";
+import { fates, resume } from "./rollbacks.js";
 import { signals } from "./signal.js";
 import { diagnosis, explanation, retryDiagnosis, statusBadge } from "./status.js";
 import { TimelineTable } from "./timeline.js";
@@ -157,6 +157,7 @@ function actions({ id, status, finished_ms, outdated, orphaned_step_count }, per
     button(name, async () => {
       if (question && !(await sure(question, `${name} the session`))) return;
       await perform(async () => {
+        if (name === "Resume") return resume(id);
         if (name === "Delete") {
           await call(["v1", "sessions", id], { method: "DELETE" });
           location.hash = "#/sessions";
