@@ -225,14 +225,14 @@ class WorkerAgent(_message.Message):
     def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
 
 class CandidateRequest(_message.Message):
-    __slots__ = ("revision", "roles", "id")
+    __slots__ = ("revision", "roles", "nonce")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
-    ID_FIELD_NUMBER: _ClassVar[int]
+    NONCE_FIELD_NUMBER: _ClassVar[int]
     revision: DeployRequest
     roles: _containers.RepeatedScalarFieldContainer[str]
-    id: int
-    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., id: _Optional[int] = ...) -> None: ...
+    nonce: int
+    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., nonce: _Optional[int] = ...) -> None: ...
 
 class RegisterCandidateReply(_message.Message):
     __slots__ = ("app", "registration", "agents")

@@ -35,7 +35,7 @@ pub(crate) async fn register(
     caller: &Caller,
     request: v1::CandidateRequest,
 ) -> Result<v1::RegisterCandidateReply, RequestError> {
-    let candidate = Some(CandidateId(request.id));
+    let candidate = Some(CandidateId(request.nonce));
     let own = revision(cluster, caller, request).await?;
     let registration = registration::encode(&Service { candidate, ..Service::of(&own) }, 0)?;
     let mut agents = registration::agents(cluster, &caller.access()?, &own.app).agents;
@@ -51,7 +51,7 @@ pub(crate) async fn check(
     caller: &Caller,
     request: v1::CandidateRequest,
 ) -> Result<v1::DeployCheckReply, RequestError> {
-    let id = CandidateId(request.id);
+    let id = CandidateId(request.nonce);
     let own = revision(cluster, caller, request).await?;
     cluster.consensus.read_barrier().await?;
     let apps = cluster.replica.state().apps().clone();
@@ -80,11 +80,11 @@ async fn revision(
     request: v1::CandidateRequest,
 ) -> Result<RevisionSpec, RequestError> {
     registration::await_level(cluster, Feature::Candidates, "candidates").await?;
-    let v1::CandidateRequest { revision, roles, id } = request;
+    let v1::CandidateRequest { revision, roles, nonce } = request;
     if roles.is_empty() {
         return Err(RequestError::invalid("a candidate has to name its roles"));
     }
-    let worker = v1::RegisterWorkerRequest { revision, roles, version: format!("candidate-{id:x}"), run: 0 };
+    let worker = v1::RegisterWorkerRequest { revision, roles, version: format!("candidate-{nonce:x}"), run: 0 };
     registration::revision(cluster, caller, worker, true).await
 }
 
