@@ -13,6 +13,7 @@ use crate::apps::model::{
 };
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
 use crate::apps::rules::supervision::cuts;
+use crate::apps::rules::supervision::preview::unannounced_attempts;
 use crate::apps::rules::supervision::trace::Trace;
 use crate::cluster::features::{Feature, Level};
 use crate::ids::EntryTime;
@@ -165,12 +166,12 @@ impl AppSession {
         copy.placement.level = Feature::Repairs.since();
         copy.rollbacks_mut().withdraw_questions();
         lift_pause(&mut copy);
-        let saved = Saved::copy(self, spec);
         for cut in &plan.cuts {
-            for attempt in saved.unannounced_attempts(cut.role) {
-                copy.roles.get_mut(cut.role.index())?.journal.begun.push(attempt);
-            }
             let journal = &self.roles.get(cut.role.index())?.journal;
+            let (past, begun) = (&journal.events[journal.index_of(cut.to)..], journal.begun.iter().cloned());
+            for attempt in unannounced_attempts(copy.rollbacks_mut(), cut, past, &begun.collect::<Vec<_>>()) {
+                copy.roles[cut.role.index()].journal.begun.push(attempt);
+            }
             let changes = copy.rollbacks_mut().release_callbacks(cut, journal.start(), &journal.events);
             for change in &changes {
                 cuts::apply(&mut copy, spec, change, &mut Vec::new());

@@ -96,21 +96,9 @@ impl Saved {
         let trace = Trace::of(spec, &self.network, &journals);
         let bounds = self.bounds(spec, &trace, rewind, is_running)?;
         let rollback = self.line(spec, &trace, &bounds, (rewind, now))?;
-        let open = self.network.role_ids().zip(&journals).map(|(role, journal)| {
-            let running = rewind.repair().map(|_| self.unannounced_attempts(role)).unwrap_or_default();
-            journal.begun.iter().cloned().chain(running).collect()
-        });
-        let open = open.collect();
+        let open = journals.iter().map(|journal| journal.begun.iter().cloned().collect()).collect();
         let preview = Preview { ledger: &self.rollbacks(), trace: &trace, open, signals: &self.signals };
         preview.apply_options(rewind, rollback).map_err(Refusal::Invalid)
-    }
-
-    /// The first attempts of the steps that have a call, and neither an outcome nor a stored start, as a running idempotent step does.
-    pub(super) fn unannounced_attempts(&self, role: RoleId) -> Vec<Attempt> {
-        let Some((journal, _)) = self.roles.get(role.index()) else { return Vec::new() };
-        let known: BTreeSet<&str> = attempts(journal).map(|(attempt, ..)| attempt.step()).collect();
-        let steps = self.calls_of(role).filter(|(key, it)| it.kind() == Kind::Step && !known.contains(key.as_str()));
-        steps.map(|(key, call)| Attempt { key: format!("{key}/1"), name: call.name.clone(), number: 1 }).collect()
     }
 
     pub(super) fn bounds(

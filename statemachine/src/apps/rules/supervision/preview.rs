@@ -8,7 +8,7 @@ use rekindle_protocol::network::Network;
 
 use super::cuts::repeat_signals;
 use super::trace::Trace;
-use crate::apps::model::interactions::ledger::{Supply, Terms};
+use crate::apps::model::interactions::ledger::{Kind, Supply, Terms};
 use crate::apps::model::{
     AffectedStep, Attempt, Cut, Event, Fate, Origin, RepairOptions, Rewind, RewindOptions, Rollback, Rollbacks, Signal,
     Target, Verdict, limits, truncated,
@@ -41,7 +41,14 @@ impl Preview<'_> {
             }
             repeat_signals(&mut signals, cut, self.past(cut), rollback.origin);
         }
-        let cut_journal = |cut: &Cut| (self.past(cut).to_vec(), self.open[cut.role.index()].clone());
+        let is_repair = rollback.origin == Origin::Repair;
+        let cut_journal = |cut: &Cut| {
+            let mut open = self.open[cut.role.index()].clone();
+            if is_repair {
+                open.extend(unannounced_attempts(self.ledger, cut, self.past(cut), &open));
+            }
+            (self.past(cut).to_vec(), open)
+        };
         let links = self.trace.links(&rollback.cuts, true);
         let terms = rollback.terms.clone();
         let withdrawn = ledger.displace(&mut rollback, "", (self.open.len(), &links), cut_journal);
@@ -186,6 +193,15 @@ impl AffectedStep {
     pub fn describe(&self, network: &Network) -> String {
         format!("`{}` of `{}`", excerpt(&self.name, limits::NAME_BYTES), network.role_name(self.role))
     }
+}
+
+/// The first attempts of the steps past a cut that have neither an outcome nor a stored start, such as a running idempotent step.
+pub(crate) fn unannounced_attempts(ledger: &Rollbacks, cut: &Cut, past: &[Event], begun: &[Attempt]) -> Vec<Attempt> {
+    let ended = past.iter().filter_map(Event::outcome).map(|outcome| &outcome.attempt);
+    let known: BTreeSet<&str> = ended.chain(begun).map(Attempt::step).collect();
+    let steps = ledger.calls_of(cut.role).filter(|(_, call)| call.kind() == Kind::Step && call.position >= cut.to);
+    let running = steps.filter(|(key, _)| !known.contains(key.as_str()));
+    running.map(|(key, call)| Attempt { key: format!("{key}/1"), name: call.name.clone(), number: 1 }).collect()
 }
 
 /// Describes the answers that need a decision, and the flags for that. An entry without a key stands for an open URL.
