@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from . import codecs, workflows
+from . import codecs, preloading, workflows
 from .app import App
 from .codecs.plain import JsonText
 from .errors import PayloadError, RekindleError, UsageError
@@ -104,6 +104,7 @@ def _dispatch(arguments: list[str]) -> None:
         with _stdout_to_stderr():
             app = load(options.file, options.module, options.variable)
             manifest = app.manifest(options.file)
+            preloading.check(app.preloaded_modules, os.path.dirname(os.path.abspath(options.file)))
             if options.schemas:
                 from . import interface
 

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
-from . import codecs, confinement, editions, flow, replication, source_files, workflows
+from . import codecs, confinement, editions, flow, preloading, replication, source_files, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Around, Hook, Hooks, around
@@ -76,6 +76,8 @@ class App:
         commit: With "pipelined", a role sees a step's result before it is durable, which saves commits. Nothing leaves
             the session until then. Default: "sync".
         environment: Variables for the workers.
+        preload: Libraries that an agent imports once, in the process from which it forks the workers, such as
+            `["sqlalchemy.orm"]`. Workers then start sooner and share their memory. `serve` and `run` ignore it.
         hosting: The default for `role`.
         processes: The default for `role`.
     """
@@ -110,6 +112,7 @@ class App:
         keep_checkpoints: int | None = None,
         commit: Literal["sync", "pipelined"] | None = None,
         environment: Mapping[str, str] | None = None,
+        preload: Sequence[str] = (),
         hosting: Hosting | None = None,
         processes: int | None = None,
     ) -> None:
@@ -134,6 +137,7 @@ class App:
         self.record_prompts = record_prompts
         self.inherit_priority = inherit_priority
         """None if it is not set. A workflow then has its app's."""
+        self.preloaded_modules = preloading.names(preload)
         self.roles: dict[str, Role] = {}
         self.externals: list[str] = []
         self.load_hooks = Hooks("on_load", ())
@@ -496,6 +500,7 @@ class App:
             **own,
             **_present(include=self._includes or None, workflows=workflows or None),
             **self.settings,
+            "environment": self.settings["environment"] | _present(**{preloading.VARIABLE: ",".join(self.preloaded_modules) or None}),
             "schedules": self._schedules,
         }
 

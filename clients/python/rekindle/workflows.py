@@ -20,7 +20,7 @@ Workflow = Callable[..., Awaitable[Any]]
 """A function that `App.workflow` has decorated."""
 
 _DEFINITION = "__rekindle_workflow__"
-_APP_ONLY = ("name", "protocol", "environment", "max_queued")
+_APP_ONLY = ("name", "protocol", "environment", "preload", "max_queued")
 _PROTOCOL_ONLY = ("global_protocol", "durable_messages", "count", "relies_on")
 
 

@@ -142,6 +142,36 @@ def test_a_forked_worker_has_everything_that_a_cold_one_has(cluster, tmp_path):
         client.start("twin.die").result(TIMEOUT, or_paused=True)
 
 
+def test_preloaded_libraries_are_imported_once_and_draw_different_numbers(cluster, tmp_path):
+    text = "import numpy.random, os; os.environ['IMPORTED_BY'] = str(os.getpid())"
+    flags = *library(tmp_path, heavy=text), "--env", "OPENBLAS_NUM_THREADS=2"
+    (tmp_path / "app").mkdir()
+    source = f"NAME, SETTINGS = 'eager', {{'preload': ['heavy']}}\n{APP}\nimport heavy\nrandom = heavy.numpy.random"
+    (tmp_path / "app" / "eager.py").write_text(source)
+    cluster.cli("deploy", tmp_path / "app" / "eager.py", *flags, PYTHONPATH=f"{tmp_path / 'libraries'}:{SDK}")
+    first, second = run(cluster, "eager.look"), run(cluster, "eager.look")
+    (template,) = templates(first, "eager")
+    assert first["environment"]["IMPORTED_BY"] == second["environment"]["IMPORTED_BY"] == str(template)
+    assert first["draw"] != second["draw"]
+
+
+@pytest.mark.parametrize(
+    ("preload", "error"),
+    [
+        ("json", "must be a list of module names"),
+        (["json", "two words"], "must be a list of module names"),
+        (["absent_library.part"], "`absent_library.part`, which is not installed"),
+        (["models"], "`models`, which is part of the app"),
+    ],
+)
+def test_preload_takes_only_installed_libraries(tmp_path, preload, error):
+    (tmp_path / "models.py").touch()
+    (tmp_path / "wrong.py").write_text(f"NAME, SETTINGS = 'wrong', {{'preload': {preload!r}}}\n{APP}")
+    command = [sys.executable, "-m", "rekindle", "describe", tmp_path / "wrong.py"]
+    described = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert described.returncode == 1 and error in described.stderr
+
+
 def test_workers_outlive_their_template_and_a_new_one_takes_over(cluster, tmp_path):
     deploy(cluster, tmp_path / "app", "phoenix")
     (template,) = templates(run(cluster, "phoenix.look"), "phoenix")
