@@ -23,7 +23,7 @@ pub use self::model::provenance::RESTORED_LABEL;
 pub use self::model::revision::{self, resources, roles, workflows};
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload, provenance};
-pub use self::rules::lifecycle::{moves, reshaping};
+pub use self::rules::lifecycle::{moves, reshaping, transfers};
 pub use self::state::index::AppIndex;
 pub use self::state::{Apps, SessionRef};
 pub use self::views::attachment;

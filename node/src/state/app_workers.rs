@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, RunId, Service};
+use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::{AppSession, Binding};
 use rekindle_statemachine::ids::{Epoch, Generation, SessionId};
@@ -91,6 +92,34 @@ pub(crate) struct Rollouts {
     stranded: Mutex<BTreeMap<Generation, Stranded>>,
     /// Set when a session has become ready or has advanced.
     has_work: AtomicBool,
+    waits: Mutex<BTreeMap<(RevisionId, Generation), TrialWaits>>,
+}
+
+/// The records with which the trials of a session have ended in waits.
+#[derive(Default)]
+struct TrialWaits {
+    /// They precede the finding of their trial.
+    current: Option<Vec<Record>>,
+    last: Option<Vec<Record>>,
+}
+
+/// Collects the waits of a session's trials until it is dropped.
+pub(crate) struct ExpectedWaits<'a> {
+    rollouts: &'a Rollouts,
+    trial: (RevisionId, Generation),
+}
+
+impl ExpectedWaits<'_> {
+    /// The records of the last trial, if it has ended in waits.
+    pub(crate) fn take(self) -> Option<Vec<Record>> {
+        self.rollouts.waits().get_mut(&self.trial)?.last.take()
+    }
+}
+
+impl Drop for ExpectedWaits<'_> {
+    fn drop(&mut self) {
+        self.rollouts.waits().remove(&self.trial);
+    }
 }
 
 impl Rollouts {
@@ -132,6 +161,23 @@ impl Rollouts {
     /// Whether any session has become ready or has advanced since the last call.
     pub(crate) fn take_work(&self) -> bool {
         self.has_work.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn expect_waits(&self, revision: RevisionId, session: Generation) -> ExpectedWaits<'_> {
+        self.waits().insert((revision, session), TrialWaits::default());
+        ExpectedWaits { rollouts: self, trial: (revision, session) }
+    }
+
+    pub(crate) fn note_waits(&self, revision: RevisionId, session: Generation, records: Vec<Record>) {
+        self.waits().entry((revision, session)).and_modify(|waits| waits.current = Some(records));
+    }
+
+    pub(crate) fn end_trial(&self, revision: RevisionId, session: Generation) {
+        self.waits().entry((revision, session)).and_modify(|waits| waits.last = waits.current.take());
+    }
+
+    fn waits(&self) -> MutexGuard<'_, BTreeMap<(RevisionId, Generation), TrialWaits>> {
+        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// When each call of `app.run` that holds sessions was last known to be alive.

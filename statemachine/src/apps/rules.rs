@@ -17,7 +17,7 @@ pub(crate) mod supervision;
 mod timeline;
 
 use self::context::{ApplyContext, unfinished};
-use self::lifecycle::{control, moves, reshaping, revisions, schedules, scheduling, starting, undone};
+use self::lifecycle::{control, moves, reshaping, revisions, schedules, scheduling, starting, transfers, undone};
 use self::placement::{bindings, relocation};
 pub(crate) use self::signals::awaits_answer;
 use self::supervision::{resolutions, rewind};
@@ -41,6 +41,7 @@ impl ApplyContext<'_> {
             AppCommand::Promote(revision) => revisions::promote(self, *revision),
             AppCommand::Adopt(adoption) => reshaping::adopt(self, adoption),
             AppCommand::Move(command) => moves::apply(self, command),
+            AppCommand::Transfer(transfer) => transfers::apply(self, transfer),
             AppCommand::Rebind(rebind) => bindings::rebind(self, rebind),
             AppCommand::Rollout(app, rollout) => revisions::store_rollout(self, app, rollout),
             AppCommand::DeleteApp { app } => revisions::delete_app(self, app),

@@ -138,6 +138,8 @@ pub enum Feature {
     /// An operator decides about the answers and URLs that outlast a repair's cut. A repair reaches children, several roles at once, and
     /// the checkpoints from before a release.
     GuardedRepairs,
+    /// A rollout moves a session in one entry, and does not wake it if its waits stay the same.
+    Transfers,
 }
 
 impl Feature {
@@ -190,7 +192,8 @@ impl Feature {
             | Feature::EditedSchedules
             | Feature::SkippedWaits
             | Feature::Priorities
-            | Feature::GuardedRepairs => Level(11),
+            | Feature::GuardedRepairs
+            | Feature::Transfers => Level(11),
         }
     }
 }

@@ -153,6 +153,7 @@ type Uses = fn(&AppCommand) -> bool;
 
 /// The features of level 11 that a command can need. They are tested before those of lower levels.
 const LEVEL_11: &[(Feature, Uses)] = &[
+    (Feature::Transfers, |command| matches!(command, AppCommand::Transfer(_))),
     (Feature::GuardedRepairs, AppCommand::uses_guarded_repairs),
     (Feature::SkippedWaits, AppCommand::uses_skipped_waits),
     (Feature::Provenance, AppCommand::uses_provenance),

@@ -123,6 +123,9 @@ impl HostedSession {
             return false;
         };
         outputs.retain(|output| matches!(output, Output::Ended(_)));
+        if let Some(records) = self.spec.is_attached().then(|| self.session.waits()).flatten() {
+            effects.push(Effect::SendToLeader(ToLeader::Waits { revision: self.revision, session, records }));
+        }
         effects.push(Effect::SendToLeader(ToLeader::Finding {
             revision: self.revision,
             session,

@@ -213,6 +213,11 @@ impl Reporter {
         self.in_flight.as_ref()
     }
 
+    /// The records that are not durable yet.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = &Record> {
+        self.in_flight.iter().flat_map(|report| &report.records).chain(&self.queue)
+    }
+
     /// The next report, if one is due and none is in flight.
     pub(crate) fn next(&mut self, session: Generation, now: EntryTime) -> Option<Report> {
         if self.flush_at.take_if(|at| *at <= now).is_some() {

@@ -9,6 +9,9 @@ use rekindle_statemachine::apps::model::Limit;
 
 use super::Session;
 
+/// A trial that reports more does not merely repeat its waits.
+const MAX_WAIT_BYTES: usize = 256 << 10;
+
 impl Session {
     /// Whether its cluster stores versions and deaths, and it can still report them.
     pub(crate) fn stores_workers(&self) -> bool {
@@ -22,6 +25,13 @@ impl Session {
 
     pub(crate) fn store_now(&mut self, record: Record) {
         self.stores.reporter.push_now(record);
+    }
+
+    /// All that a trial would have reported, if the session only waits now, and could leave its agent.
+    pub(crate) fn waits(&self) -> Option<Vec<Record>> {
+        self.residence.eviction_time(&self.slots, &self.env, &self.stores.calls)?;
+        let records = || self.stores.reporter.pending();
+        (records().map(Record::bytes).sum::<usize>() <= MAX_WAIT_BYTES).then(|| records().cloned().collect())
     }
 
     pub(crate) fn timed_out_steps(&mut self, role: RoleId) -> Option<&mut Vec<String>> {

@@ -168,7 +168,11 @@ impl AgentStream {
                 ToLeader::Resources(resources) => self.mailbox.declare(resources),
                 ToLeader::Draining(draining) => replica.apps().set_draining(&self.mailbox, draining),
                 ToLeader::Finding { revision, session, finding } => {
+                    replica.apps().rollouts.end_trial(revision, session);
                     self.mailbox.trials().answer(revision, session, finding.as_ref());
+                }
+                ToLeader::Waits { revision, session, records } => {
+                    replica.apps().rollouts.note_waits(revision, session, records);
                 }
                 ToLeader::Worker(id, Some(claim)) => answers.push(self.admit(id, *claim)),
                 ToLeader::Worker(id, None) => replica.apps().set_worker(&self.mailbox, id, None),

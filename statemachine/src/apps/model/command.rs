@@ -100,6 +100,8 @@ pub enum AppCommand {
     Erase(Box<Erasure>),
     /// From clients.
     ResumeRepair(#[serde(with = "crate::encoding::named")] Box<ResumeRepair>),
+    /// From the leader, after a trial replay. It replaces `Rebind` with `Adopt`, or `Move`.
+    Transfer(Box<Transfer>),
 }
 
 impl AppCommand {
@@ -134,6 +136,7 @@ impl AppCommand {
             | AppCommand::Erase(_)
             | AppCommand::Promote(_)
             | AppCommand::Adopt(_)
+            | AppCommand::Transfer(_)
             | AppCommand::Rebind(_)
             | AppCommand::Rollout(..)
             | AppCommand::Report(_)
@@ -363,6 +366,25 @@ pub struct Move {
     pub resize: Option<Shared<Network>>,
     /// The warning about the messages before the session's checkpoints. Empty if there is none.
     pub doubt: String,
+}
+
+/// Moves a session of a rollout to another revision in one entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    pub upgrade: Upgrade,
+    /// The trial has ended in the session's own waits.
+    pub keeps_waiting: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Upgrade {
+    /// The session keeps its protocol.
+    Adopt {
+        adoption: Adoption,
+        #[serde(with = "crate::encoding::named")]
+        rebind: Option<Rebind>,
+    },
+    Move(Move),
 }
 
 /// Where a role's journal lies in its new machine.

@@ -18,5 +18,6 @@ pub(crate) mod schedules;
 pub(crate) mod scheduling;
 pub(crate) mod starting;
 pub(crate) mod succession;
+pub mod transfers;
 pub(crate) mod undone;
 pub(crate) mod validation;

@@ -15,8 +15,8 @@ use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
     AppSession, Binding, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal, Layout, Payload, Pin,
-    REFERENCE, Relocations, Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollback, Rollbacks, Signal,
-    StepGrants, TraceContext,
+    REFERENCE, Record, Relocations, Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollback, Rollbacks,
+    Signal, StepGrants, TraceContext,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
@@ -93,6 +93,12 @@ pub enum ToLeader {
     Vacated(Generation),
     /// From level 7. An attached worker has connected or changed, or with `None` is gone. A new stream repeats all claims.
     Worker(ConnectionId, Option<Box<WorkerClaim>>),
+    /// From level 11. Precedes the finding of a trial in which every role has come to wait, with all that the trial would have reported.
+    Waits {
+        revision: RevisionId,
+        session: Generation,
+        records: Vec<Record>,
+    },
 }
 
 /// The result of a trial replay, which tests whether a session could move to another revision.

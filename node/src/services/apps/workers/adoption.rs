@@ -9,6 +9,7 @@ use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{AppSession, Binding};
 use rekindle_statemachine::apps::successors::destination;
+use rekindle_statemachine::apps::transfers::{self, Transfer, Upgrade};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
@@ -166,6 +167,7 @@ async fn plan(
     }
     // A change at the head of a loop would need the old code to get there.
     let prospects = compatibility::prospects(cluster, &rebound, (spec, target)).await?.with_old_code(false);
+    let waits = cluster.replica.apps().rollouts.expect_waits(revision, session.generation);
     let Verdict { finding, route, .. } =
         compatibility::decide(cluster, &rebound, (revision, target), prospects).await?;
     let candidate = match (route, &finding) {
@@ -174,19 +176,20 @@ async fn plan(
         (Route::Misfit, Finding::Differs(reason)) => return Ok((Finding::Unchecked(reason.clone()), Vec::new())),
         _ => return Ok((finding, Vec::new())),
     };
+    let tried = candidate.moved.as_ref().unwrap_or(session);
+    let keeps_waiting = waits.take().is_some_and(|records| transfers::are_repeated(tried, &records));
     let (workflow, network) = (target.successor(session)?, candidate.compiled.clone());
-    let commands = if let Some(mut command) = candidate.command(&rebound, (revision, workflow)) {
+    let upgrade = if let Some(mut command) = candidate.command(&rebound, (revision, workflow)) {
         if let Some(pending) = session.reshape.as_ref().filter(|it| sizes::is_resized(&network, &it.network)) {
             let wanted = sizes::kept(workflow, &pending.network);
             command.resize = Some(sizes::with_patches_off(cluster, workflow, wanted, network.patches_off()).await?);
         }
-        vec![AppCommand::Move(Box::new(command))]
+        Upgrade::Move(command)
     } else {
         let adoption = Adoption { session: session.generation, tried_at: (epoch, session.revision), revision, network };
-        let rebind = rebind.map(|rebind| AppCommand::Rebind(Box::new(rebind)));
-        rebind.into_iter().chain([AppCommand::Adopt(Box::new(adoption))]).collect()
+        Upgrade::Adopt { adoption, rebind }
     };
-    Ok((finding, commands))
+    Ok((finding, Transfer { upgrade, keeps_waiting }.commands(level)))
 }
 
 fn is_passed(finding: &Finding) -> bool {

@@ -21,6 +21,7 @@ use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::spread::{Place, Seat, Share, Stage};
+use rekindle_statemachine::apps::transfers::{Transfer, Upgrade};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId, SessionSecret};
 use rekindle_statemachine::shared::Shared;
 
@@ -192,12 +193,11 @@ impl Script {
                 let (revision, network) = self.compile_latest(&spec.app, arguments);
                 AppCommand::Reshape { id: id.clone(), revision, network }
             }
-            "adopt" => AppCommand::Adopt(Box::new(Adoption {
-                session: generation,
-                tried_at: (arguments.number("epoch").map_or(session.placement.epoch, Epoch), session.revision),
-                revision: self.numbered_revision(arguments),
-                network: spec.network.clone(),
-            })),
+            "adopt" => AppCommand::Adopt(Box::new(self.adoption(session, arguments))),
+            "transfer" => {
+                let upgrade = Upgrade::Adopt { adoption: self.adoption(session, arguments), rebind: None };
+                AppCommand::Transfer(Box::new(Transfer { upgrade, keeps_waiting: arguments.flag("same-waits") }))
+            }
             "evolve" => self.evolve(session, arguments),
             "start-child" => {
                 let child = session.children.sized().next().expect("a requested child");
@@ -238,6 +238,15 @@ impl Script {
                 AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }))
             }
             other => panic!("unknown directive `{other}`"),
+        }
+    }
+
+    fn adoption(&self, session: &AppSession, arguments: &mut Arguments<'_>) -> Adoption {
+        Adoption {
+            session: session.generation,
+            tried_at: (arguments.number("epoch").map_or(session.placement.epoch, Epoch), session.revision),
+            revision: self.numbered_revision(arguments),
+            network: self.fixture.machine.apps().spec_of(session).network.clone(),
         }
     }
 

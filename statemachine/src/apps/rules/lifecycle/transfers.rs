@@ -1,0 +1,83 @@
+//! Moves a session of a rollout to another revision in one entry.
+//!
+//! A move wakes a waiting session, so that the new code can request its waits. That is unnecessary if the trial has shown that it
+//! requests those that the session already has.
+
+use super::{moves, reshaping};
+pub use crate::apps::model::command::{Transfer, Upgrade};
+use crate::apps::model::{AppCommand, AppSession, Note, Phase, Record, Release};
+use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::placement::bindings;
+use crate::apps::rules::signals::waits::apply_note;
+use crate::cluster::features::{Feature, Level};
+use crate::ids::{EntryTime, Generation};
+use crate::reply::{AppReply, Refusal};
+
+impl Transfer {
+    /// The commands that a cluster at this level accepts for it.
+    pub fn commands(self, level: Level) -> Vec<AppCommand> {
+        if level.has(Feature::Transfers) {
+            return vec![AppCommand::Transfer(Box::new(self))];
+        }
+        match self.upgrade {
+            Upgrade::Adopt { adoption, rebind } => {
+                let rebind = rebind.map(|rebind| AppCommand::Rebind(Box::new(rebind)));
+                rebind.into_iter().chain([AppCommand::Adopt(Box::new(adoption))]).collect()
+            }
+            Upgrade::Move(command) => vec![AppCommand::Move(Box::new(command))],
+        }
+    }
+
+    fn session(&self) -> Generation {
+        match &self.upgrade {
+            Upgrade::Adopt { adoption, .. } => adoption.session,
+            Upgrade::Move(command) => command.tried_at.0,
+        }
+    }
+}
+
+pub(crate) fn apply(context: &mut ApplyContext<'_>, transfer: &Transfer) -> Result<AppReply, Refusal> {
+    let generation = transfer.session();
+    // Whatever has concerned the session since its trial has made it ready, or has changed its epoch.
+    let was_waiting = context.state.session(generation).ok_or(Refusal::Stale)?.lifecycle.phase == Phase::Waiting;
+    match &transfer.upgrade {
+        Upgrade::Adopt { adoption, rebind } => {
+            if let Some(rebind) = rebind {
+                bindings::rebind(context, rebind)?;
+            }
+            reshaping::adopt(context, adoption)?
+        }
+        Upgrade::Move(command) => moves::apply(context, command)?,
+    };
+    // Only an agent can carry out a pending resize.
+    if transfer.keeps_waiting && was_waiting && context.state.session(generation).is_some_and(|it| it.reshape.is_none())
+    {
+        context.change(generation, |session, _, _| session.lifecycle.phase = Phase::Waiting)?;
+    }
+    Ok(AppReply::Done)
+}
+
+/// Whether these records of a trial only repeat what the session has stored, so that waking it would change nothing.
+pub fn are_repeated(session: &AppSession, records: &[Record]) -> bool {
+    let mut copy = session.clone();
+    let is_repeated = |record: &Record| match record {
+        Record::SetTimer { role, key, .. } | Record::SetTimerAt { role, key, .. } => {
+            session.timers.get(*role, key).is_some()
+        }
+        Record::Child { role, request } => session.knows_child(*role, request),
+        Record::Note { role, note } if role.index() < session.roles.len() => match &**note {
+            Note::Label { key, value } => session.labels.get(key) == Some(value),
+            Note::Publish(value) => session.signals.inbox().is_some_and(|it| it.published.get(role) == Some(value)),
+            note => {
+                apply_note(&mut copy, *role, note, EntryTime::default());
+                true
+            }
+        },
+        Record::Log(_)
+        | Record::Timeline { .. }
+        | Record::ChildTrace { .. }
+        | Record::Release(Release::Evicted { .. }) => true,
+        _ => false,
+    };
+    records.iter().all(is_repeated) && (&copy.signals, &copy.timers) == (&session.signals, &session.timers)
+}
