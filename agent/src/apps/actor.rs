@@ -229,6 +229,7 @@ impl Actor {
         let now = self.now();
         match event {
             Event::Started(process, pid) => self.engine.started(process, pid),
+            Event::Forked(process) => self.engine.forked(process),
             Event::Measured(process, bytes) => self.engine.measured(process, bytes),
             Event::Frames(process, frames) => self.accept(process, frames, now),
             Event::Unreachable(process, error) => self.engine.unreachable(process, &error),

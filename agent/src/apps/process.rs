@@ -37,6 +37,8 @@ pub(crate) const TAIL_LINES: usize = 8;
 pub(super) enum Event {
     /// The process has started, with this pid.
     Started(ProcessId, u32),
+    /// A template has forked the process, so its revision's workers start quickly.
+    Forked(ProcessId),
     /// The process's resident memory, in bytes.
     Measured(ProcessId, u64),
     Frames(ProcessId, Vec<Frame<FromWorker>>),
@@ -132,7 +134,9 @@ impl WorkerTask {
         let running = self.environment.launcher.start(&handle, request, input, &self.tasks).await;
         let Running { pid, unlimited, is_forked, stdout, stderr, exit } =
             running.map_err(|spawn_error| spawn_error.message)?;
-        if let Some(template) = template.as_ref().filter(|_| is_offered && !is_forked) {
+        if is_forked {
+            drop(self.events.send(Event::Forked(self.id)).await);
+        } else if let Some(template) = template.as_ref().filter(|_| is_offered) {
             template.discard();
         }
         let role = settings.map_or("", |role| role.name.as_str());

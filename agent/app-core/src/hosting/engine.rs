@@ -229,6 +229,11 @@ impl Engine {
         self.host.pools.mark_started(process, pid);
     }
 
+    /// Records that a template has forked a process, which costs little CPU time.
+    pub fn forked(&mut self, process: ProcessId) {
+        self.host.pools.mark_forked(process);
+    }
+
     /// Answers [`Effect::Measure`] with resident memory.
     pub fn measured(&mut self, process: ProcessId, bytes: u64) {
         self.host.pools.note_memory(process, bytes);

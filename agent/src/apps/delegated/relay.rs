@@ -241,7 +241,7 @@ impl Forwarder {
                         outputs.send(worker_output::Kind::Frames(chunk)).await.ok()?;
                     }
                 }
-                Event::Measured(..) | Event::Unreachable(..) => {}
+                Event::Forked(_) | Event::Measured(..) | Event::Unreachable(..) => {}
             }
         }
     }
@@ -256,7 +256,7 @@ impl Forwarder {
                 state.custody.exited(self.id);
                 state.relays.remove(&self.id);
             }
-            Event::Started(..) | Event::Measured(..) | Event::Unreachable(..) => {}
+            Event::Started(..) | Event::Forked(_) | Event::Measured(..) | Event::Unreachable(..) => {}
         }
         Some(event)
     }

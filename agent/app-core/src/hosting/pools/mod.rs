@@ -251,6 +251,12 @@ impl Pools {
         self.processes.entry(id).and_modify(|process| process.pid = Some(pid));
     }
 
+    pub(crate) fn mark_forked(&mut self, id: ProcessId) {
+        if let Some(revision) = self.processes.get(&id).and_then(|process| self.revisions.get_mut(&process.revision)) {
+            revision.spares.are_forked = true;
+        }
+    }
+
     pub(crate) fn mark_ready(&mut self, id: ProcessId) {
         self.processes.entry(id).and_modify(|process| process.ready = true);
         self.touch();

@@ -10,14 +10,20 @@ use super::ProcessId;
 
 /// The delay before a missing spare is started, so that it does not compete for the CPU with a start or a recovery.
 const STANDBY_DELAY_MS: u64 = 100;
+/// The same for a forked spare, which only has to let a restart finish.
+const FORK_DELAY_MS: u64 = 10;
 /// An app that starts has several processes to load. After a crash, the general spare returns as soon as a standby.
 const GENERAL_SPARE_DELAY_MS: u64 = 1_000;
 /// The delay doubles with each spare that dies, up to this.
 const MAX_DELAY_MS: u64 = 60_000;
 
-/// The spare processes, keyed by the role that they load; `None` for the general spare.
 #[derive(Debug, Default)]
-pub(super) struct Spares(BTreeMap<Option<usize>, SpareQueue>);
+pub(super) struct Spares {
+    /// Keyed by the role that they load; `None` for the general spare.
+    queues: BTreeMap<Option<usize>, SpareQueue>,
+    /// Whether a template forks the revision's processes.
+    pub(super) are_forked: bool,
+}
 
 #[derive(Debug, Default)]
 struct SpareQueue {
@@ -56,15 +62,15 @@ pub(super) fn target_count(spec: &RevisionSpec, role: usize, is_used: bool, is_s
 
 impl Spares {
     pub(super) fn of(&self, role: Option<usize>) -> &[ProcessId] {
-        self.0.get(&role).map_or(&[], |queue| &queue.processes)
+        self.queues.get(&role).map_or(&[], |queue| &queue.processes)
     }
 
     pub(super) fn insert(&mut self, role: Option<usize>, id: ProcessId) {
-        self.0.entry(role).or_default().processes.push(id);
+        self.queues.entry(role).or_default().processes.push(id);
     }
 
     pub(super) fn remove(&mut self, role: Option<usize>, id: ProcessId) {
-        self.0.entry(role).or_default().processes.retain(|spare| *spare != id);
+        self.queues.entry(role).or_default().processes.retain(|spare| *spare != id);
     }
 
     /// Chooses the spare that can serve a role soonest.
@@ -78,20 +84,20 @@ impl Spares {
         let spares = kinds.flat_map(|kind| self.of(kind).iter().map(move |id| (kind, *id)));
         let (kind, id) = spares.min_by_key(|(_, id)| !is_ready(*id))?;
         if is_ready(id) {
-            self.0.entry(kind).or_default().deaths.0 = 0;
+            self.queues.entry(kind).or_default().deaths.0 = 0;
         }
         Some(id)
     }
 
     pub(super) fn note_death(&mut self, role: Option<usize>, now: EntryTime) {
-        let deaths = &mut self.0.entry(role).or_default().deaths;
+        let deaths = &mut self.queues.entry(role).or_default().deaths;
         let earlier = if now.0 < deaths.1.0 + 2 * MAX_DELAY_MS { deaths.0 } else { 0 };
         *deaths = (earlier + 1, now);
     }
 
     /// Hastens the general spare, because a crash is often followed by another.
     pub(super) fn note_worker_death(&mut self) {
-        let queue = self.0.entry(None).or_default();
+        let queue = self.queues.entry(None).or_default();
         if !std::mem::replace(&mut queue.follows_crash, true) {
             queue.start_at = None;
         }
@@ -104,10 +110,11 @@ impl Spares {
         target_count: usize,
         now: EntryTime,
     ) -> (usize, Option<EntryTime>) {
-        let queue = self.0.entry(role).or_default();
+        let queue = self.queues.entry(role).or_default();
         let missing = target_count.saturating_sub(queue.processes.len());
         let is_urgent = role.is_some() || queue.follows_crash;
-        let delay = if is_urgent { STANDBY_DELAY_MS } else { GENERAL_SPARE_DELAY_MS } << queue.deaths.0.min(16);
+        let least = if self.are_forked && queue.deaths.0 == 0 { FORK_DELAY_MS } else { STANDBY_DELAY_MS };
+        let delay = if is_urgent { least } else { GENERAL_SPARE_DELAY_MS } << queue.deaths.0.min(16);
         let start_at = queue.start_at.unwrap_or(EntryTime(now.0 + delay.min(MAX_DELAY_MS)));
         queue.start_at = (missing > 0 && start_at > now).then_some(start_at);
         queue.follows_crash &= start_at > now;
@@ -131,5 +138,14 @@ mod tests {
 
         spares.note_death(None, EntryTime(200));
         assert_eq!(spares.missing(None, 1, EntryTime(200)), (0, Some(EntryTime(2_200))));
+    }
+
+    #[test]
+    fn a_forked_spare_returns_at_once_unless_spares_die() {
+        let mut spares = Spares { are_forked: true, ..Spares::default() };
+        assert_eq!(spares.missing(Some(0), 1, EntryTime(0)), (0, Some(EntryTime(10))));
+        assert_eq!(spares.missing(Some(0), 1, EntryTime(10)), (1, None));
+        spares.note_death(Some(0), EntryTime(20));
+        assert_eq!(spares.missing(Some(0), 1, EntryTime(20)), (0, Some(EntryTime(220))));
     }
 }
