@@ -277,3 +277,66 @@ def test_a_rollback_repeats_the_choices_of_a_played_role():
 def test_cancellations_stop_the_played_roles():
     report = testing.simulate(desk_service(), 5, play=PLAY, choices={"officer": "grant"}, cancel="everywhere")
     assert report.cancellations and {run.status for run in report.cancellations} == {"cancelled"}
+
+
+def test_a_played_role_prompts_an_external_one():
+    body = "choice at a { hold() from a to b; approve() from c to a; go() from a to b; } or { go() from a to b; }"
+    app = short(body, "role a, role b, role c external")
+
+    @app.role()
+    async def b(ctx) -> list[str]:
+        return [message.label async for message in ctx.messages("a", until="go")]
+
+    assert sorted(run.result for run in testing.simulate(app, play=["a"], explore=True).runs) == [[], ["hold"]]
+
+
+def test_played_members_may_be_outvoted():
+    app = short("ask() from a to w[*]; vote(int) from 2 of w[*] to a; bye() from a to w[*];", "role a, role w[3]")
+
+    @app.role()
+    async def a(ctx) -> int:
+        votes = await ctx.ask("w[*]", "ask")
+        await ctx.send("w[*]", "bye")
+        return sum(payloads(votes))
+
+    assert testing.run(app, play={"w": {"vote": 2}}, crash="everywhere") == 4
+
+
+def test_one_protocol_of_an_app_is_tested_without_the_code_of_its_others():
+    app = rekindle.App("several", edition=3)
+    protocol = rekindle.Protocol("global protocol P(role a, role b) { ask() from a to b; answer(bytes) from b to a; }")
+
+    async def a(ctx) -> int:
+        return len((await ctx.ask("b", "ask")).payload)
+
+    first, second = (app.add_protocol(name, protocol) for name in ("first", "second"))
+    first.role()(a)
+    second.role()(a)
+
+    @app.workflow
+    async def parent(ctx) -> int:
+        return await ctx.call(second)
+
+    assert testing.run(first, play={"b": {"answer": bytes(3 << 20)}}) == 3 << 20
+    with pytest.raises(rekindle.AppError, match=r"`several\.second` has no code for the role `b`"):
+        testing.run(parent)
+
+
+def test_the_exception_of_a_payload_function_ends_the_test():
+    with pytest.raises(ZeroDivisionError):
+        testing.run(desk_service(), 5, play=PLAY | {"rater": {"rating": lambda received: 1 / 0}})
+
+
+@pytest.mark.slow
+def test_a_played_role_does_not_send_forever():
+    app = short("rec L { ping() from a to b; pong() from b to a; continue L; }")
+
+    @app.role()
+    async def b(ctx) -> None:
+        while True:
+            await ctx.checkpoint()
+            await ctx.receive("a")
+            await ctx.send("a", "pong")
+
+    with pytest.raises(testing.Deadlock, match="the played role `a` stopped after 10000 messages"):
+        testing.run(app, play=["a"], replay=False)
