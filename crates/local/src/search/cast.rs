@@ -20,7 +20,7 @@ use super::plan::{Plan, Scripted};
 use crate::simulated::World;
 
 /// A played role then falls silent, which ends a test whose protocol never ends.
-const MAX_MOVES: usize = 10_000;
+const MAX_MOVES: usize = 2_000;
 const FAILURE: &str = "the test has made this played role fail";
 
 #[derive(Default)]

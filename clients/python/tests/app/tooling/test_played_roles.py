@@ -338,5 +338,5 @@ def test_a_played_role_does_not_send_forever():
             await ctx.receive("a")
             await ctx.send("a", "pong")
 
-    with pytest.raises(testing.Deadlock, match="the played role `a` stopped after 10000 messages"):
+    with pytest.raises(testing.Deadlock, match="the played role `a` stopped after 2000 messages"):
         testing.run(app, play=["a"], replay=False)
