@@ -42,7 +42,9 @@ export async function runTest(flags: string, load: (services: string[]) => Promi
   const { result = null, crashes, inconclusive, untakenBranches, warnings, unexplored, runs } = report;
   for (const warning of new Set(warnings)) console.error(`warning: ${warning}`);
   for (const branch of untakenBranches) console.error(`not tested: no run took the branch in which ${branch}`);
-  if (untakenBranches.length > 0 && play.length > 0 && !bounds) console.error("hint: --explore takes every branch that the played roles can choose");
+  if (untakenBranches.length > 0 && play.length > 0 && !bounds) {
+    console.error("hint: --explore takes every branch that the played roles can choose");
+  }
   for (const omission of unexplored) console.error(`not explored: ${omission}`);
   if (bounds) console.error(`explored ${runs.length} ${runs.length === 1 ? "run" : "runs"}; the result is the first one's`);
   console.error(`${crashes} crash runs ended like the run without a crash`);
@@ -72,7 +74,9 @@ function parseChoices(scripts: string[]): Record<string, string[]> {
   const choices = new Map<string, string[]>();
   for (const script of scripts) {
     const [, role, labels] = /^([^:]*):(.+)$/s.exec(script) ?? [];
-    if (role === undefined || labels === undefined) throw new UsageError(`--choose takes ROLE:LABEL, such as \`bank:declined\`, but got \`${script}\``);
+    if (role === undefined || labels === undefined) {
+      throw new UsageError(`--choose takes ROLE:LABEL, such as \`bank:declined\`, but got \`${script}\``);
+    }
     choices.set(role, [...(choices.get(role) ?? []), ...labels.split(",")]);
   }
   return Object.fromEntries(choices);

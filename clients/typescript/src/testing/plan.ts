@@ -103,9 +103,8 @@ function servicesOf(own: App, services: readonly App[]): App[] {
   const others = [...new Set(services.map((it) => it.parent ?? it))].filter((app) => app !== own);
   const stranger = others.find(({ name }) => name !== own.name);
   if (stranger === undefined) return others;
-  throw new UsageError(
-    `the services of one app have one name, but these are \`${own.name}\` and \`${stranger.name}\`\nhint: pass the app of a child session in \`apps\``,
-  );
+  const hint = "pass the app of a child session in `apps`";
+  throw new UsageError(`the services of one app have one name, but these are \`${own.name}\` and \`${stranger.name}\`\nhint: ${hint}`);
 }
 
 function death([roles, event]: NonNullable<TestOptions["kill"]>): object {

@@ -81,7 +81,8 @@ function payloadsByRole(play: unknown): Map<string, Map<string, unknown>> {
   return new Map(
     Object.entries(play).map(([role, payloads]) => {
       if (isRecord(payloads)) return [role, new Map(Object.entries(payloads))];
-      throw new UsageError(`\`play\` needs the payloads of \`${role}\` by label\nhint: to select a branch, pass \`choices: { ${role}: [LABEL] }\``);
+      const hint = `to select a branch, pass \`choices: { ${role}: [LABEL] }\``;
+      throw new UsageError(`\`play\` needs the payloads of \`${role}\` by label\nhint: ${hint}`);
     }),
   );
 }

@@ -75,7 +75,7 @@ impl Plan {
             }
         };
         check_combination(&options)?;
-        let apps = apps.into_iter().map(Service::merge).collect::<Result<Vec<_>, _>>()?;
+        let apps = apps.into_iter().map(|app| Service::merge(app, &options)).collect::<Result<Vec<_>, _>>()?;
         let signalled = signals.iter().filter_map(|signal| signal.role.as_deref()).map(declared_name).collect();
         let input = Payload { content_type: options.content_type.clone(), data };
         let plan = |options: Options| -> Result<Plan, Fault> {

@@ -42,11 +42,11 @@ impl Service {
     }
 
     /// Combines the services of one app. The leading one sets the options, the external roles and the sizes.
-    pub(super) fn merge(mut services: Vec<Service>) -> Result<Service, Fault> {
+    pub(super) fn merge(mut services: Vec<Service>, options: &Options) -> Result<Service, Fault> {
         if services.len() == 1 {
             return Ok(services.remove(0));
         }
-        let revisions = services.iter().map(Service::compile).collect::<Result<Vec<_>, _>>()?;
+        let revisions = services.iter().map(Service::compile_typical).collect::<Result<Vec<_>, _>>()?;
         let leads = |(service, revision): (&Service, &RevisionSpec)| {
             let first = revision.protocols().find(|spec| !spec.is_plain);
             first.is_some_and(|spec| spec.roles_with_code().next().is_some_and(|role| service.has_code(spec, role)))
@@ -56,9 +56,11 @@ impl Service {
         for (_, service) in services.iter().enumerate().filter(|(at, _)| *at != leader.unwrap_or(0)) {
             merged.add(service, leader.is_some())?;
         }
-        let whole = merged.compile()?;
+        let mut sizeless = merged.compile()?.protocols().flat_map(|spec| spec.needs_sizes.clone()).collect::<Vec<_>>();
+        sizeless.retain(|family| !options.sizes.contains_key(family));
+        let whole = merged.compile_typical()?;
         for (service, revision) in services.iter().zip(&revisions) {
-            service.check_agreement(revision, &whole)?;
+            service.check_agreement(revision, &whole, &sizeless)?;
         }
         merged.sources.is_service = true;
         Ok(merged)
@@ -116,6 +118,22 @@ impl Service {
         partial_revision(&Value::Object(self.manifest.clone()).to_string(), read).map_err(|error| self.invalid(&error))
     }
 
+    /// Compiles it without its counts if that is possible, because the cluster compares the machines of services at such sizes.
+    fn compile_typical(&self) -> Result<RevisionSpec, Fault> {
+        let remove_counts = |keys: &mut Keys| {
+            let roles = keys.get_mut("roles").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut);
+            for settings in roles.filter_map(Value::as_object_mut) {
+                settings.remove("count");
+            }
+        };
+        let mut typical = self.clone();
+        remove_counts(&mut typical.manifest);
+        for (_, keys) in workflows_mut(&mut typical.manifest) {
+            remove_counts(keys);
+        }
+        typical.compile().or_else(|_| self.compile())
+    }
+
     fn invalid(&self, error: &str) -> Fault {
         self.fault(format!("app `{}` is invalid: {error}", self.app()))
     }
@@ -168,15 +186,16 @@ impl Service {
         Err(self.fault(format!("two services of app `{}` have code for the role `{role}`", self.app())))
     }
 
-    /// Fails if the cluster would not give the roles of this service, whose own revision is `own`, to its workers.
-    fn check_agreement(&self, own: &RevisionSpec, whole: &RevisionSpec) -> Result<(), Fault> {
+    /// Fails if the cluster would not give the roles of this service, whose own revision is `own`, to its workers, or if it has
+    /// a count for one of the `sizeless` families.
+    fn check_agreement(&self, own: &RevisionSpec, whole: &RevisionSpec, sizeless: &[String]) -> Result<(), Fault> {
         for spec in own.protocols().filter(|spec| !spec.is_plain) {
             let Some(shared) = whole.protocols().find(|it| it.workflow == spec.workflow) else { continue };
             let expected = shared.machines_in(&shared.network);
             for (role, machine) in spec.machines_in(&spec.network).iter().filter(|(role, _)| self.has_code(spec, role))
             {
                 let count = self.roles(spec).and_then(|roles| roles.get(role)?.get("count"));
-                if let Some(count) = count.filter(|_| shared.needs_sizes.contains(role)) {
+                if let Some(count) = count.filter(|_| sizeless.contains(role)) {
                     return Err(self.fault(format!(
                         "the `count` of `{role}` has no effect, because its service does not lead app `{}`\n\
                          hint: write `role {role}[{count}]` in the protocol",

@@ -176,7 +176,22 @@ def test_a_count_outside_the_leading_service_belongs_in_the_protocol():
 
     with pytest.raises(rekindle.AppError, match=r"write `role w\[3\]` in the protocol"):
         testing.run(leader, services=[other])
+    assert len(testing.simulate(leader, services=[other], sizes={"w": 4}).messages) == 4
     assert len(testing.simulate(leader, play=["w"], sizes={"w": 4}).received) == 4
+
+
+def test_the_count_of_the_leading_service_applies_to_the_others():
+    leader, other = (short("x() from a[*] to b;", "role a[N], role b") for _ in range(2))
+
+    @leader.role(count=5)
+    async def a(ctx):
+        await ctx.send("b", "x")
+
+    @other.role()
+    async def b(ctx):
+        await ctx.gather("a")
+
+    assert len(testing.simulate(other, services=[leader]).messages) == 5
 
 
 @pytest.mark.parametrize(
