@@ -53,14 +53,14 @@ def test_a_cluster_runs_such_a_protocol(files, cluster, client):
 @pytest.mark.slow
 def test_level_10_keeps_its_rules(files, tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("held"), nodes=1, node_flags=["--highest-level=10"]) as held, held.client() as client:
-        assert "`role NAME external` needs feature level 11" in held.run("deploy", files / "whole.py").stderr
+        assert "`role NAME external` needs feature level 11" in held.run("deploy", "--check", files / "whole.py").stderr
         (files / "order.scr").write_text(PROTOCOL.replace(" external", ""))
-        (files / "whole.py").write_text(HEAD + 'app.external("clerk")' + SHOP + SCORER)
+        (files / "whole.py").write_text(HEAD + 'app.external("clerk")' + SHOP.replace("sleep(0.5)", "sleep(3600)") + SCORER)
         held.deploy(str(files / "whole.py"))
         handle = client.start("shared-order", 3)
         handle.signal("clerk", "approve")
         with pytest.raises(rekindle.SessionPaused, match="requires it to return"):
-            handle.result(TIMEOUT)
+            handle.result(TIMEOUT, or_paused=True)
 
 
 def test_both_declarations_give_the_same_machines():
