@@ -96,7 +96,29 @@ class AsyncClient:
         priority: int = 0,
         debounce: Duration | None = None,
     ) -> AsyncHandle:
-        """Starts a session, or returns the one that already has this id, running or finished."""
+        """Starts a session, or returns the one that already has this id, running or finished.
+
+        Args:
+            app: A name such as "shop.etl", or the workflow's function or the `App`, whose return annotation then decodes
+                the result.
+            input: The session's input.
+            id: Up to 256 bytes. Default: a random UUID.
+            sizes: The sizes of role families. Default: each role's `count`.
+            timeout: Cancels the session if it has not finished in this time after the delay.
+            delay: The session starts after this duration, or at this aware `datetime`.
+            labels: For filtering in `list`.
+            signal: A pair `(name, payload)` for the new session, or for the unfinished one that has this id.
+            reuse: "finished" deletes a finished session that has this id, and starts a new one.
+            key: Sessions of one key and priority start in order, and keys take turns. Up to 256 bytes.
+            priority: Among waiting sessions, a higher one comes first.
+            debounce: The session waits until this time has passed without another debounced start with its key or id.
+                Such a start replaces the input and options, and returns the waiting session.
+
+        Raises:
+            UnknownApp: The app is not deployed, or has no such workflow.
+            SessionEnded: There is a `signal`, and the session with this id has finished.
+            QueueFull: Too many sessions are queued; see `retry_after`.
+        """
         request = messages.start(app, input, id, sizes, timeout, delay, labels, signal, reuse, key, priority, debounce)
         annotation = messages.result_type(app)
         reply = await _call(Attempts(self._router), "Start", request)
@@ -121,7 +143,11 @@ class AsyncClient:
         page_size: int = 200,
         orphaned: bool = False,
     ) -> Items[SessionInfo]:
-        """Yields the sessions that match all filters, newest first. See `Client.list`."""
+        """Yields the sessions that match all filters, newest first.
+
+        The sessions have started at or after `since`, and before `until`. Each is a time or an age. `orphaned` selects those
+        with unresolved orphaned steps. Pages are fetched on demand.
+        """
         return Items(_pages(self._router, messages.listing(app, status, labels, since, until, page_size, orphaned)))
 
     async def close(self) -> None:
@@ -152,7 +178,14 @@ class AsyncHandle(Generic[Result]):
     @overload
     async def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any: ...
     async def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any:
-        """Waits until the session has finished and returns its result, decoded by `type`."""
+        """Waits until the session has finished and returns its result, decoded by `type`.
+
+        If the session has orphaned steps, an `OrphanedStepsWarning` names them.
+
+        Raises:
+            Timeout: It has not finished within `timeout`. It continues.
+            SessionError: It failed, was cancelled or terminated, or timed out; with `or_paused`, also if it is paused.
+        """
         limit = None if timeout is None else seconds(timeout)
         if limit is not None and limit <= 0:
             session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
@@ -179,7 +212,12 @@ class AsyncHandle(Generic[Result]):
         """Sends a message as an external role.
 
         It is buffered until the protocol allows it, unless it answers a `question`. For up to ten minutes, the cluster
-        ignores further signals with the same role, label and `idempotency_key`.
+        ignores further signals with the same role, label and `idempotency_key`, such as a webhook's event id.
+
+        Raises:
+            StaleQuestion: `question` is no longer open.
+            InvalidRequest: The role never sends this label.
+            SessionEnded: The session has finished.
         """
         with messages.suggesting_send():
             request = messages.signal(self.id, role, label, payload, question)
@@ -197,7 +235,20 @@ class AsyncHandle(Generic[Result]):
         role: str | None = None,
         idempotency_key: object = None,
     ) -> None:
-        """Sends a signal that a role receives with `ctx.signal`. It is buffered until then."""
+        """Sends a signal that a role receives with `ctx.signal`. It is buffered until then.
+
+        Args:
+            name: The signal's name, or the label of a message that an external role may send.
+            payload: Its payload.
+            question: One of `status().questions`. The signal then counts only as the answer to it.
+            role: The receiver. Default: the role that waits for the name, else the one that returns the result.
+            idempotency_key: For up to ten minutes, further signals with this name and key are ignored.
+
+        Raises:
+            StaleQuestion: `question` is no longer open.
+            InvalidRequest: The role waits with `about`, and `question` is missing.
+            SessionEnded: The session has finished.
+        """
         request = messages.send(self.id, name, payload, question, role, idempotency_key)
         await _call(Attempts(self._router), "Send", request)
 
@@ -215,7 +266,15 @@ class AsyncHandle(Generic[Result]):
         role: str | None = None,
         idempotency_key: object = None,
     ) -> Any:
-        """Sends a request that a role receives with `ctx.request`, and returns the reply, decoded by `type`."""
+        """Sends a request that a role receives with `ctx.request`, and returns the reply, decoded by `type`.
+
+        The role receives it once, and each call with the same name and `idempotency_key` returns the same reply.
+
+        Raises:
+            InvalidRequest: The payload has the wrong type, or the role rejected it.
+            SessionEnded: The session finished without a reply.
+            Timeout: No reply arrived within `timeout`. The role may still receive the request.
+        """
         key = uuid.uuid4() if idempotency_key in (None, "") else idempotency_key
         request = messages.send(self.id, name, payload, None, role, key)
         attempts = Attempts(self._router, waits=True, timeout=None if timeout is None else seconds(timeout))
@@ -230,7 +289,10 @@ class AsyncHandle(Generic[Result]):
     @overload
     async def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any: ...
     async def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any:
-        """Returns the value that the session has published last, decoded by `type`, or None."""
+        """Returns the value that the session has published last, decoded by `type`, or None.
+
+        If the session is busy and has published nothing yet, waits up to `wait` for its first value.
+        """
         reply = await _call(Attempts(self._router, waits=True, is_brief=True), "Query", messages.query(self.id, role, wait))
         return messages.value(reply.value, type)
 
@@ -273,7 +335,17 @@ class AsyncHandle(Generic[Result]):
         keep: Sequence[str | int] = (),
         ask_again: Sequence[str | int] = (),
     ) -> None:
-        """Continues a paused session. See `Handle.resume`."""
+        """Continues a paused session.
+
+        With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
+        With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
+        latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
+        an equal call then runs again. After the pause of a repair, `keep` and `ask_again` decide about the answers that
+        have arrived since, and about the URLs of changed questions, as they do in `repair`.
+
+        Raises:
+            InvalidRequest: An answer or a URL needs a decision. The session stays paused.
+        """
         calls = [undone] if isinstance(undone, str) else list(undone)
         request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
         repairs.add_answers(request, keep, ask_again)
@@ -295,7 +367,24 @@ class AsyncHandle(Generic[Result]):
         new_uuids: bool = False,
         reason: str = "",
     ) -> rollbacks.Rollback:
-        """Corrects a step, redoes only the calls that change because of it, and returns the plan. See `Handle.repair`."""
+        """Corrects a step, redoes only the calls that change because of it, and returns the plan.
+
+        A later call keeps its outcome if it is equal and follows the same effects. The other effects are compensated, and
+        the session first pauses if one cannot be. `role`, `upgrade`, `dry_run`, `force` and `undone` are as for `rewind`.
+
+        Args:
+            step: A step's key, or its name for its last call. A child is named by its key, its id or its workflow.
+            result: The value that `step` gets. Without it, the step runs again.
+            confirm: The effects that may stay without a pause, and "output" for outputs.
+            keep: The later signals and external roles' messages that still count, by name or number, and "callback" for
+                callbacks and links.
+            ask_again: Those that no longer count. A callback or a link gets a new URL.
+            new_uuids: Renews the UUIDs after the step although it gets a `result`.
+            reason: For the timeline and the audit log.
+
+        Raises:
+            InvalidRequest: The step is out of reach, or an output or an answer needs a decision. Nothing has changed.
+        """
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(options, force, result, confirm, undone)
         request = repairs.repair(options, reason, keep, ask_again, new_uuids)
@@ -323,7 +412,24 @@ class AsyncHandle(Generic[Result]):
         confirm: Sequence[str] = (),
         undone: Sequence[str] = (),
     ) -> rollbacks.Rollback:
-        """Takes a role back to before a step, with the roles that depend on it, and returns the plan. See `Handle.rewind`."""
+        """Takes a role back to before a step, with the roles that depend on it, and returns the plan.
+
+        The steps past that line are compensated if they can be, and run again. Other effects stay, and are listed in
+        `orphaned_steps`. A paused session is resumed.
+
+        Args:
+            role: Without `step`, it goes back to its checkpoint. Needed only if several roles have the step.
+            step: A step's key, or its name for its last call. Default: the last step, if it failed.
+            upgrade: Continue on the latest revision. An agent first replays what remains against it, as for `upgrade`.
+            dry_run: Only return the plan.
+            force: Skip that replay, and the trial of `result`.
+            result: The value that `step` gets instead of running again. A worker first decodes it by the step's return type.
+            confirm: With `result`, the later effects that stay and may happen twice, and "output" for outputs.
+            undone: The steps past the line that you have undone. They are not listed, and get new idempotency keys.
+
+        Raises:
+            InvalidRequest: The step is unknown or before the kept journal, or `result` is refused. Nothing has changed.
+        """
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(request, force, result, confirm, undone)
         reply = await _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
@@ -341,7 +447,14 @@ class AsyncHandle(Generic[Result]):
         return AsyncHandle(self._router, id, self._annotation, reply.created)
 
     async def upgrade(self, *, force: bool = False) -> None:
-        """Moves the session to the latest revision. A running one moves at the head of its next loop. See `Handle.upgrade`."""
+        """Moves the session to the latest revision. A running one moves at the head of its next loop.
+
+        An agent first replays the session against the new code, unless `force` is set. If it cannot be replayed, the
+        logger `rekindle` gets a warning with the reason.
+
+        Raises:
+            ClientError: With the code `INCOMPATIBLE` if that replay differs.
+        """
         request = messages.control(self.id, "UPGRADE", force=force)
         reply = await _call(Attempts(self._router, waits=True), "Control", request)
         rollbacks.warn_of_trial(self.id, reply)

@@ -246,6 +246,12 @@ def test_both_clients_have_the_same_methods():
         assert {n for n in vars(blocking) if n[0] != "_"} == {n for n in vars(asynchronous) if n[0] != "_"}
 
 
+def test_the_async_client_has_the_docstrings_of_the_blocking_one():
+    for blocking, asynchronous in [(rekindle.Client, rekindle.AsyncClient), (rekindle.Handle, rekindle.AsyncHandle)]:
+        for name in (name for name in vars(blocking) if name[0] != "_"):
+            assert getattr(asynchronous, name).__doc__ == getattr(blocking, name).__doc__, name
+
+
 def test_a_range_ends_even_if_the_node_ignores_that(serve):
     page = pb.AppListReply(sessions=[pb.AppSession(id=str(ms), started_ms=ms, status=pb.APP_STATUS_RUNNING) for ms in (3000, 2000, 1999)])
     endpoint, until = serve(List=lambda *_: page), datetime.fromtimestamp(2, timezone.utc)
