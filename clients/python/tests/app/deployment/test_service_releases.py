@@ -1,6 +1,7 @@
 """A team checks the release of its service, with the running workers of another team."""
 
 import contextlib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from helpers.rollouts import Releases, stop, verdicts
@@ -81,6 +82,28 @@ def test_a_session_is_unchecked_if_the_other_service_is_down_or_fails(loans):
     loans.serve(loans.write("broken", OLD, BROKEN_BANK), "--role", "bank")
     report = loans.check(shop, "--role", "shop")
     assert report["unchecked"] == 2 and "another service has failed: role `bank`" in report["sessions"][0]["reason"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loans", ["waiting"], indirect=True)
+def test_a_candidate_gets_no_session_although_its_service_has_no_worker(loans, client, tmp_path):
+    seen, gate = tmp_path / "seen", tmp_path / "gate"
+    hold = f"""print(ctx.session, file=open({str(seen)!r}, "a"), flush=True)
+    while not os.path.exists({str(gate)!r}):
+        __import__("time").sleep(0.02)
+    async for"""
+    stop(loans.bank)
+    with ThreadPoolExecutor() as pool:
+        report = pool.submit(loans.check, loans.write("held", OLD, BANK.replace("async for", hold)), "--role", "bank")
+        try:
+            until(seen.exists)
+            late = client.start(loans.name)
+            until(lambda: late.status().reason == "waiting for a worker of role `bank`")
+            assert [worker["roles"] for worker in loans.describe()["workers"] if not worker["leaving"]] == [["shop"]]
+        finally:
+            gate.touch()
+        assert report.result()["verdicts"]["same"] == 2
+    assert set(seen.read_text().split()) == {session.id for session in loans.sessions}
 
 
 @pytest.mark.slow
