@@ -202,3 +202,56 @@ def test_the_trial_of_a_role_that_never_blocks_ends(provider, cluster, tmp_path,
         cluster.cli("session", "export", handle.id, "--to", tmp_path)
         handle.terminate()
     assert testing.replay(provider.app, tmp_path).verdicts["same"] == 1
+
+
+def test_a_replay_that_skips_its_receive_pauses(make_provider):
+    protocol = rekindle.Protocol("global protocol P(role a, role b) { go() from a to b; }")
+    provider, runs = make_provider(protocol=protocol, evict_after=0.01), []
+    flow = provider.app
+
+    @flow.role("a")
+    async def a(ctx):
+        await ctx.signal("go")
+        await ctx.send("b", "go")
+
+    @flow.role("b")
+    async def b(ctx):
+        runs.append(None)
+        await provider.do("begin")
+        if len(runs) > 1:
+            await provider.do("stray")
+        await ctx.receive("a")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("go", role="a")
+        assert provider.end(handle) == ("paused", [])
+        assert "it skips its open `receive`, and runs step `do`" in handle.status().reason
+    assert provider.effects == ["begin"]
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_timer_that_a_checkpoint_has_ended_is_not_missed(make_provider, edition):
+    provider, crashes = make_provider(edition=edition, evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        for round in range(ctx.restored or 0, 2):
+            await ctx.checkpoint(round)
+            if round == 0:
+                tasks = [asyncio.ensure_future(it) for it in (ctx.signal("go"), ctx.sleep("1h"))]
+                await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                tasks[1].cancel()
+                await asyncio.wait(tasks)
+            elif not crashes:
+                await provider.do("before")
+                crashes.append(None)
+                raise MemoryError
+            else:
+                await provider.do("before")
+                await provider.do("after")
+
+    with provider.serve() as client:
+        assert wake(provider, client.start(flow)) == ("completed", [])
+    assert provider.effects == ["before", "after"]
