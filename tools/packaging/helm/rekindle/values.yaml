@@ -11,6 +11,7 @@ imagePullSecrets: []
 # The certificate must be valid for clients and servers, and name *.NAME-node.NAMESPACE.svc and *.NAME-agent.NAMESPACE.svc.
 existingSecret: ""
 # A Secret whose key `key` is from `rekindle cluster key create`. It turns encryption at rest on, which cannot be undone.
+# Pods read it when they start: after a rotation, update the Secret and run `kubectl rollout restart` on both StatefulSets.
 encryptionKeySecret: ""
 # Further names in the certificate that the chart creates, for clients outside Kubernetes.
 extraHosts: []
