@@ -1,5 +1,7 @@
-//! The rule of feature level 6 for reusing outcomes after a rollback: a repeated step or child session is recognised by its key alone. It
-//! is kept for sessions that were assigned at that level, whose nodes cannot apply the newer decisions.
+//! The rule of release 0.3.0 for reusing outcomes after a rollback: a repeated step or child session is recognised only by its key in the
+//! journal, and not by its arguments.
+//!
+//! A session that was assigned at feature level 6 needs it, because the nodes of that level cannot apply the newer decisions.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{ChildRequest, FiredTimer, StepOutcome, Verdict};

@@ -1,5 +1,5 @@
 //! Decides what a call means that a role makes after a rollback: it repeats an earlier call and gets that outcome, it is new and may run,
-//! or it contradicts an effect that could not be undone. Nothing here changes the ledger.
+//! or it contradicts an effect that could not be undone. This module only decides, and changes nothing.
 
 use std::collections::BTreeMap;
 

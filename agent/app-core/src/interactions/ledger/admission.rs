@@ -1,5 +1,5 @@
-//! Enters a call that a role requests into the session's ledger: as a new call, or as the repetition of a call from before a rollback,
-//! whose outcome it then reuses.
+//! Records a call that a role requests in the ledger, the session's record of calls that outlives rollbacks: as a new call, or as the
+//! repetition of a call from before a rollback, whose outcome it then reuses.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Converts a worker's request for a step, timer, signal or child session into the description that the ledger stores, and by which it
+//! Converts a worker's request for a step, timer, signal or child session into a stored description of that call, by which the agent
 //! recognises an equal call after a rollback.
 
 use rekindle_statemachine::apps::inbox::{Note, callback_name, callback_names_in};

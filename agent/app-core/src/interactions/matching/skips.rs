@@ -1,4 +1,5 @@
-//! Keeps a replay of unedited code from acting after it has skipped an open wait, as it does if it branches on a clock.
+//! Stops a replay of unedited code before its next side effect if it has skipped a wait at which the earlier run was still waiting. That
+//! happens if the code branches on a clock.
 //!
 //! The role may still be on its way to the wait, so its first new action is held until it gets there, or has been blocked for a while.
 

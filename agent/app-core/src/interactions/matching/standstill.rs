@@ -1,5 +1,5 @@
-//! Ends a replay that stands still although its worker does not report it as blocked, as when one of its tasks polls or waits for a
-//! library's future.
+//! Detects and ends a replay that makes no progress through its journal although its worker does not report it as blocked, as when one of
+//! its tasks polls or waits for a library's future.
 //!
 //! The role may also be slow, as in a thread. So the replay stops early only if the role has made a call that the ledger lacks.
 

@@ -1,5 +1,7 @@
-//! Detects a replay that makes a recorded call under the key of another, where the record or the request has no signature. Only the
-//! journals and workers of feature level 7 need this, so it is frozen.
+//! Detects a replay that makes two recorded calls in the opposite order, so that each would get the other's result, where the journal has
+//! no digests of their arguments.
+//!
+//! Only the journals and workers of release 0.4.0 (feature level 7) need this, so it is frozen.
 //!
 //! Steps of one name are numbered in the order of their calls. Arguments that merely differ in a replay, such as a timestamp, are allowed.
 

@@ -1,5 +1,7 @@
 //! Handles the steps and child sessions whose callers have stopped waiting for them, for example after `asyncio.wait_for` has timed out.
-//! One that still succeeds is compensated or listed for an operator. In edition 3, they also end before the role's next side effect begins.
+//! One that still succeeds is compensated or listed for an operator.
+//!
+//! In edition 3, they also end before the role's next side effect begins.
 
 use rekindle_statemachine::apps::journal::{Event, Record, StopNote, Verdict};
 use rekindle_statemachine::apps::limits;

@@ -1,5 +1,6 @@
-//! Tracks how far the cancellation of a session has progressed in one running role of edition 3, from its delivery to the worker's
-//! confirmation.
+//! Tracks how far the cancellation of a session has progressed in one running role, from its delivery to the worker's confirmation.
+//!
+//! Only the roles of edition 3 confirm a cancellation.
 
 use rekindle_statemachine::apps::rollback::ledger::EditionRules;
 use rekindle_statemachine::ids::EntryTime;

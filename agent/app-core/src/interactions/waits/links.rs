@@ -1,5 +1,5 @@
-//! Handles `ctx.link`: ties the URL that a role has requested to the next question that it sends to an external role, so that a person can
-//! answer that question through the URL.
+//! Handles `ctx.link`: ties the URL that a role has requested to the next question that it sends to an external role (one that a person or
+//! a client plays), so that the question can be answered through that URL.
 
 use std::collections::BTreeSet;
 

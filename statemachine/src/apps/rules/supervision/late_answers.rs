@@ -1,5 +1,5 @@
-//! Makes the operator decide about the answers that arrive while a repair is paused, and about the URLs whose questions have changed. The
-//! session resumes only when each is kept or withdrawn.
+//! Refuses to resume a session that `session repair` has paused until the operator has decided whether two things still count: approvals
+//! and other signals that arrived during the pause, and approval URLs that were sent out with a value which the repair has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

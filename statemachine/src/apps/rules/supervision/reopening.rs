@@ -1,5 +1,7 @@
 //! Restores the kept copies of a session's journals from before its checkpoints, so that `session repair` can correct a step of an earlier
-//! loop iteration. From feature level 10 on.
+//! loop iteration.
+//!
+//! It applies from feature level 10 on.
 //!
 //! Invariant: all roles return to the checkpoints of one copy. Only those were stored together with the messages in transit across them.
 

@@ -1,5 +1,7 @@
-//! Records what an open repair knows about the answers that may still arrive: the waits that it has rolled back, and the URLs that were
-//! handed out before it. Their senders may have seen the wrong value, so an operator decides whether they count. From feature level 11 on.
+//! Records which approvals may still arrive for questions that `session repair` has rolled back: the waits for signals, and the callback
+//! URLs that were already sent out. Their senders may have seen the wrong value, so an operator decides whether they count.
+//!
+//! It applies from feature level 11 on.
 //!
 //! Invariants
 //! * while a repair is open, no role receives a signal that has arrived after its cut, unless an operator has resumed the session since;

@@ -1,4 +1,5 @@
-//! Applies an agent's decisions about the calls that a rollback has cut off: to keep, reuse, compensate or list each of them.
+//! Applies an agent's decision about a call that a rollback has cut off: its effect stays until the role repeats the call, a repeated call
+//! takes its outcome, it is compensated, or it is listed for an operator to check.
 
 use std::collections::{BTreeMap, BTreeSet};
 

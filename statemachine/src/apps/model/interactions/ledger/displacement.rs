@@ -1,5 +1,5 @@
-//! Applies a rollback to the ledger: the calls after the recovery line leave their roles' journals and become *leftovers*, which wait to be
-//! reused, compensated or listed.
+//! Applies a rollback to a session's record of calls: those after the recovery line leave their roles' journals and become *leftovers*,
+//! which wait to be reused by an equal call, compensated, or listed for an operator to check.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
 //! Tracks the steps that are *in doubt*: they have not reported a success, but may have acted all the same, for example before a timeout.
-//! From feature level 8 on.
+//!
+//! It applies from feature level 8 on.
 
 use rekindle_protocol::image::RoleId;
 

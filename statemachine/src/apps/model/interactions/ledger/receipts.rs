@@ -1,5 +1,6 @@
 //! Tracks the steps and child sessions that have succeeded after their callers stopped waiting, so that they are listed for an operator.
-//! From feature level 9 on.
+//!
+//! It applies from feature level 9 on.
 
 use rekindle_protocol::image::RoleId;
 

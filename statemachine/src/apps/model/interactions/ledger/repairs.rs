@@ -1,5 +1,7 @@
 //! Records which of the calls that `session repair` has cut off may still be reused. Their effects stay in place until the restarted roles
-//! have repeated all that they can, and the rest are then compensated or listed together. From feature level 10 on.
+//! have repeated all that they can. The rest are then compensated, or listed for an operator to check.
+//!
+//! It applies from feature level 10 on.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,5 +1,7 @@
-//! Records what `session rewind` does with the steps that it discards: which effects stay and are listed, which failed steps keep their
-//! idempotency keys, and which results an operator has supplied. From feature level 9 on.
+//! Records what `session rewind` does with the steps that it discards: which effects stay and are listed for an operator to check, which
+//! failed steps keep their idempotency keys, and which results an operator has supplied.
+//!
+//! It applies from feature level 9 on.
 
 use rekindle_protocol::image::RoleId;
 

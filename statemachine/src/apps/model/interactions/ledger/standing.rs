@@ -1,4 +1,5 @@
-//! The states of a call that a rollback has cut off, from undecided to kept, compensated or listed, and the transitions between them.
+//! The states of a call that a rollback has cut off, and the transitions between them: it is undecided at first, and then kept for the role
+//! to repeat, compensated, or listed for an operator to check.
 
 use serde::{Deserialize, Serialize};
 

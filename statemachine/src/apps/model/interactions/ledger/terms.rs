@@ -1,5 +1,7 @@
 //! The operator's choices that are stored with a rewind or a repair, such as a supplied result or the steps that were undone by hand, and
-//! how they apply to each affected step. From feature level 9 on.
+//! how they apply to each affected step.
+//!
+//! It applies from feature level 9 on.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
