@@ -235,7 +235,7 @@ pub(crate) fn judge(
     };
     // A role that has chosen to roll back when it differs has accepted its new course.
     let may_stop = track.policy != Policy::ReplayOrRollBack && !calls.state.accepts_divergence;
-    let pauses = wait.pauses.or(departure.pauses).or(skips.last_step.as_ref().map(|(_, pauses)| *pauses));
+    let pauses = wait.pauses.or(skips.last_step.as_ref().map(|(_, pauses)| *pauses)).or(departure.pauses);
     let (is_acting, stops) = (departure.is_acting, departure.is_acting && may_stop && pauses == Some(true));
     let delay_ms = match (is_blocked, stops) {
         (false, _) => patience_ms,
