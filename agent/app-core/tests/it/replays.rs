@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rekindle_app_core::ProcessId;
-use rekindle_statemachine::apps::command::{Action, Start};
+use rekindle_statemachine::apps::command::Start;
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::apps::summary::Status;
@@ -162,30 +162,17 @@ fn a_replay_that_sends_and_returns_in_place_of_a_step_pauses() {
 }
 
 #[test]
-fn a_replay_that_skips_its_receive_acts_only_once_that_is_accepted() {
-    for is_moved in [false, true] {
-        let mut session = Session::start();
-        session.reach_receive();
-        if is_moved {
-            session.cluster.control(SESSION, Action::Pause).expect("paused");
-            session.settle();
-            session.cluster.control(SESSION, Action::Resume).expect("resumed");
-            session.settle();
-        } else {
-            session.crash();
-        }
-        while session.cluster.get(SESSION).expect("unfinished").0.status != Status::Paused {
-            session.stray();
-            session.wait(2);
-            assert_eq!(session.agent.workers.runs, 1);
-        }
-        let reason = session.cluster.get(SESSION).expect("unfinished").0.reason;
-        assert!(reason.contains("it skips its open `receive`, and runs step `charge` instead"), "{reason}");
-        session.cluster.control(SESSION, Action::ResumeWithChanges).expect("resumed");
-        session.settle();
+fn a_replay_that_skips_its_receive_pauses() {
+    let mut session = Session::start();
+    session.reach_receive();
+    session.crash();
+    while session.cluster.get(SESSION).expect("unfinished").0.status != Status::Paused {
         session.stray();
-        assert_eq!(session.agent.workers.runs, 2);
+        session.wait(2);
+        assert_eq!(session.agent.workers.runs, 1);
     }
+    let reason = session.cluster.get(SESSION).expect("unfinished").0.reason;
+    assert!(reason.contains("it skips its open `receive`, and runs step `charge` instead"), "{reason}");
 }
 
 #[test]
@@ -222,20 +209,4 @@ fn a_slow_replay_gets_a_warning_and_stops_in_the_end() {
     session.cluster.now.0 += 3_600_000;
     session.settle();
     assert!(log(&session).contains("it has to run step `charge`"), "{}", log(&session));
-}
-
-#[test]
-fn expired_timeouts_that_fill_half_of_the_journal_get_a_warning() {
-    let mut session = Session::start();
-    let (process, instance) = session.agent.workers.by_role["b"];
-    for _ in 0..1030 {
-        let header = FromWorker::Elapse { timers: "t".repeat(64 << 10), seen: 1, optional: false };
-        session.agent.engine.accept(process, Frame { instance, header, body: "".into() }, session.cluster.now);
-        session.agent.poll(&session.cluster);
-    }
-    session.wait(5);
-    let (summary, details) = session.cluster.get(SESSION).expect("unfinished");
-    let log = format!("{:?}", details.log);
-    assert_eq!(summary.status, Status::Running);
-    assert!(log.contains("50% of the limit") && log.contains("`ctx.checkpoint`"), "{log}");
 }

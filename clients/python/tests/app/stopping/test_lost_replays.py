@@ -228,7 +228,10 @@ def test_a_replay_that_skips_its_receive_pauses(make_provider):
         handle.send("go", role="a")
         assert provider.end(handle) == ("paused", [])
         assert "it skips its open `receive`, and runs step `do`" in handle.status().reason
-    assert provider.effects == ["begin"]
+        assert provider.effects == ["begin"]
+        handle.resume(accept_changes=True)
+        handle.result(TIMEOUT)
+    assert provider.effects == ["begin", "stray"]
 
 
 @pytest.mark.parametrize("edition", [2, 3])
@@ -255,3 +258,15 @@ def test_a_timer_that_a_checkpoint_has_ended_is_not_missed(make_provider, editio
     with provider.serve() as client:
         assert wake(provider, client.start(flow)) == ("completed", [])
     assert provider.effects == ["before", "after"]
+
+
+def test_a_journal_at_half_of_its_limit_gets_a_warning(provider):
+    @provider.app.workflow
+    async def flow(ctx):
+        for _ in range(350):
+            await ctx.step("fill", bytes, 200_000, idempotent=True)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        handle.result(TIMEOUT)
+        assert any("50% of the limit" in line.text and "`ctx.checkpoint`" in line.text for line in handle.logs())
