@@ -38,7 +38,7 @@ def main(arguments: list[str]) -> int:
     except RekindleError as error:
         if error.__cause__ is not None:
             sys.stderr.write(user_traceback(error.__cause__))
-        print(f"error: {error}", file=sys.stderr)
+        print(f"error: {error}", *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
         return 1
     return 0
 

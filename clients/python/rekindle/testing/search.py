@@ -98,6 +98,10 @@ def search(
         findings.error = plan.mocks.refusal
         return findings
     findings.error = errors.from_fault(fault)
+    if fault.get("roles") and not (plan.cast or plan.services or first_and_last):
+        app = next(app for app in plan.deployed if app.name == fault["culprit"])
+        if app.has_protocol and not app.inline_protocol and set(app.roles) < set(fault["roles"]):
+            findings.error = errors.missing_roles(app, fault)
     if first_and_last:
         findings.error.__cause__ = first_and_last[0 if fault["in_first_run"] else -1].exceptions.get(fault["culprit"])
     return findings

@@ -98,8 +98,10 @@ def test_a_missed_deadline_fails_the_session_in_all_crash_runs(approval):
 
 
 def test_the_roles_must_be_those_of_the_protocol(make_app):
-    with pytest.raises(rekindle.AppError, match=r"its protocol has \['a', 'b'\]"):
+    with pytest.raises(rekindle.AppError, match=r"its protocol has \['a', 'b'\]") as caught:
         run(with_role(make_app()))
+    assert str(caught.value).endswith("declares the roles ['a'], but its protocol has ['a', 'b']")
+    assert "no code for the role `b`" in caught.value.__notes__[0] and 'play={"b"' in caught.value.__notes__[0]
 
 
 def with_role(app):
