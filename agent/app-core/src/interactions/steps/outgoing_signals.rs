@@ -1,4 +1,4 @@
-//! Sends the calls of `ctx.send_signal` and `ctx.cancel_child` to the state machine, which performs them, and turns its replies into the
+//! Sends the calls of `ctx.send_signal` and `ctx.cancel_child` to the cluster's nodes, which perform them, and turns their replies into the
 //! outcomes of those steps.
 
 use rekindle_statemachine::apps::command::Refusal;
