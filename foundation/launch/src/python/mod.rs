@@ -12,6 +12,7 @@ mod sdk;
 mod uv_lock;
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -109,7 +110,7 @@ impl Interpreter {
             version,
             package,
             describes_schemas: has_schemas == "1",
-            has_templates: has_templates == "1",
+            has_templates: has_templates == "1" && !is_script(program),
             environment: None,
             sources: Vec::new(),
             _metadata: None,
@@ -151,7 +152,8 @@ impl Interpreter {
         self.describes_schemas
     }
 
-    /// False if its installed `rekindle` package is of a release that cannot fork workers from a template.
+    /// False if its installed `rekindle` package is of a release that cannot fork workers from a template, or if the program is a
+    /// wrapper script, which has to run for each worker.
     pub fn has_templates(&self) -> bool {
         self.has_templates
     }
@@ -184,6 +186,11 @@ pub fn package(cache: &Cache) -> io::Result<Entry> {
         })
     });
     entry.map_err(|error| io::Error::other(format!("cannot unpack the `rekindle` Python package: {error}")))
+}
+
+fn is_script(program: &Path) -> bool {
+    let mut start = [0; 2];
+    fs::File::open(program).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == *b"#!"
 }
 
 /// Writes the bytecode of an unpacked package, once for each version of Python. Under `PYTHONDONTWRITEBYTECODE`, every process would

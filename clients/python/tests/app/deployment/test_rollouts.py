@@ -35,7 +35,7 @@ async def order(ctx, kind):
         time.sleep(0.05)
     await reserve()
     if kind == "parent":
-        return await ctx.call(order, "signal", id="child")
+        return await ctx.call(order, "signal")
     if kind == "sleep":
         await ctx.sleep(3600)
     await ctx.publish(VERSION if kind == "changed" else "waiting")
@@ -74,6 +74,7 @@ def test_only_a_session_whose_wait_has_changed_is_woken(cluster, client, tmp_pat
         client.start("shop.order", kind, id=id)
     count = len(kinds) + 1
     until_all_wait(client, count)
+    (child,) = {it.id for it in client.list()} - set(kinds)
     attach(cluster, "shop", "2")
     entries = cluster.metrics(1)["rekindle_applied_index"]
     cluster.stop("shop1")
@@ -82,9 +83,9 @@ def test_only_a_session_whose_wait_has_changed_is_woken(cluster, client, tmp_pat
     until_all_wait(client, count)
 
     runs = [line.split()[0] for line in (tmp_path / "runs").read_text().splitlines() if line.endswith(" 2")]
-    assert sorted(runs) == sorted([*kinds, "child", "changed"]), "each has a trial, and one runs again"
+    assert sorted(runs) == sorted([*kinds, child, "changed"]), "each has a trial, and one runs again"
     assert cluster.metrics(1)["rekindle_applied_index"] - entries < 2 * count
-    for id in ("order-0", "child", "changed"):
+    for id in ("order-0", child, "changed"):
         client.session(id).send("pay", {"cents": 5})
     assert [client.session(id).result(TIMEOUT) for id in ("order-0", "parent", "changed")] == ["2"] * 3
 

@@ -283,6 +283,19 @@ def test_an_sdk_without_templates_starts_cold(cluster, tmp_path):
     assert "ImportError" not in (cluster.directory / "agent.log").read_text()
 
 
+@pytest.mark.slow
+def test_a_wrapper_around_python_runs_for_each_worker(cluster, tmp_path):
+    wrapper = tmp_path / "python"
+    wrapper.write_text(f'#!/bin/sh\nWRAPPED=$$ exec {sys.executable} "$@"\n')
+    wrapper.chmod(0o755)
+    (tmp_path / "app").mkdir()
+    source = f"NAME, SETTINGS = 'wrapped', {{}}\n{APP}\nsys.executable = {str(wrapper)!r}"
+    (tmp_path / "app" / "wrapped.py").write_text(source)
+    cluster.cli("deploy", tmp_path / "app" / "wrapped.py", REKINDLE_PYTHON=str(wrapper))
+    worker = run(cluster, "wrapped.look")
+    assert worker["environment"]["WRAPPED"] == str(worker["pid"])
+
+
 def test_the_embedded_sdk_is_compiled_although_python_writes_no_bytecode(cluster, tmp_path):
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "bare"], check=True)
     (tmp_path / "app").mkdir()
