@@ -26,6 +26,7 @@ mod rewinds;
 mod spent;
 mod standing;
 mod terms;
+mod urls;
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
