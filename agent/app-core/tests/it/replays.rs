@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rekindle_app_core::ProcessId;
-use rekindle_statemachine::apps::command::Start;
+use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::apps::summary::Status;
@@ -101,6 +101,14 @@ impl Session {
         self.send(&[("b", json!({"type": "failed", "error": "MemoryError"}))]);
     }
 
+    /// Resumes the session, and assigns it to the agent as the leader would.
+    fn resume(&mut self, action: Action) {
+        self.cluster.control(SESSION, action).expect("resumed");
+        let session = self.cluster.machine.apps().find(&world::id(SESSION)).expect("unfinished").generation;
+        self.cluster.apply(AppCommand::Wake { session, host: Some(self.agent.host.clone()) }).expect("assigned");
+        self.settle();
+    }
+
     /// Lets a second of simulated time pass.
     fn settle(&mut self) {
         let Session { cluster, agent } = self;
@@ -162,17 +170,31 @@ fn a_replay_that_sends_and_returns_in_place_of_a_step_pauses() {
 }
 
 #[test]
-fn a_replay_that_skips_its_receive_pauses() {
-    let mut session = Session::start();
-    session.reach_receive();
-    session.crash();
-    while session.cluster.get(SESSION).expect("unfinished").0.status != Status::Paused {
+fn a_replay_that_skips_its_receive_acts_only_once_that_is_accepted() {
+    for is_moved in [false, true] {
+        let mut session = Session::start();
+        session.reach_receive();
+        if is_moved {
+            session.cluster.control(SESSION, Action::Pause).expect("paused");
+            session.settle();
+            session.resume(Action::Resume);
+        } else {
+            session.crash();
+        }
+        for _ in 0..5 {
+            if session.cluster.get(SESSION).expect("unfinished").0.status != Status::Paused {
+                session.stray();
+                session.wait(2);
+            }
+            assert_eq!(session.agent.workers.runs, 1);
+        }
+        let reason = session.cluster.get(SESSION).expect("unfinished").0.reason;
+        assert!(reason.contains("it skips its open `receive`, and runs step `charge` instead"), "{reason}");
+        session.resume(Action::ResumeWithChanges);
         session.stray();
         session.wait(2);
-        assert_eq!(session.agent.workers.runs, 1);
+        assert_eq!(session.agent.workers.runs, 2);
     }
-    let reason = session.cluster.get(SESSION).expect("unfinished").0.reason;
-    assert!(reason.contains("it skips its open `receive`, and runs step `charge` instead"), "{reason}");
 }
 
 #[test]
