@@ -198,9 +198,10 @@ impl OpenWait {
         OpenWait { id, name: name.to_owned(), kind, position, build, pauses: None, end: None, duration_ms: None }
     }
 
-    /// Whether a role that starts at a checkpoint at this position has to repeat it. That checkpoint may have ended a timer.
+    /// Whether a role that starts at a checkpoint at this position has to repeat it. A restored role may run other code than the
+    /// recorded one before its first wait, such as a step that reconnects, and the checkpoint may have ended a timer.
     pub(super) fn is_owed(&self, checkpoint: Option<u64>) -> bool {
-        self.kind != WaitKind::Timer || checkpoint != Some(self.position)
+        checkpoint != Some(self.position)
     }
 
     /// When it ends by itself, for a role at the end of its journal. A duration began no earlier than that role's clock, unless it is concurrent.

@@ -75,7 +75,11 @@ impl Skips {
 
     /// Notes a request of the instance, once it has its key in the journal.
     pub(super) fn note_return(&mut self, request: &Request) {
-        self.waits.remove(if matches!(request.header, FromWorker::Receive { .. }) { RECEIVE } else { request.key() });
+        let key = if matches!(request.header, FromWorker::Receive { .. }) { RECEIVE } else { request.key() };
+        if let Some(reached) = self.waits.remove(key) {
+            // A timer that has lost a race stays registered, so one from before a later wait may have had no caller.
+            self.waits.retain(|_, wait| wait.kind != WaitKind::Timer || wait.position >= reached.position);
+        }
     }
 
     /// Notes a request that has no record.

@@ -75,6 +75,24 @@ def test_a_timer_that_is_due_may_be_skipped_with_the_wait_that_it_races(make_pro
     assert provider.effects == ["begin", "send"]
 
 
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_restored_role_may_run_a_step_before_the_wait_at_its_checkpoint(make_provider, edition):
+    provider = make_provider(edition=edition, evict_after=0.01)
+
+    @provider.app.workflow(checkpoint_every=1)
+    async def flow(ctx):
+        if ctx.restored:
+            await provider.do("reconnect")
+        else:
+            await provider.do("connect")
+            await ctx.checkpoint(True)
+        await ctx.signal("go")
+
+    with provider.serve() as client:
+        assert wake(provider, client.start(flow)) == ("completed", [])
+    assert provider.effects == ["connect", "reconnect"]
+
+
 def test_the_timer_after_a_skipped_one_runs_its_full_time(make_provider):
     provider, runs = make_provider(evict_after=0.01), []
 
