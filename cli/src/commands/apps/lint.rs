@@ -117,7 +117,7 @@ fn judge(app: &AppFile) -> Result<Checked<'_>> {
             }
         }
     }
-    let passed = app.description.lint.warnings.is_empty();
+    let passed = app.description.lint.warnings.iter().all(|finding| finding.advisory);
     let report = &app.description.lint;
     Ok(Checked { app: revision.app, passed, protocols, report, unchecked, undeclared, protocol_warnings })
 }

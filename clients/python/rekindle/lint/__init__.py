@@ -47,11 +47,12 @@ def report(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
     def entry(role: str, finding: Finding, lead: str = "") -> dict[str, Any]:
         text = finding._replace(message=lead + finding.message).render(directory)
         file, line, _ = finding.place
-        return {"role": role, "file": file, "line": line, "message": finding.message, "text": text}
+        found = {"role": role, "file": file, "line": line, "message": finding.message, "text": text}
+        return {**found, "advisory": True} if finding.is_advisory else found
 
     return {
         "warnings": [entry(it.role, warning) for it in verdicts for warning in it.warnings]
-        + [entry(role, warning) for role, warning in readings]
+        + [entry(role, warning._replace(is_advisory=True)) for role, warning in readings]
         + [entry("", warning) for warning in _unknown_varies()],
         "followed": [it.role for it in verdicts if not it.obstacle],
         "not_followed": [

@@ -27,6 +27,8 @@ class Finding(NamedTuple):
     place: Place
     message: str
     hint: str = ""
+    is_advisory: bool = False
+    """The program may be right all the same, so this does not fail the check."""
 
     def render(self, directory: str) -> str:
         """The place, relative to `directory` if it is inside, with the message, the source line and the hint."""

@@ -152,7 +152,7 @@ def _dead_code(walk: Walk) -> list[Finding]:
         f"role `{walk.role}` never runs this: it has had its last message when it waits at {wait.seen_from(place)}, "
         "so it is dropped there when the others finish"
     )
-    return [Finding(place, problem, "move this code before the wait, or remove the wait")]
+    return [Finding(place, problem, "move this code before the wait, or remove the wait", is_advisory=True)]
 
 
 def _entry(role: Role) -> Place:

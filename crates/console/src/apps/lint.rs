@@ -47,6 +47,9 @@ pub struct Finding {
     pub message: String,
     /// The place, the message, the source line and a hint.
     pub text: String,
+    /// The program may be right all the same, so this does not fail the check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub advisory: bool,
 }
 
 impl Report {
