@@ -116,12 +116,13 @@ class Firings:
         self._follow_position()
         is_sleep = len(call) == 3 and asyncio.isfuture(call[1])
         self._ordinals[is_sleep] += 1
-        delay_ms = (float(when) - time.monotonic()) * 1000
+        due = self._real_time(when)
+        delay_ms = (due - time.monotonic()) * 1000
         delay_ms = round(max(delay_ms, 0)) if delay_ms < _MAX_DELAY_MS else _MAX_DELAY_MS
         name = Name(*self._position, int(is_sleep), self._ordinals[is_sleep], delay_ms)
         timer = _Timer(name, when, call, copy_context() if context is None else context)
         timer.deadline = when if self.clock is None else Reading(float(when), self.clock)
-        timer.handle = schedule(float(when), self._note_due, timer, wake, context=timer.context)
+        timer.handle = schedule(due, self._note_due, timer, wake, context=timer.context)
         if len(self._timers) >= self._prune_at:
             self._timers = {key: it for key, it in self._timers.items() if it.is_pending}
             self._prune_at = 2 * len(self._timers) + _PRUNING_SLACK
@@ -147,7 +148,7 @@ class Firings:
         """
         self._follow_position()
         own = (self._timers.get((*self._position, 0, ordinal + 1)) for ordinal in range(self._ordinals[0]))
-        if deadlines := [float(timer.when) for timer in own if timer is not None and timer.is_pending]:
+        if deadlines := [self._real_time(timer.when) for timer in own if timer is not None and timer.is_pending]:
             left_ms = min((min(deadlines) - time.monotonic()) * 1000, _MAX_DELAY_MS)
             self._memos.tell(_EXPIRY, f"{round(time.time() * 1000 + left_ms)} {key}")
 
@@ -208,6 +209,8 @@ class Firings:
         if firing == "replayed":
             for name in names:
                 self._fire(self._find(name, position[0], code == self._code))
+            if self.clock is not None and not self._link.unseen_firings:
+                self._loop.call_soon(self.clock.finish)
             return
         self.is_asking = False
         if firing != "declined":
@@ -217,6 +220,9 @@ class Firings:
         elif firing == "recorded" and not self._may_lack_timeout and self._repeats is None:
             self._memos.put(_COMPLETE, "", lasting=True)
 
+    def _real_time(self, when: float) -> float:
+        return float(when) - (0 if self.clock is None else self.clock.lead)
+
     def _awaits_thread(self, seconds: float, names: list[Name]) -> bool:
         """Whether a thread still runs that had ended when the recorded timers fired. It gets the time that the replay has skipped."""
         recorded = round(seconds % 1 * _THREADS) - 1
@@ -225,7 +231,7 @@ class Firings:
             return False
         now = time.monotonic()
         self._threads_since = self._threads_since or now
-        took_seconds = self.clock.skipped + max(name.delay_ms for name in names) / 1000
+        took_seconds = self.clock.skipped + self.clock.lead + max(name.delay_ms for name in names) / 1000
         return now < self._threads_since + 2 * took_seconds + _PATIENCE_SECONDS
 
     def _note_due(self, timer: _Timer, wake: Callable[[], None]) -> None:

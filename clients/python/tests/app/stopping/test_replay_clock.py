@@ -1,4 +1,4 @@
-"""A replay skips the waits of asyncio. Its role can measure them, and no clock moves ahead."""
+"""A replay skips the waits of asyncio. Its role can measure them, and the real clock still applies."""
 
 import asyncio
 import copy
@@ -46,6 +46,33 @@ def test_a_replay_measures_its_sleep_and_agrees_with_the_real_clock(make_provide
     assert (elapsed >= HOUR, is_due, is_ahead) == (True, True, False)
     # A rate limiter would hand these to another session.
     assert time.monotonic() - HOUR / 2 < began <= now <= time.monotonic()
+
+
+@pytest.mark.parametrize("convert", [int, round, lambda now: float(now), lambda now: now * 1000 / 1000], ids=["int", "round", "float", "scaled"])
+def test_a_replay_measures_its_sleep_with_converted_readings(make_provider, convert):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        began = convert(loop.time())
+        await asyncio.sleep(seconds)
+        elapsed = convert(loop.time()) - began
+        timer = loop.call_later(HOUR, int)
+        timer.cancel()
+        return elapsed, timer.when() - time.monotonic()
+
+    elapsed, delay = replayed(make_provider(evict_after=0.01), body)
+    assert elapsed >= HOUR - 1
+    assert HOUR / 2 < delay <= HOUR + 1
+
+
+def test_a_token_bucket_does_not_move_the_clock_and_later_readings_are_plain(make_provider):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        tokens = (loop.time() - refilled_at) * 10
+        await asyncio.sleep(seconds)
+        return tokens > 0, loop.time() <= time.monotonic(), type(loop.time())
+
+    refilled_at = time.monotonic()
+    assert replayed(make_provider(evict_after=0.01), body) == (True, True, float)
 
 
 def test_a_timer_for_the_real_clock_is_not_due_after_a_skipped_sleep(make_provider):
