@@ -85,7 +85,7 @@ const FIELDS: &str = "
     AppCut role from_position to_position
     AppAffectedStep role name fate
     AppRollbackMessage sender receiver label sent_position received_position undone
-    AppRewindReply plan created skipped unmatched revision version latest_revision needs_decision
+    AppRewindReply plan created skipped unmatched revision version latest_revision needs_decision newer_version
     AppResolveReply steps
     AppResolution step time_ms who
     AppTimeline entries omitted graphs model_usage operations

@@ -1083,7 +1083,7 @@ class AppResolution(_message.Message):
     def __init__(self, step: _Optional[_Union[AppAffectedStep, _Mapping]] = ..., time_ms: _Optional[int] = ..., who: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class AppRewindReply(_message.Message):
-    __slots__ = ("plan", "created", "unchecked", "warning", "skipped", "unmatched", "revision", "version", "latest_revision", "needs_decision")
+    __slots__ = ("plan", "created", "unchecked", "warning", "skipped", "unmatched", "revision", "version", "latest_revision", "needs_decision", "newer_version")
     PLAN_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     UNCHECKED_FIELD_NUMBER: _ClassVar[int]
@@ -1094,6 +1094,7 @@ class AppRewindReply(_message.Message):
     VERSION_FIELD_NUMBER: _ClassVar[int]
     LATEST_REVISION_FIELD_NUMBER: _ClassVar[int]
     NEEDS_DECISION_FIELD_NUMBER: _ClassVar[int]
+    NEWER_VERSION_FIELD_NUMBER: _ClassVar[int]
     plan: AppRollback
     created: bool
     unchecked: str
@@ -1104,7 +1105,8 @@ class AppRewindReply(_message.Message):
     version: str
     latest_revision: int
     needs_decision: bool
-    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ..., warning: _Optional[str] = ..., skipped: _Optional[str] = ..., unmatched: _Optional[str] = ..., revision: _Optional[int] = ..., version: _Optional[str] = ..., latest_revision: _Optional[int] = ..., needs_decision: _Optional[bool] = ...) -> None: ...
+    newer_version: str
+    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ..., warning: _Optional[str] = ..., skipped: _Optional[str] = ..., unmatched: _Optional[str] = ..., revision: _Optional[int] = ..., version: _Optional[str] = ..., latest_revision: _Optional[int] = ..., needs_decision: _Optional[bool] = ..., newer_version: _Optional[str] = ...) -> None: ...
 
 class AppTimeline(_message.Message):
     __slots__ = ("entries", "omitted", "graphs", "model_usage", "operations")

@@ -208,6 +208,7 @@ export const MESSAGES = {
     version: [52, "string"],
     latestRevision: [53, "uint64"],
     needsDecision: [54, "bool"],
+    newerVersion: [55, "string"],
   },
   AppRepairRequest: {
     options: [1, "AppRewindRequest", "optional"],

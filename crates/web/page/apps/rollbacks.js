@@ -176,7 +176,8 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   const repair = async (question, act, result) => {
     const { plan } = await post("repair", { dry_run: true }, result);
     const undecided = plan.steps.filter(({ fate }) => fate === "undecided");
-    const answers = undecided.map((it) => `${it.role}:${it.key || it.name}`);
+    const hasNamesake = (/** @type {Rollback["steps"][number]} */ own) => undecided.some((it) => it !== own && it.role === own.role && it.name === own.name);
+    const answers = undecided.map((it) => `${it.role}:${(hasNamesake(it) && it.key) || it.name}`);
     const fates = stepFates({ ...plan, steps: plan.steps.filter(({ fate }) => fate !== "undecided") });
     const choices = undecided.map((it, at) => keepBox(at, `The answer ${it.role}:${it.name}${it.arguments && ` (${it.arguments})`}`));
     const reason = await askForReason([describePlan(question, plan, fates), choices], act);

@@ -10,6 +10,7 @@ pub(super) mod interface;
 mod links;
 pub(crate) mod lookup;
 pub(crate) mod relocation;
+mod repair_versions;
 pub(super) mod repairs;
 pub(super) mod resolutions;
 pub(super) mod rewinds;

@@ -56,6 +56,8 @@ struct Revision<'a> {
     number: u64,
     version: String,
     latest: u64,
+    /// Of the service that has the step, if that is not the leading one.
+    newer_version: Option<String>,
     sessions: Vec<&'a str>,
 }
 
@@ -167,9 +169,10 @@ impl<'a> Report<'a> {
         let group = classify(reply, args);
         if group.0 != Outcome::Refused && reply.revision > 0 {
             let (number, version, latest) = (reply.revision, reply.version.clone(), reply.latest_revision);
-            match self.revisions.iter_mut().find(|it| it.number == number) {
+            let newer_version = Some(reply.newer_version.clone()).filter(|it| !it.is_empty());
+            match self.revisions.iter_mut().find(|it| it.number == number && it.version == version) {
                 Some(revision) => revision.sessions.push(id),
-                None => self.revisions.push(Revision { number, version, latest, sessions: vec![id] }),
+                None => self.revisions.push(Revision { number, version, latest, newer_version, sessions: vec![id] }),
             }
         }
         if !reply.unchecked.is_empty() {
@@ -183,7 +186,7 @@ impl<'a> Report<'a> {
     }
 
     fn outdated(&self) -> impl Iterator<Item = &Revision<'a>> {
-        self.revisions.iter().filter(|it| it.number < it.latest)
+        self.revisions.iter().filter(|it| it.number < it.latest || it.newer_version.is_some())
     }
 
     fn text(&self, args: &RepairArgs) -> String {
@@ -215,6 +218,9 @@ impl<'a> Report<'a> {
                     .to_owned(),
             );
             lines.extend(self.parents.iter().map(|parent| format!("    {}", shown(&parent.command))));
+            lines.push(
+                "a parent pauses if a later effect cannot be undone; read its reason, and then resume it".to_owned(),
+            );
         }
         if self.left > 0 {
             lines.push(format!("{} left; repeat the command to continue", text::sessions(self.left as u64)));
@@ -227,11 +233,12 @@ impl<'a> Report<'a> {
         for (reason, sessions) in &self.unchecked {
             say(&format!("warning: {} not replayed against the new code: {}", count(sessions), shown(reason)));
         }
-        for Revision { number, latest, sessions, .. } in self.outdated() {
-            let sessions = count(sessions);
-            say(&format!(
-                "warning: revision {latest} is newer than revision {number}, which runs the step in {sessions}"
-            ));
+        for Revision { number, version, latest, newer_version, sessions } in self.outdated() {
+            let comparison = match newer_version {
+                Some(newer) => format!("version {} is newer than version {}", shown(newer), shown(version)),
+                None => format!("revision {latest} is newer than revision {number}"),
+            };
+            say(&format!("warning: {comparison}, which runs the step in {}", count(sessions)));
         }
         if let Some(command) = &self.upgrade_command {
             say(&format!("hint: if it has the fix, run `{}`", shown(command)));

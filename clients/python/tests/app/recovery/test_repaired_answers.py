@@ -328,6 +328,36 @@ def test_a_bad_release_prints_the_command_that_upgrades_the_new_runs(cluster, ad
     asks(handle, "end", 10)
 
 
+def test_an_upgrade_reaches_the_fix_of_another_service(cluster):
+    name = f"services-{uuid.uuid4().hex}"
+    text = "global protocol Tax(role shop, role office) { tax(int) from office to shop; done() from shop to office; }"
+
+    async def shop(ctx):
+        await ctx.signal("end", about=(await ctx.receive("office")).payload)
+        await ctx.send("office", "done")
+
+    def office(cents):
+        async def run(ctx):
+            await ctx.send("shop", "tax", await ctx.step("tax", lambda: cents, idempotent=True))
+            await ctx.receive("shop")
+
+        return run
+
+    def serve(role, function, version):
+        service = rekindle.App(name, protocol=rekindle.Protocol(text), edition=3)
+        service.role(role)(function)
+        return service.serve(endpoints=cluster.endpoints, version=version)
+
+    with serve("shop", shop, "1") as client, serve("office", office(99), "bad"):
+        asks(handle := client.start(name), "end", 99)
+        with serve("office", office(10), "fixed"):
+            command = [*bad_release(name, "tax", start_of(handle)), "--confirm", "tax"]
+            until(lambda: "version fixed is newer than version bad" in cluster.cli(*command, "--dry-run").stderr)
+            assert "(version fixed)" in cluster.cli(*command, "--upgrade").stdout
+            asks(handle, "end", 10)
+            handle.terminate()
+
+
 @pytest.mark.parametrize("is_replayable", [True, False])
 def test_a_kept_round_outlasts_a_release_if_its_trial_passes(cluster, admin, tmp_path, is_replayable):
     name = f"released-{is_replayable}".lower()

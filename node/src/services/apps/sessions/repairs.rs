@@ -18,6 +18,7 @@ use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_statemachine::printable::shell_word;
 
 use super::lookup::{self, Found};
+use super::repair_versions::has_newer_service;
 use super::rewinds::{self, given};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::AppsService;
@@ -100,7 +101,9 @@ async fn find_runs(cluster: &ClusterService, found: &Found, selection: &Selectio
     let mut runs = run_blocking(|| session.runs(&revision.spec, level, selection));
     // A step that an open repair has yet to run again needs only the move to the latest revision.
     let latest = cluster.replica.state().apps().latest(&revision.spec.app).map(|(id, _)| id);
-    runs.is_pending &= selection.upgrades && latest.is_some_and(|id| id != session.revision);
+    let is_outdated =
+        || latest.is_some_and(|id| id != session.revision) || has_newer_service(cluster, session, &revision.spec);
+    runs.is_pending = runs.is_pending && selection.upgrades && is_outdated();
     Ok(runs)
 }
 

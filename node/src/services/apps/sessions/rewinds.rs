@@ -29,7 +29,7 @@ use super::confirmation::{self, Confirmation};
 use super::follow::Follower;
 use super::lookup::{self, Found};
 use super::repairs::{self, Named};
-use super::{forks, snapshots};
+use super::{forks, repair_versions, snapshots};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::{compatibility, sizes};
 use crate::services::apps::{AppsService, session_prefix};
@@ -98,19 +98,21 @@ pub(super) async fn go_back(
     }
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
-    let upgrade = network.filter(|_| session.revision != revision).map(|network| (revision, network));
+    let is_outdated = || named.is_some() && repair_versions::has_newer_service(cluster, &session, &own.spec);
+    let upgrade = network.filter(|_| session.revision != revision || is_outdated()).map(|network| (revision, network));
+    let (role, upgrades) = (target.as_ref().map_or("", |it| saved.network.role_name(it.role)), upgrade.is_some());
+    let mut reply = repair_versions::reply(cluster, &session, (revision, &*spec), (role, upgrades));
     let rewind = Rewind { number: 1, target, is_fork: false, upgrade, options };
     let (is_running, now) = (!rewind.needs_release() && session.host().is_some(), cluster.replica.state().time());
     let mut plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
-    let mut reply = revision_reply(cluster, revision);
     if let Some(why) = objection.or_else(|| rewind.options.as_ref()?.check_confirmed(&plan, &saved.network).err()) {
         if !request.dry_run {
             return Err(refuse(why));
         }
         (reply.warning, reply.needs_decision) = (format!("needs a confirmation: {why}"), true);
     }
-    let trial = Trial { cluster, revision, network: renumbered };
-    if !request.force && (rewind.upgrade.is_some() || current.passes_release(&session)) {
+    let trial = Trial { cluster, revision, network: renumbered, upgrades };
+    if !request.force && (upgrades || current.passes_release(&session)) {
         let checked = trial.replay_to_line(&session, &plan).await?.map_err(refuse)?;
         reply.unchecked = checked.unchecked;
         if reply.warning.is_empty() {
@@ -156,18 +158,6 @@ fn aim(session: &AppSession, spec: &RevisionSpec, request: &v1::AppRewindRequest
     let target = Saved::copy(session, spec).target(given(&request.role), given(&request.step))?;
     let missing = format!("the last step of session `{}` has not failed: name a step or a role", session.id);
     target.ok_or(Refusal::Invalid(missing))
-}
-
-/// A reply that names the revision on which the session continues.
-fn revision_reply(cluster: &ClusterService, id: RevisionId) -> v1::AppRewindReply {
-    let state = cluster.replica.state();
-    let Some(revision) = state.apps().revision(id) else { return v1::AppRewindReply::default() };
-    v1::AppRewindReply {
-        revision: revision.number,
-        version: revision.spec.attached.as_ref().map(|it| it.version.clone()).unwrap_or_default(),
-        latest_revision: state.apps().latest(&revision.spec.app).map_or(revision.number, |(_, it)| it.number),
-        ..Default::default()
-    }
 }
 
 /// Makes a plan exact with the finding of its dry run, and returns a warning. Without a finding, the plan keeps its conditions.
@@ -229,6 +219,8 @@ struct Trial<'a> {
     cluster: &'a ClusterService,
     revision: RevisionId,
     network: Shared<Network>,
+    /// The session moves to the revision, and to the current version of every service.
+    upgrades: bool,
 }
 
 impl Trial<'_> {
@@ -237,8 +229,7 @@ impl Trial<'_> {
         let target = cluster.replica.state().apps().revision(revision).map(|it| Arc::clone(&it.spec));
         let target =
             target.ok_or_else(|| RequestError::invalid("the session's revision no longer exists".to_owned()))?;
-        let binding =
-            if revision == session.revision { session.binding.clone() } else { session.binding.without_versions() };
+        let binding = if self.upgrades { session.binding.without_versions() } else { session.binding.clone() };
         let copy = session.with_binding(binding);
         compatibility::replay(cluster, (&copy, plan), (revision, &target), self.network.clone()).await
     }
@@ -251,7 +242,7 @@ impl Trial<'_> {
     ) -> Result<Result<v1::AppControlReply, String>, RequestError> {
         // Whether a result decodes is a separate question.
         let cuts = Rollback { terms: None, ..plan.clone() };
-        if self.revision != session.revision {
+        if self.upgrades {
             let tried = (session, Some(&cuts));
             return compatibility::check_move(self.cluster, tried, self.revision, self.network.clone()).await.map(Ok);
         }

@@ -57,7 +57,12 @@ impl Preview<'_> {
         let (mut entries, mut in_advance) = (Vec::new(), choices.clone());
         for signal in signals.iter().filter(|it| is_cut(it.role) && needs_decision(it, &callbacks)) {
             let role = self.trace.network.role_name(signal.role);
-            let fate = match choices.of_signal(role, signal, &signals)? {
+            let choice = choices.of_signal(role, signal, &signals)?;
+            // An agent of an earlier release would ignore the number.
+            if repair.open_urls.is_none() && choice != choices.of(role, &[signal.name()])? {
+                return Err("a signal's number needs feature level 11\nhint: use its name".to_owned());
+            }
+            let fate = match choice {
                 Some(Choice::AskAgain) => Fate::Withdrawn,
                 None if !is_decided => Fate::Undecided,
                 Some(Choice::Keep) | None => Fate::Answered,

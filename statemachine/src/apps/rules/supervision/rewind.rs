@@ -13,6 +13,7 @@ use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::lifecycle::reshaping;
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
+use crate::apps::rules::placement::bindings;
 use crate::apps::rules::timeline::{note_refusal, note_rollback};
 use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};
@@ -190,7 +191,13 @@ fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
     let session = context.state.session(generation).filter(|session| session.host().is_none());
     let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());
     let Some((revision, network)) = pending else { return };
-    let outcome = reshaping::request(context, generation, revision, &network);
+    let is_repair =
+        session.and_then(|it| it.rollbacks.as_ref()?.request.as_ref()).is_some_and(Rewind::uses_guarded_repairs);
+    let mut outcome = reshaping::request(context, generation, revision, &network);
+    if is_repair && outcome.is_ok() {
+        // The fix may be in another service than the leading one.
+        outcome = bindings::release_versions(context, generation);
+    }
     let now = context.now;
     // The session exists: it was found above.
     drop(context.change(generation, |session, _, _| match outcome {

@@ -1,0 +1,52 @@
+//! Finds the code on which a repaired step runs again: the session's revision, and the version of the service that has the step's role.
+
+use rekindle_proto::v1;
+use rekindle_protocol::network::declared_name;
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::features::Feature;
+
+use crate::services::cluster::ClusterService;
+
+/// Whether another service than the leading one has a newer version than the session is bound to.
+pub(super) fn has_newer_service(cluster: &ClusterService, session: &AppSession, spec: &RevisionSpec) -> bool {
+    let can_move = cluster.replica.state().level().has(Feature::GuardedRepairs);
+    can_move && session.binding.versions.keys().any(|role| newer_version(cluster, session, spec, role).is_some())
+}
+
+/// The newest version that has workers for a role outside the leading service, if the session is bound to an older one.
+fn newer_version(cluster: &ClusterService, session: &AppSession, spec: &RevisionSpec, role: &str) -> Option<String> {
+    let bound = session.binding.version_of(spec, role).filter(|_| spec.version_of(role).is_none())?;
+    let (services, unbound) = (cluster.replica.apps().services(), session.binding.without_versions());
+    let state = cluster.replica.state();
+    let rollout = state.apps().rollout(&spec.app)?;
+    let able = services.iter().filter(|it| it.app == spec.app && unbound.admits(it, spec, role));
+    let newest = able.max_by_key(|it| rollout.rank(&it.version, &it.roles))?;
+    (rollout.rank(&newest.version, &newest.roles) > rollout.rank(bound, &newest.roles)).then(|| newest.version.clone())
+}
+
+/// A reply that names the code on which this role continues. With `upgrades`, the session leaves the versions to which it is bound.
+pub(super) fn reply(
+    cluster: &ClusterService,
+    session: &AppSession,
+    (id, spec): (RevisionId, &RevisionSpec),
+    (role, upgrades): (&str, bool),
+) -> v1::AppRewindReply {
+    let role = declared_name(role);
+    let mut version = session.binding.version_of(spec, role).map(str::to_owned);
+    let mut newer = newer_version(cluster, session, spec, role);
+    let services = cluster.replica.apps().services();
+    // A session also leaves a version that has no workers.
+    if upgrades || !services.iter().any(|it| it.app == spec.app && session.binding.admits(it, spec, role)) {
+        version = newer.take().or(version);
+    }
+    let state = cluster.replica.state();
+    let Some(revision) = state.apps().revision(id) else { return v1::AppRewindReply::default() };
+    v1::AppRewindReply {
+        revision: revision.number,
+        version: version.unwrap_or_default(),
+        newer_version: newer.unwrap_or_default(),
+        latest_revision: state.apps().latest(&spec.app).map_or(revision.number, |(_, it)| it.number),
+        ..Default::default()
+    }
+}
