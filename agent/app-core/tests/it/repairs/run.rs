@@ -36,7 +36,7 @@ const WITH_LINKS: &str = "global protocol Exchange(role a, role b, role person) 
   rec Next {
     choice at a { go(int) from a to b; back(int) from b to a; continue Next; }
     or { ask(int) from a to person; reply(int) from person to a; continue Next; }
-    or { stop() from a to b; }
+    or { stop() from a to b; stop() from a to person; }
   }
 }";
 const SESSION: &str = "job";
@@ -131,6 +131,7 @@ impl Run {
     }
 
     fn of(program: Program, spec: RevisionSpec, mut random: StdRng) -> Self {
+        let has_person = spec.is_external(PERSON);
         let kept_checkpoints = if program.blocks.iter().any(|it| it.checkpoints.contains(&true)) { 8 } else { 0 };
         let spec =
             RevisionSpec { claim_timeout_ms: Some(CLAIM_TIMEOUT_MS), max_restarts: 100, kept_checkpoints, ..spec };
@@ -145,6 +146,7 @@ impl Run {
             intents: Vec::new(),
             result: None,
             receiver: None,
+            has_person,
             approver: Approver::default(),
             stale_answer: None,
         };

@@ -26,6 +26,8 @@ pub(super) struct World {
     pub(super) result: Option<Values>,
     /// Set if mails are signals to another session.
     pub(super) receiver: Option<Receiver>,
+    /// The protocol has the external role that answers links.
+    pub(super) has_person: bool,
     pub(super) approver: Approver,
     /// An answer that a role has received for another value than its sender saw.
     pub(super) stale_answer: Option<String>,
@@ -194,6 +196,9 @@ impl Instance {
             Pending::End => {
                 world.result = Some(self.values.clone());
                 self.emit(json!({"type": "send", "to": "b", "label": "stop"}), "");
+                if world.has_person {
+                    self.emit(json!({"type": "send", "to": PERSON, "label": "stop"}), "");
+                }
                 self.finish();
             }
             Pending::Undo(_) => self.finish(),
