@@ -8,7 +8,7 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::monitor;
 use crate::channels::request_for;
-use crate::interactions::matching::{open_waits, skips, standstill};
+use crate::interactions::matching::{skip_check, standstill, wait_memos};
 use crate::interactions::{Action, Instance, requests};
 use crate::journal::{Env, Track, Violation};
 use crate::supervisor::{Lifecycle, Slot, Stores};
@@ -46,7 +46,12 @@ pub(super) fn admits(
 ) -> Result<bool, Violation> {
     if instance.matcher.held() == 0 && instance.expects.is_none() {
         let patience_ms = env.claim_timeout_ms().saturating_mul(SKIP_TIMEOUTS);
-        skips::judge((track, instance), (env, patience_ms), (&mut stores.reporter, &mut stores.calls), &stores.inbox)?;
+        skip_check::judge(
+            (track, instance),
+            (env, patience_ms),
+            (&mut stores.reporter, &mut stores.calls),
+            &stores.inbox,
+        )?;
     }
     let next = instance.actions.front();
     if is_complete(track, instance, env) || matches!(next, Some(Action::Log { .. } | Action::Draw(_))) {
@@ -115,8 +120,8 @@ pub(super) fn watch(slot: &mut Slot, env: &Env, stores: &mut Stores) -> Result<(
     let awaits_others = match track.recorded() {
         None => {
             if is_complete(track, instance, env) {
-                open_waits::note_unsigned(track, instance, env, reporter, calls);
-                open_waits::note_receive(track, instance, env, reporter, calls);
+                wait_memos::note_unsigned(track, instance, env, reporter, calls);
+                wait_memos::note_receive(track, instance, env, reporter, calls);
             }
             true
         }

@@ -413,7 +413,7 @@ impl Matcher {
     }
 
     /// The instance will not request the remaining calls that had begun, or the remaining open waits and timers. If its code is
-    /// unedited, [`super::skips`] judges the latter.
+    /// unedited, [`super::skip_check`] judges the latter.
     pub(crate) fn note_omissions(&mut self) {
         for key in std::mem::take(&mut self.unrepeated) {
             let (name, count) = split_key(&key);

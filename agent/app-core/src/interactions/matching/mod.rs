@@ -17,8 +17,10 @@ pub(crate) mod open_waits;
 mod records;
 pub(crate) mod remedies;
 mod request;
-pub(crate) mod skips;
+pub(crate) mod skip_check;
+mod skips;
 pub(crate) mod standstill;
 pub(crate) mod swaps;
+pub(crate) mod wait_memos;
 
 pub(crate) use self::matcher::{Matcher, RAISED_MEMO};
