@@ -69,3 +69,16 @@ def test_an_earlier_session_with_only_a_label_is_named_and_stays(tmp_path):
         receipt = site.json("session", "erase", "account")
         assert len(erased(receipt)) == 2 and list(receipt["copies"]) == ["other"]
         assert site.read("other") == "bob"
+
+
+@pytest.mark.slow
+def test_an_earlier_child_is_erased_behind_a_deleted_one(tmp_path):
+    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
+        site.deploy(PARCELS.with_name("family.py"))
+        client.start("family.nest", ("ada", 2), id="account").result(TIMEOUT)
+        (child,) = client.list(labels={"parent": "account"})
+        (grandchild,) = client.list(labels={"parent": child.id})
+        client.start("family.nest", ("bob", 0), id="other", labels={"parent": child.id}).result(TIMEOUT)
+        client.session(child.id).delete()
+        receipt = site.json("session", "erase", "account")
+        assert erased(receipt) == {"account", grandchild.id} and list(receipt["copies"]) == ["other"]

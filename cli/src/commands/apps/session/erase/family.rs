@@ -1,15 +1,15 @@
 //! Finds the sessions that an erasure includes, and the related ones that it leaves.
 //!
 //! A child or a fork records its ancestors, so it is found although some of them were deleted. A session from before feature level 11 names
-//! its source only in a label, which a user may have set: it is included if its parent's timeline has it, and is otherwise only named. A run
-//! that has left its id to a successor is called `ID@GENERATION`.
+//! its source only in a label, which a user may have set: it is included if its parent's timeline has it, or if that timeline is incomplete
+//! and its id has the form of a child's. Otherwise it is only named. A run that has left its id to a successor is called `ID@GENERATION`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use anyhow::Result;
 use rekindle_proto::v1::found_session::Kind;
-use rekindle_proto::v1::{AppAncestor, AppSession, AppTimelineEntry, AppTimelineKind};
+use rekindle_proto::v1::{AppAncestor, AppSession, AppTimeline, AppTimelineEntry, AppTimelineKind};
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, PARENT_LABEL};
 
@@ -34,8 +34,15 @@ pub(super) struct Family {
     runs: BTreeMap<String, Vec<Run>>,
     /// The level of each erased session, by its generation.
     generations: BTreeMap<u64, usize>,
-    /// The children in the timelines that have been read, by the parent's id.
-    timelines: BTreeMap<String, Vec<AppTimelineEntry>>,
+    /// The timelines that have been read, by the parent's id.
+    timelines: BTreeMap<String, Timeline>,
+}
+
+/// What a session's timeline says about its children.
+struct Timeline {
+    children: Vec<AppTimelineEntry>,
+    /// A long session's timeline has lost its oldest entries, and a deleted session has none.
+    is_complete: bool,
 }
 
 impl Family {
@@ -117,24 +124,27 @@ impl Family {
         Ok(None)
     }
 
-    /// Whether the timeline of `parent` has this child.
+    /// Whether the timeline of `parent` has this child, or may have lost it while the child's id confirms its label.
     async fn has_started(&mut self, client: &Client, parent: &str, child: &AppSession) -> Result<bool> {
         if !self.timelines.contains_key(parent) {
-            let mut entries = match client.app_session_timeline(parent).await {
+            let timeline = match client.app_session_timeline(parent).await {
                 Err(ClientError::Refused { reason, .. })
                     if reason == "UNKNOWN_SESSION" || reason == "SESSION_ERASED" =>
                 {
-                    Vec::new()
+                    AppTimeline::default()
                 }
-                timeline => timeline?.entries,
+                timeline => timeline?,
             };
-            entries.retain(|entry| entry.kind() == AppTimelineKind::Child);
-            self.timelines.insert(parent.to_owned(), entries);
+            let is_complete = timeline.omitted == 0 && !timeline.entries.is_empty();
+            let mut children = timeline.entries;
+            children.retain(|entry| entry.kind() == AppTimelineKind::Child);
+            self.timelines.insert(parent.to_owned(), Timeline { children, is_complete });
         }
         let ids = [Some(child.id.as_str()), unnumbered(child).map(|(requested, _)| requested)];
         let is_its =
             |entry: &AppTimelineEntry| ids.contains(&Some(entry.session.as_str())) && entry.time_ms <= child.started_ms;
-        Ok(self.timelines.get(parent).is_some_and(|entries| entries.iter().any(is_its)))
+        let timeline = &self.timelines[parent];
+        Ok(timeline.children.iter().any(is_its) || (!timeline.is_complete && has_id_of_child(child)))
     }
 
     /// The level of the nearest ancestor that the session's label suggests and that has not been deleted, if that is erased. The id of a
@@ -161,6 +171,12 @@ pub(super) fn source(session: &AppSession) -> Option<&str> {
         Some(provenance) => provenance.ancestors.first().map(|source| source.id.as_str()),
         None => SOURCE_LABELS.iter().find_map(|label| session.labels.get(*label)).map(String::as_str),
     }
+}
+
+/// Whether the session's id is `PARENT:ROLE:NAME`, with the parent that its label names.
+fn has_id_of_child(session: &AppSession) -> bool {
+    let rest = session.labels.get(PARENT_LABEL).and_then(|parent| session.id.strip_prefix(parent.as_str()));
+    rest.and_then(|rest| rest.strip_prefix(':')).is_some_and(|rest| rest.contains(':'))
 }
 
 /// The present id of the session that had the id `source` at that time.
