@@ -346,7 +346,7 @@ def test_an_upgrade_reaches_the_fix_of_another_service(cluster):
     def serve(role, function, version):
         service = rekindle.App(name, protocol=rekindle.Protocol(text), edition=3)
         service.role(role)(function)
-        return service.serve(endpoints=cluster.endpoints, version=version)
+        return service.serve(endpoints=cluster.endpoints, version=version, roles=[role])
 
     with serve("shop", shop, "1") as client, serve("office", office(99), "bad"):
         asks(handle := client.start(name), "end", 99)
