@@ -115,10 +115,12 @@ impl OpenWait {
         OpenWait { id, name: name.to_owned(), kind, position, build, pauses: None, end: None, duration_ms: None }
     }
 
-    /// Whether a role that starts at a checkpoint at this position has to repeat it. A restored role may run other code than the
-    /// recorded one before its first wait, such as a step that reconnects, and the checkpoint may have ended a timer.
-    pub(super) fn is_owed(&self, checkpoint: Option<u64>) -> bool {
-        checkpoint != Some(self.position)
+    /// Whether a role has to repeat it, given the checkpoint at which the role starts and the length of its journal.
+    ///
+    /// A restored role may run other code than the recorded one before its first wait, such as a step that reconnects. A timer that a
+    /// later event has overtaken may have lost a race, after which it stays registered without a caller.
+    pub(super) fn is_owed(&self, checkpoint: Option<u64>, end: u64) -> bool {
+        checkpoint != Some(self.position) && (self.kind != WaitKind::Timer || self.position >= end)
     }
 
     /// When it ends by itself, for a role at the end of its journal. A duration began no earlier than that role's clock, unless it is concurrent.

@@ -84,7 +84,7 @@ impl Skips {
 
     /// The wait that a message names. A signal says more than the timer beside it.
     fn first(&self) -> Option<(&String, &OpenWait)> {
-        let owed = self.waits.iter().filter(|(_, wait)| wait.is_owed(self.checkpoint));
+        let owed = self.waits.iter().filter(|(_, wait)| wait.is_owed(self.checkpoint, self.end));
         owed.min_by_key(|(_, wait)| (wait.kind == WaitKind::Timer, wait.position))
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct Skips {
     pub(super) waits: BTreeMap<String, OpenWait>,
     /// The position of the checkpoint at which the instance has started.
     pub(super) checkpoint: Option<u64>,
+    /// The length of the journal when the instance started.
+    pub(super) end: u64,
     /// The group of the last recorded step, and whether a change of that step stops a replay.
     pub(super) last_step: Option<(String, bool)>,
     pub(super) departure: Option<Departure>,
@@ -56,16 +58,12 @@ impl Skips {
         let last = records.filter(|it| it.call.kind() == Kind::Step).max_by_key(|it| it.call.position);
         let last_step = last.map(|it| (split_key(&it.key).0.to_owned(), it.signature().is_some_and(|it| it.pauses)));
         let checkpoint = track.has_checkpoint().then_some(track.progress.position);
-        Some(Box::new(Skips { waits, checkpoint, last_step, ..Skips::default() }))
+        Some(Box::new(Skips { waits, checkpoint, end: track.end(), last_step, ..Skips::default() }))
     }
 
     /// Notes a request of the instance, once it has its key in the journal.
     pub(super) fn note_return(&mut self, request: &Request) {
-        let key = if matches!(request.header, FromWorker::Receive { .. }) { RECEIVE } else { request.key() };
-        if let Some(reached) = self.waits.remove(key) {
-            // A timer that has lost a race stays registered, so one from before a later wait may have had no caller.
-            self.waits.retain(|_, wait| wait.kind != WaitKind::Timer || wait.position >= reached.position);
-        }
+        self.waits.remove(if matches!(request.header, FromWorker::Receive { .. }) { RECEIVE } else { request.key() });
     }
 
     /// Notes a request that has no record.
