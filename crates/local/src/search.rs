@@ -134,9 +134,11 @@ fn run_older<'a>(
         exploration.add(&mut outcome);
         report.runs += 1;
         ending.map_err(|fault| fault.after_choices(&outcome.choices))?;
-        if plan.options.checks_endings() {
+        if plan.options.checks_endings() || (plan.options.outcomes && plan.options.explore.is_some()) {
             outcome.submit(plan, link);
-        } else if let Some(error) = outcome.transcript.error.filter(|it| expected.is_none_or(|own| own.code != it.code))
+        }
+        if !plan.options.checks_endings()
+            && let Some(error) = outcome.transcript.error.filter(|it| expected.is_none_or(|own| own.code != it.code))
         {
             return Err(error.after_choices(&outcome.choices));
         }

@@ -253,6 +253,11 @@ def test_a_search_covers_the_branches_of_older_sessions():
         testing.run(app, play=["b"], explore=True)
 
 
+def test_the_runs_of_a_search_include_those_of_older_sessions():
+    app = asker("choice at b { yes() from b to a; } or { ok() from b to a; } or { patch mild { } else { later() from b to a; } }")
+    assert {run.result for run in testing.simulate(app, play=["b"], explore=True).runs} == {"yes", "ok", "later"}
+
+
 def test_the_parts_of_a_par_are_no_choice():
     app = short("par { x() from a to b; } and { y() from a to c; }", "role a, role b, role c")
 
