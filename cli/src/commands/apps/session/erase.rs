@@ -145,6 +145,8 @@ async fn await_confirmation(client: &Client, wait: Duration) -> Result<Vec<Strin
     loop {
         let v1::ConfirmErasureReply { pending_nodes, blob_problem } = client.confirm_erasure(must_sweep).await?;
         must_sweep = !blob_problem.is_empty();
+        // Each entry of the receipt is one line.
+        let blob_problem = blob_problem.replace("\nhint: ", "; ");
         let mut pending: Vec<String> =
             pending_nodes.iter().map(|node| format!("node {node}, which finishes by itself while it runs")).collect();
         pending.extend(

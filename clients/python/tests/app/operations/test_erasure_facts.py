@@ -54,7 +54,7 @@ def test_agents_without_the_clusters_store_cannot_confirm(tmp_path):
         for site.blobs in (None, tmp_path / "other"):
             site.restart_agent()
             erase = ("session", "erase", "order", "--wait", "1ms")
-            until(lambda erase=erase: "has a blob store with that directory" in str(site.json(*erase, status=1)))
+            until(lambda erase=erase: "with that directory; start an agent" in str(site.json(*erase, status=1)))
         site.blobs = store
         site.restart_agent()
         assert site.json("session", "erase", "order")["confirmed"] and not list(store.glob("*-apps/*/*"))
@@ -69,6 +69,16 @@ def test_an_earlier_session_with_only_a_label_is_named_and_stays(tmp_path):
         receipt = site.json("session", "erase", "account")
         assert len(erased(receipt)) == 2 and list(receipt["copies"]) == ["other"]
         assert site.read("other") == "bob"
+
+
+@pytest.mark.slow
+def test_an_earlier_child_is_erased_although_it_has_changed_its_label(tmp_path):
+    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site:
+        site.deploy(PARCELS)
+        site.complete("enrol", "account", "ada")
+        site.complete("measure", "account:enrol:other", "bob", labels={"parent": "someone"})
+        (child,) = erased(site.json("session", "erase", "account")) - {"account"}
+        assert child.startswith("account:") and site.read("account:enrol:other") == 3
 
 
 @pytest.mark.slow

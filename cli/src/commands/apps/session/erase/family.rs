@@ -114,12 +114,37 @@ impl Family {
         };
         let recorded = session.provenance.iter().flat_map(|it| &it.ancestors).filter_map(level_of).max();
         let Some(source) = source(session).filter(|_| recorded.is_none()) else { return Ok(recorded) };
+        if let Some(level) = self.level_of_relabelled(client, session, all).await? {
+            return Ok(Some(level));
+        }
         let labelled = if session.provenance.is_none() { self.level_of_label(client, session).await? } else { None };
         if labelled.is_some() && self.has_started(client, holder(all, source, session.started_ms), session).await? {
             return Ok(labelled);
         }
         if labelled.is_some() || self.unproven.contains_key(source) {
             self.unproven.insert(session.id.clone(), source.to_owned());
+        }
+        Ok(None)
+    }
+
+    /// For a child without provenance that has changed its label: the level of the erased session that its id names, if that has the
+    /// child in its timeline.
+    async fn level_of_relabelled(
+        &mut self,
+        client: &Client,
+        child: &AppSession,
+        all: &[AppSession],
+    ) -> Result<Option<usize>> {
+        if child.provenance.is_some() || has_id_of_child(child) {
+            return Ok(None);
+        }
+        let parents: Vec<&str> = child.id.rmatch_indices(':').skip(1).map(|(end, _)| &child.id[..end]).collect();
+        for parent in parents {
+            let Some(runs) = self.runs.get(parent) else { continue };
+            let level = runs.iter().rfind(|(times, _)| times.contains(&child.started_ms)).and_then(|(_, level)| *level);
+            if level.is_some() && self.has_started(client, holder(all, parent, child.started_ms), child).await? {
+                return Ok(level);
+            }
         }
         Ok(None)
     }
