@@ -10,8 +10,8 @@ use super::interactions::ledger::Choices;
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
 use super::{
-    AffectedStep, Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Reference, Report, RevisionId,
-    RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext,
+    AffectedStep, Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Record, Reference, Report,
+    RevisionId, RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
@@ -374,6 +374,8 @@ pub struct Transfer {
     pub upgrade: Upgrade,
     /// The trial has ended in the session's own waits.
     pub keeps_waiting: bool,
+    /// The memos that the new code has renewed in that trial. They are stored if the session is not woken.
+    pub memos: Vec<Record>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

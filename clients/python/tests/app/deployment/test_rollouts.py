@@ -42,6 +42,29 @@ async def order(ctx, kind):
     await ctx.signal("pay", Payment, timeout=3600)
     return VERSION
 """
+DESK = """
+import os
+
+import rekindle
+
+VERSION = os.environ["VERSION"]
+protocol = "global protocol Desk(role desk, role user) { ask() from desk to user; answer() from user to desk; }"
+app = rekindle.App("desk", protocol=rekindle.Protocol(protocol), edition=3, evict_after=0.05)
+app.external("user")
+
+@rekindle.step(idempotent=True)
+async def reserve():
+    return 1
+
+@app.role("desk")
+async def desk(ctx):
+    with open("runs", "a") as runs:
+        print(VERSION, file=runs)
+    await reserve()
+    await ctx.send("user", "ask")
+    await ctx.receive("user")
+    return VERSION
+"""
 
 
 @pytest.fixture
@@ -88,6 +111,21 @@ def test_only_a_session_whose_wait_has_changed_is_woken(cluster, client, tmp_pat
     for id in ("order-0", child, "changed"):
         client.session(id).send("pay", {"cents": 5})
     assert [client.session(id).result(TIMEOUT) for id in ("order-0", "parent", "changed")] == ["2"] * 3
+
+
+def test_a_role_that_waits_for_a_message_moves_to_edited_code_without_being_woken(cluster, client, tmp_path):
+    (tmp_path / "app.py").write_text(DESK)
+    attach(cluster, "desk", "1")
+    session = client.start("desk")
+    until_all_wait(client, 1)
+    (tmp_path / "app.py").write_text(DESK.replace("return VERSION", "return 'edited ' + VERSION"))
+    attach(cluster, "desk", "2")
+    cluster.stop("desk1")
+    until(lambda: sessions_by_version(cluster, "desk") == {"2": 1})
+    until_all_wait(client, 1)
+    assert (tmp_path / "runs").read_text().split() == ["1", "2"]
+    session.signal("user", "answer")
+    assert session.result(TIMEOUT) == "edited 2"
 
 
 def test_the_hanging_trials_of_one_app_hold_up_no_other(cluster, client, tmp_path):

@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{AppSession, Binding};
 use rekindle_statemachine::apps::successors::destination;
-use rekindle_statemachine::apps::transfers::{self, Transfer, Upgrade};
+use rekindle_statemachine::apps::transfers::{Transfer, Upgrade};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
@@ -176,8 +176,7 @@ async fn plan(
         (Route::Misfit, Finding::Differs(reason)) => return Ok((Finding::Unchecked(reason.clone()), Vec::new())),
         _ => return Ok((finding, Vec::new())),
     };
-    let tried = candidate.moved.as_ref().unwrap_or(session);
-    let keeps_waiting = waits.take().is_some_and(|records| transfers::are_repeated(tried, &records));
+    let (moved, waits) = (candidate.moved.clone(), waits.take());
     let (workflow, network) = (target.successor(session)?, candidate.compiled.clone());
     let upgrade = if let Some(mut command) = candidate.command(&rebound, (revision, workflow)) {
         if let Some(pending) = session.reshape.as_ref().filter(|it| sizes::is_resized(&network, &it.network)) {
@@ -189,7 +188,7 @@ async fn plan(
         let adoption = Adoption { session: session.generation, tried_at: (epoch, session.revision), revision, network };
         Upgrade::Adopt { adoption, rebind }
     };
-    Ok((finding, Transfer { upgrade, keeps_waiting }.commands(level)))
+    Ok((finding, Transfer::new(upgrade, moved.as_ref().unwrap_or(session), waits).commands(level)))
 }
 
 fn is_passed(finding: &Finding) -> bool {

@@ -5,15 +5,24 @@
 
 use super::{moves, reshaping};
 pub use crate::apps::model::command::{Transfer, Upgrade};
-use crate::apps::model::{AppCommand, AppSession, Note, Phase, Record, Release};
+use crate::apps::model::{AppCommand, AppSession, Change, Decision, Note, Phase, Record, Release, ReplayNote};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::bindings;
 use crate::apps::rules::signals::waits::apply_note;
+use crate::apps::rules::supervision::cuts;
 use crate::cluster::features::{Feature, Level};
 use crate::ids::{EntryTime, Generation};
 use crate::reply::{AppReply, Refusal};
 
 impl Transfer {
+    /// `waits` are the records of the trial of `tried`, if every role has come to wait in it.
+    pub fn new(upgrade: Upgrade, tried: &AppSession, waits: Option<Vec<Record>>) -> Self {
+        let waits = waits.filter(|records| are_repeated(tried, records));
+        let keeps_waiting = waits.is_some();
+        let memos = waits.into_iter().flatten().filter(|record| renewed_memo(tried, record).is_some()).collect();
+        Transfer { upgrade, keeps_waiting, memos }
+    }
+
     /// The commands that a cluster at this level accepts for it.
     pub fn commands(self, level: Level) -> Vec<AppCommand> {
         if level.has(Feature::Transfers) {
@@ -52,13 +61,27 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, transfer: &Transfer) -> Resu
     // Only an agent can carry out a pending resize.
     if transfer.keeps_waiting && was_waiting && context.state.session(generation).is_some_and(|it| it.reshape.is_none())
     {
-        context.change(generation, |session, _, _| session.lifecycle.phase = Phase::Waiting)?;
+        context.change(generation, |session, spec, effects| {
+            session.lifecycle.phase = Phase::Waiting;
+            for record in &transfer.memos {
+                if let Some(change) = renewed_memo(session, record) {
+                    cuts::apply(session, spec, change, effects);
+                }
+            }
+        })?;
     }
     Ok(AppReply::Done)
 }
 
-/// Whether these records of a trial only repeat what the session has stored, so that waking it would change nothing.
-pub fn are_repeated(session: &AppSession, records: &[Record]) -> bool {
+/// The change with which a role notes that its current code has reached a wait.
+fn renewed_memo<'a>(session: &AppSession, record: &'a Record) -> Option<&'a Change> {
+    let Record::Rollback(change) = record else { return None };
+    let Change::Ledger(Decision::Replay { role, note: ReplayNote::Replace { .. } }) = &**change else { return None };
+    (role.index() < session.roles.len()).then_some(&**change)
+}
+
+/// Whether these records of a trial only repeat what the session has stored, apart from memos.
+fn are_repeated(session: &AppSession, records: &[Record]) -> bool {
     let mut copy = session.clone();
     let is_repeated = |record: &Record| match record {
         Record::SetTimer { role, key, .. } | Record::SetTimerAt { role, key, .. } => {
@@ -68,6 +91,12 @@ pub fn are_repeated(session: &AppSession, records: &[Record]) -> bool {
         Record::Note { role, note } if role.index() < session.roles.len() => match &**note {
             Note::Label { key, value } => session.labels.get(key) == Some(value),
             Note::Publish(value) => session.signals.inbox().is_some_and(|it| it.published.get(role) == Some(value)),
+            // Applying it would make the form the newest, which is no change of a wait.
+            Note::Expect { name, form, is_web }
+                if session.signals.expectation(name).is_some_and(|it| (&it.form, it.is_web) == (form, *is_web)) =>
+            {
+                true
+            }
             note => {
                 apply_note(&mut copy, *role, note, EntryTime::default());
                 true
@@ -77,7 +106,7 @@ pub fn are_repeated(session: &AppSession, records: &[Record]) -> bool {
         | Record::Timeline { .. }
         | Record::ChildTrace { .. }
         | Record::Release(Release::Evicted { .. }) => true,
-        _ => false,
+        record => renewed_memo(session, record).is_some(),
     };
     records.iter().all(is_repeated) && (&copy.signals, &copy.timers) == (&session.signals, &session.timers)
 }

@@ -196,7 +196,11 @@ impl Script {
             "adopt" => AppCommand::Adopt(Box::new(self.adoption(session, arguments))),
             "transfer" => {
                 let upgrade = Upgrade::Adopt { adoption: self.adoption(session, arguments), rebind: None };
-                AppCommand::Transfer(Box::new(Transfer { upgrade, keeps_waiting: arguments.flag("same-waits") }))
+                AppCommand::Transfer(Box::new(Transfer::new(
+                    upgrade,
+                    session,
+                    arguments.flag("same-waits").then(Vec::new),
+                )))
             }
             "evolve" => self.evolve(session, arguments),
             "start-child" => {
