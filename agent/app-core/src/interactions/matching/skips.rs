@@ -8,7 +8,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::FromWorker;
 
-use super::open_waits::{OpenWait, RECEIVE, WaitKind};
+use super::open_waits::{OpenWait, RECEIVE};
 use super::records::Record;
 use super::request::{Request, split_key, split_name};
 use crate::journal::Track;
