@@ -76,7 +76,9 @@ impl Plan {
         };
         check_combination(&options)?;
         let apps = apps.into_iter().map(|app| Service::merge(app, &options)).collect::<Result<Vec<_>, _>>()?;
-        let signalled = signals.iter().filter_map(|signal| signal.role.as_deref()).map(declared_name).collect();
+        // An SDK takes the name of a role that the app does not declare for the name of a signal.
+        let senders = signals.iter().map(|signal| signal.role.as_deref().unwrap_or(&signal.name));
+        let signalled = senders.map(declared_name).collect();
         let input = Payload { content_type: options.content_type.clone(), data };
         let plan = |options: Options| -> Result<Plan, Fault> {
             let (mut revisions, mut parts, mut incomplete) = (Vec::new(), Parts::default(), BTreeMap::new());

@@ -88,7 +88,14 @@ impl Service {
             }
             let missing: Vec<_> = spec.roles_with_code().filter(|role| !original.has_code(spec, role)).collect();
             if !missing.is_empty() {
-                incomplete.insert(spec.name(), self.missing_code(spec, &missing, options));
+                let lacks_declaration = spec.name() == options.app && missing.iter().all(|it| signalled.contains(it));
+                let mut fault = if lacks_declaration {
+                    self.undeclared_external(spec, missing[0])
+                } else {
+                    self.missing_code(spec, &missing, options)
+                };
+                fault.roles = spec.roles.iter().map(|role| role.name.clone()).collect();
+                incomplete.insert(spec.name(), fault);
             }
         }
         // A team may test one of an app's protocols without the code for the others.
@@ -166,9 +173,16 @@ impl Service {
         }
         let example = if missing.len() == 1 { first } else { "NAME" };
         lines.push(format!("hint: if clients send a role's messages, write `role {example} external` in the protocol"));
-        let mut fault = self.fault(lines.join("\n"));
-        fault.roles = spec.roles.iter().map(|role| role.name.clone()).collect();
-        fault
+        self.fault(lines.join("\n"))
+    }
+
+    /// The test sends the role's messages as a client would, so no other service has its code.
+    fn undeclared_external(&self, spec: &RevisionSpec, role: &str) -> Fault {
+        self.invalid(&format!(
+            "the app does not define role `{role}` of protocol `{}`\n\
+             hint: give it code, or declare it as external if clients send its messages",
+            spec.network.name
+        ))
     }
 
     /// Adds the roles and limits of another service.

@@ -74,6 +74,11 @@ def test_a_missing_role_is_named_with_the_option_that_plays_it():
     assert 'play={"treasury"' in str(caught.value) and "invalid" not in str(caught.value)
 
 
+def test_a_missing_role_whose_messages_the_test_signals_has_to_be_external():
+    with pytest.raises(rekindle.AppError, match="does not define role `b` of protocol .*\nhint: give it code, or declare it as external"):
+        testing.run(asker("yes() from b to a;"), signals={"b": "yes"})
+
+
 def test_a_script_selects_one_run_and_every_crash_repeats_it():
     calls = []
 
