@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use rekindle_wire::frames::{FromWorker, ToWorker};
-use rekindle_wire::matching::{Foreseen, MatchingInfo};
+use rekindle_wire::matching::{CODE_MEMO, Foreseen, MatchingInfo};
 use serde_json::{Value, json};
 
 use super::program::{Call, Edit, Program, Release};
@@ -59,6 +59,9 @@ impl Instance {
             _ if self.is_over => {}
             ToWorker::Start { ledger, incarnation, .. } => {
                 let matching = ledger.and_then(|it| it.matching).expect("level 8");
+                // As an SDK does, or the agent would take the new program for a replay that has skipped its timer.
+                let code = if outside.has_new_code { "new" } else { "old" };
+                self.emit(json!({"type": "memo", "key": CODE_MEMO, "value": code}), "");
                 let is_new = outside.has_new_code && (release.edit != Edit::Patched || self.is_patched(&matching));
                 self.program = if is_new { release.new.clone() } else { release.old.clone() };
                 self.incarnation = incarnation;
