@@ -40,7 +40,7 @@ struct Attempt {
     is_first: bool,
 }
 
-/// Runs a session's trial, and records a failure. It reads the state anew, because a rollout may have been undone meanwhile.
+/// Runs a session's trial, and records a failure. It reads the state again, because a rollout may have been undone meanwhile.
 pub(super) async fn try_session(cluster: &ClusterService, generation: Generation) -> Option<Passed> {
     let hub = cluster.replica.apps();
     // A copy of the whole state would make each entry copy the parts that it changes.
