@@ -22,7 +22,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import changed_objects, intents, readings, signatures
+from . import changed_objects, intents, readings, signatures, spares
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -109,8 +109,8 @@ class Step:
     backing off  `fired`   requested, or ended if the caller has stopped waiting
     """
 
-    # Few steps have such attempts.
-    _cut_attempts = 0
+    # Few steps have them.
+    _spares: spares.Spares | None = None
 
     def __init__(self, table: StepTable, call: Call, caller: FrameType | None = None) -> None:
         self.call = call
@@ -237,10 +237,7 @@ class Step:
             self.interrupt()
 
     def rejoin(self) -> None:
-        """Gives an abandoned step a new caller. Unless it has succeeded, it continues with its attempts.
-
-        A running attempt that is safe to repeat gets the grace period, and is then replaced.
-        """
+        """Gives an abandoned step a new caller. Unless it has succeeded, it continues with its attempts."""
         call = self.call
         call.answer, call.is_abandoned, call.grace = Answer(loop=call.run.loop), False, None
         call.run.link.write(f'{REJOIN},"key":{quote(self.requested_key)},"attempt":{self._number}}}')
@@ -250,11 +247,12 @@ class Step:
         elif self.has_ended:
             self._table.abandoned.interrupt()
             self._request_attempt()
-        elif self.attempt is not None and call.idempotent and call.compensation is None and not call.run.link.is_stopped:
-            # The attempt may hang. The grace doubles, so that a step which is only slow ends too.
-            self.attempt.limit((max(self._table.attempts.grace_ms, 1) << self._cut_attempts) / 1000)
         elif self.attempt is not None:
             self.attempt.resume()
+            if spares.may_run(call):
+                if self._spares is None or self._spares.first is not self.attempt:
+                    self._spares = spares.Spares(self._table.attempts, self.attempt, self._created)
+                self._spares.note_retry()
 
     def interrupt(self) -> None:
         """Limits the current attempt to the grace period, unless it has a compensation or is one."""
@@ -404,7 +402,6 @@ class Step:
             return
         elif call.run.rules.settles_calls and self._was_cut_short(bool(content_type)):
             self._was_rejoined = False
-            self._cut_attempts += 1
             if not call.answer.done():
                 self._request_attempt()
         elif content_type:
