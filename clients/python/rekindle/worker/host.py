@@ -15,6 +15,7 @@ from .instance import Instance
 from .loading import Loader
 from .released import timer_markers
 from .replay import primitives, shortcuts, tasks
+from .replay.clock import real_time
 from .replay.resources import Resources
 from .replay.run import RoleRun
 from .replay.scope import current_run
@@ -132,7 +133,7 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
             run.tasks.has_set_timer = True
             return timer_markers.set_timer(run, original, when, (callback, *args), context)
         if run is None or run.wake is None:
-            return original(float(when), callback, *args, context=context)
+            return original(real_time(when, None), callback, *args, context=context)
         run.tasks.has_set_timer = True
         return run.firings.set(original, run.wake, when, (callback, *args), context)
 

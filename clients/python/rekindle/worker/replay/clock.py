@@ -1,37 +1,38 @@
-"""Lets a role measure the waits that its replay skips with `loop.time()`, although the real clock has not moved.
+"""Lets a role measure the waits that its replay skips with `loop.time()`, without changing the time for anybody else.
 
-A replay fires recorded timers at once. Each time, the readings that the role has taken earlier move into the past by the skipped time.
-Other sessions, steps and `time.monotonic()` therefore agree with the role about the present.
+A replay fires recorded timers at once, and the role's clock runs ahead by the skipped time. Its readings carry that lead, and lose it
+in other sessions and steps, which may get them through a shared rate limiter.
 
-A plain number cannot move. So once a role has made one from a reading, as with `int(loop.time())`, its own clock runs ahead instead.
+After the last recorded timer the clock returns to the real one, and the role's readings move back with it. A plain number cannot move,
+so the clock stays ahead if the role has made one from a reading, or has waited for one.
 """
 
 from __future__ import annotations
 
 import math
 import operator
-import sys
 import time
 from collections.abc import Callable
 from typing import Any
 
 from ...codecs import exact
-from ...source_files import is_own
 
 
 class ReplayClock:
     """The `loop.time()` of one instance that has recorded timers to fire. `current` returns the clock of the calling role."""
 
-    def __init__(self, current: Callable[[], ReplayClock | None]) -> None:
-        self._current = current
+    def __init__(self, current: Callable[[], ReplayClock | None], warn: Callable[[str], None]) -> None:
+        self._current, self._warn = current, warn
         self.skipped = 0.0
-        """The seconds by which the first reading has moved into the past."""
-        self.lead = 0.0
-        """The seconds by which it is ahead of the real clock."""
-        self.has_plain_readings = False
+        """The seconds that the replay has skipped."""
+        self.has_plain_times = False
+        self.has_returned = False
         self._is_finished = False
-        self.at_least: float | None = None
-        """While the callback of a timer runs: its deadline, if that is no reading. anyio compares the two."""
+
+    @property
+    def lead(self) -> float:
+        """The seconds by which it is ahead of the real clock."""
+        return 0.0 if self.has_returned else self.skipped
 
     def is_current(self) -> bool:
         """Whether the caller is the role that it belongs to."""
@@ -39,85 +40,110 @@ class ReplayClock:
 
     def read(self, now: float) -> float:
         """What `loop.time()` returns at `now`."""
-        now += self.lead
-        if self.at_least is not None:
-            return max(now, self.at_least)
-        return now if self._is_finished else Reading(now, self)
+        return now if self.has_returned else Reading(now + self.skipped, self, self.skipped)
 
     def skip_to(self, deadline: float) -> None:
-        """Notes that a timer fires, whose deadline was a reading when it was set."""
-        seconds = max(0.0, float(deadline) - self.lead - time.monotonic())
-        if self.has_plain_readings:
-            self.lead += seconds
-        else:
-            self.skipped += seconds
+        """Notes that a timer fires. `deadline` includes the lead at which it was set."""
+        if not self._is_finished:
+            self.skipped = max(self.skipped, deadline - time.monotonic())
 
     def finish(self) -> None:
-        """Follows the last recorded timer. Later readings need not move, and some serialisers refuse a subclass of `float`."""
-        self._is_finished = True
+        """Follows the last recorded timer."""
+        self._is_finished, self.has_returned = True, not (self.has_plain_times and self.skipped)
+        if not self.has_returned:
+            self._warn(
+                f"after this replay the role's `loop.time()` stays {self.skipped:.3f} s ahead of `time.monotonic()`, because the "
+                "role has converted a reading or compared it with another clock; measure the time with `ctx.now()`"
+            )
+
+
+def real_time(when: float, clock: ReplayClock | None) -> float:
+    """When a deadline passes on the real clock, if the role with `clock` sets it."""
+    if isinstance(when, Reading):
+        return _stored(when) - (when.clock.skipped if when.clock is clock else when.lead)
+    return when - clock.lead if clock is not None and clock.has_plain_times else when
+
+
+def _stored(number: float) -> float:
+    return float.__float__(number) if isinstance(number, float) else number
 
 
 def _comparison(compare: Callable[[float, float], bool]) -> Callable[[Any, Any], Any]:
-    return lambda self, other: compare(float(self), float(other)) if isinstance(other, int | float) else NotImplemented
+    return lambda self, other: compare(*self._compared_with(other)) if isinstance(other, int | float) else NotImplemented
 
 
 def _conversion(convert: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda self, *arguments: convert(self.to_plain(), *arguments)
+    return lambda self, *arguments: convert(float(self), *arguments)
 
 
 class Reading(float):
-    """A time that a replaying role has read, or has derived from one. Outside that role it is a plain number."""
+    """A time that a replaying role has read, or has derived from one.
 
-    __slots__ = ("_clock", "_is_time", "_skipped")
+    Subtracting a plain number gives a time or a duration. That result has no `is_time`, and counts as a time only as a timer's deadline.
+    """
 
-    _clock: ReplayClock
-    _is_time: bool
-    _skipped: float
+    __slots__ = ("clock", "is_time", "lead")
 
-    def __new__(cls, seconds: float, clock: ReplayClock, is_time: bool = True) -> Reading:
-        """`seconds` is on the role's present clock. It may be a duration if a plain number was subtracted from it."""
+    clock: ReplayClock
+    is_time: bool
+    lead: float
+
+    def __new__(cls, seconds: float, clock: ReplayClock, lead: float, is_time: bool = True) -> Reading:
         self = super().__new__(cls, seconds)
-        self._clock, self._skipped, self._is_time = clock, clock.skipped, is_time
+        self.clock, self.lead, self.is_time = clock, lead, is_time
         return self
 
-    def to_plain(self) -> float:
-        """Its present value, which the role may keep."""
-        self._clock.has_plain_readings |= self._is_time and self._clock.is_current()
-        return self._value()
-
     def __float__(self) -> float:
-        # A library converts a deadline only to set a timer, as anyio does.
-        module = sys._getframe(1).f_globals.get("__name__", "")
-        return self.to_plain() if not module.startswith("rekindle.") and is_own(sys.modules.get(module)) else self._value()
+        self.clock.has_plain_times |= self.is_time and self.clock.is_current()
+        return self._value()
 
     __int__ = __trunc__ = _conversion(int)
     __round__, __floor__, __ceil__ = _conversion(round), _conversion(math.floor), _conversion(math.ceil)
     __mul__ = __rmul__ = _conversion(operator.mul)
     __truediv__, __floordiv__ = _conversion(operator.truediv), _conversion(operator.floordiv)
+    __lt__, __le__, __gt__, __ge__ = map(_comparison, (operator.lt, operator.le, operator.gt, operator.ge))
 
     def __add__(self, other: float) -> float:
-        return self._derive(float(self) + float(other), self._is_time) if isinstance(other, int | float) else NotImplemented
+        if _is_time(other) and not self.is_time:
+            return other + self
+        return self._derive(self._value() + float(other), self.is_time) if isinstance(other, int | float) else NotImplemented
 
     __radd__ = __add__
 
     def __sub__(self, other: float) -> float:
-        if isinstance(other, Reading):
-            return float(self) - float(other)
-        return self._derive(float(self) - float(other), is_time=False) if isinstance(other, int | float) else NotImplemented
+        if _is_time(other):
+            return float(operator.sub(*self._compared_with(other)))
+        return self._derive(self._value() - float(other), is_time=False) if isinstance(other, int | float) else NotImplemented
 
     def __rsub__(self, other: float) -> float:
-        return other - float(self)
-
-    __lt__, __le__, __gt__, __ge__ = map(_comparison, (operator.lt, operator.le, operator.gt, operator.ge))
+        return -float(operator.sub(*self._compared_with(other))) if isinstance(other, int | float) else NotImplemented
 
     def __reduce__(self) -> tuple[Any, ...]:
         return float, (float(self),)
 
     def _value(self) -> float:
-        return float.__float__(self) - (self._clock.skipped - self._skipped if self._clock.is_current() else 0)
+        """What it means to the caller."""
+        if not self.is_time:
+            return _stored(self)
+        return _stored(self) - (self.clock.skipped - self.clock.lead if self.clock.is_current() else self.lead)
+
+    def _compared_with(self, other: float) -> tuple[float, float]:
+        """Both values. Notes if the role waits for a plain number."""
+        if not (isinstance(other, Reading) and other.is_time):
+            self.clock.has_plain_times |= self._value() < _stored(other) < math.inf and self.clock.is_current()
+            return self._value(), _stored(other)
+        if not self.is_time:
+            return other._compared_with(self)[::-1]
+        if other.clock is not self.clock:
+            return _stored(self) - self.lead, _stored(other) - other.lead
+        return self._value(), other._value()
 
     def _derive(self, seconds: float, is_time: bool) -> float:
-        return Reading(seconds, self._clock, is_time) if self._clock.is_current() else seconds
+        return Reading(seconds, self.clock, self.lead, is_time) if self.clock.is_current() and not self.clock.has_returned else seconds
+
+
+def _is_time(number: object) -> bool:
+    return isinstance(number, Reading) and number.is_time
 
 
 exact.encode_as_float(Reading)

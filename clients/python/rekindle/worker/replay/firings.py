@@ -17,8 +17,9 @@ from typing import Any, NamedTuple
 from ..transport import Header
 from ..transport.link import Link
 from .checkpoints.progress import BEFORE_CHECKPOINT, Progress
-from .clock import Reading, ReplayClock
+from .clock import ReplayClock, real_time
 from .memos import Memos
+from .threads import ThreadCounts
 
 _COMPLETE = "timers/complete"
 """The key of the memo which says that the journal has every timeout that has expired."""
@@ -27,7 +28,6 @@ _EXPIRY = "expiry"
 _MAX_BATCH = 800
 _MAX_DELAY_MS = 1 << 50
 _PRUNING_SLACK = 64
-_THREADS = 100
 # A replay waits for a thread of the role twice as long as the recorded run did, and this much longer.
 _PATIENCE_SECONDS = 5.0
 # In the test kit every frame counts as progress, so a task that polls gets only so many records between two calls.
@@ -52,33 +52,25 @@ class Name(NamedTuple):
 
 
 class _Timer:
-    __slots__ = ("arguments", "callback", "context", "deadline", "handle", "has_fired", "name", "when")
+    __slots__ = ("arguments", "callback", "context", "due", "handle", "has_fired", "lead", "name")
 
     handle: asyncio.TimerHandle
-    deadline: float
-    """`when` as a reading, if the role has a `ReplayClock`."""
+    lead: float
+    """That of the role's clock when the timer was set. `due` is on the real clock."""
 
-    def __init__(self, name: Name, when: float, call: tuple[Any, ...], context: Context) -> None:
-        self.name, self.when, self.callback, self.arguments, self.context = name, when, call[0], call[1:], context
+    def __init__(self, name: Name, due: float, call: tuple[Any, ...], context: Context) -> None:
+        self.name, self.due, self.callback, self.arguments, self.context = name, due, call[0], call[1:], context
         self.has_fired = False
 
     @property
     def is_pending(self) -> bool:
         return not (self.has_fired or self.handle.cancelled())
 
-    def run(self, clock: ReplayClock | None) -> None:
+    def run(self) -> None:
         """An earlier timer of its batch may have cancelled it."""
-        if self.handle.cancelled():
-            return
-        self.handle.cancel()
-        if clock is not None:
-            clock.skip_to(self.deadline)
-            clock.at_least = None if isinstance(self.when, Reading) else self.when
-        try:
+        if not self.handle.cancelled():
+            self.handle.cancel()
             self.callback(*self.arguments)
-        finally:
-            if clock is not None:
-                clock.at_least = None
 
 
 class Firings:
@@ -95,7 +87,7 @@ class Firings:
         self.is_asking = False
         """An `elapse` has no answer yet."""
         self.clock: ReplayClock | None = None
-        self.count_threads: Callable[[], int] = int
+        self.threads: ThreadCounts | None = None
         self._link, self._progress, self._memos, self._loop, self._code = link, progress, memos, loop, code
         self._timers: dict[tuple[int, ...], _Timer] = {}
         """By their names without the delay."""
@@ -116,12 +108,12 @@ class Firings:
         self._follow_position()
         is_sleep = len(call) == 3 and asyncio.isfuture(call[1])
         self._ordinals[is_sleep] += 1
-        due = self._real_time(when)
+        due = real_time(when, self.clock)
         delay_ms = (due - time.monotonic()) * 1000
         delay_ms = round(max(delay_ms, 0)) if delay_ms < _MAX_DELAY_MS else _MAX_DELAY_MS
         name = Name(*self._position, int(is_sleep), self._ordinals[is_sleep], delay_ms)
-        timer = _Timer(name, when, call, copy_context() if context is None else context)
-        timer.deadline = when if self.clock is None else Reading(float(when), self.clock)
+        timer = _Timer(name, due, call, copy_context() if context is None else context)
+        timer.lead = 0 if self.clock is None else self.clock.lead
         timer.handle = schedule(due, self._note_due, timer, wake, context=timer.context)
         if len(self._timers) >= self._prune_at:
             self._timers = {key: it for key, it in self._timers.items() if it.is_pending}
@@ -148,7 +140,7 @@ class Firings:
         """
         self._follow_position()
         own = (self._timers.get((*self._position, 0, ordinal + 1)) for ordinal in range(self._ordinals[0]))
-        if deadlines := [self._real_time(timer.when) for timer in own if timer is not None and timer.is_pending]:
+        if deadlines := [timer.due for timer in own if timer is not None and timer.is_pending]:
             left_ms = min((min(deadlines) - time.monotonic()) * 1000, _MAX_DELAY_MS)
             self._memos.tell(_EXPIRY, f"{round(time.time() * 1000 + left_ms)} {key}")
 
@@ -162,9 +154,7 @@ class Firings:
         self._due = [timer for timer in self._due if timer.is_pending]
         if self._due and not self.is_asking:
             names = [timer.name for timer in self._due[:_MAX_BATCH]]
-            # Release 0.7 reads exactly four items, so the number of running threads is a fraction of the seconds.
-            seconds = round(takes_seconds) + min(self.count_threads() + 1, _THREADS - 1) / _THREADS
-            text = json.dumps([self._position, seconds, names, self._code], separators=(",", ":"))
+            text = json.dumps([self._position, round(takes_seconds), names, self._code], separators=(",", ":"))
             is_optional = all(name.is_sleep for name in names)
             self.is_asking = True
             self._link.write(json.dumps({"type": "elapse", "timers": text, "seen": seen, "optional": is_optional}))
@@ -183,7 +173,7 @@ class Firings:
         is_set = all(name[:2] != self._position or name.ordinal <= self._ordinals[name.is_sleep] for name in names)
         if self._position >= position and is_set:
             self._has_given_up = False
-            return self._awaits_thread(seconds, names)
+            return self._awaits_thread(names)
         are_sleeps = all(name.is_sleep for name in names)
         if (self._has_given_up and are_sleeps) or is_blocked():
             return False
@@ -206,6 +196,8 @@ class Firings:
         """Handles `elapsed`."""
         firing, (position, _, names, code) = header["firing"], _parse(header["timers"])
         self._held_since = None
+        if firing == "recorded" and self.threads is not None:
+            self.threads.record(names[0][:-1])
         if firing == "replayed":
             for name in names:
                 self._fire(self._find(name, position[0], code == self._code))
@@ -220,24 +212,20 @@ class Firings:
         elif firing == "recorded" and not self._may_lack_timeout and self._repeats is None:
             self._memos.put(_COMPLETE, "", lasting=True)
 
-    def _real_time(self, when: float) -> float:
-        return float(when) - (0 if self.clock is None else self.clock.lead)
-
-    def _awaits_thread(self, seconds: float, names: list[Name]) -> bool:
+    def _awaits_thread(self, names: list[Name]) -> bool:
         """Whether a thread still runs that had ended when the recorded timers fired. It gets the time that the replay has skipped."""
-        recorded = round(seconds % 1 * _THREADS) - 1
-        if self.clock is None or not 0 <= recorded < min(self.count_threads(), _THREADS - 2):
+        if self.clock is None or self.threads is None or not self.threads.has_more_than_recorded(names[0][:-1]):
             self._threads_since = None
             return False
         now = time.monotonic()
         self._threads_since = self._threads_since or now
-        took_seconds = self.clock.skipped + self.clock.lead + max(name.delay_ms for name in names) / 1000
+        took_seconds = self.clock.skipped + max(name.delay_ms for name in names) / 1000
         return now < self._threads_since + 2 * took_seconds + _PATIENCE_SECONDS
 
     def _note_due(self, timer: _Timer, wake: Callable[[], None]) -> None:
         if self._link.is_closed and not timer.has_fired:
             timer.has_fired = True
-            timer.run(self.clock)
+            timer.run()
         elif not timer.has_fired:
             self._due.append(timer)
             wake()
@@ -247,7 +235,10 @@ class Firings:
         for timer in timers:
             if timer.is_pending:
                 timer.has_fired = True
-                self._loop.call_soon(timer.run, self.clock, context=timer.context)
+                if self.clock is not None:
+                    # A callback may compare its deadline with the time, as anyio's does.
+                    self.clock.skip_to(timer.due + timer.lead)
+                self._loop.call_soon(timer.run, context=timer.context)
 
     def _find(self, name: Name, round: int, is_same_code: bool) -> list[_Timer]:
         """The timer that a recorded name stands for, if the role has set it. `round` is that of the firing."""
@@ -290,7 +281,7 @@ class Firings:
             )
 
 
-def _parse(text: str) -> tuple[tuple[int, int], float, list[Name], int]:
+def _parse(text: str) -> tuple[tuple[int, int], int, list[Name], int]:
     """The role's position when the timers were due, the seconds since its last frame, the timers, and the code that set them."""
     (round, calls), seconds, names, code = json.loads(text)
     return (round, calls), seconds, [Name(*name) for name in names], code

@@ -9,6 +9,7 @@ from types import FunctionType
 from typing import Any
 
 from . import tasks
+from .clock import Reading, real_time
 from .scope import current_run
 
 _INSTANT = 1e-9
@@ -17,28 +18,39 @@ _INSTANT = 1e-9
 class _Limit(float):
     """A deadline or a timeout. asyncio's first use of it is the comparison that tells whether it has passed."""
 
-    decide: Callable[[bool], bool] | None = None
+    decide: Callable[[float], bool] | None = None
 
     def __le__(self, other: float) -> bool:
         decide, self.decide = self.decide, None
-        return float(self) <= other if decide is None else decide(float(self) <= other)
+        return float(self) <= other if decide is None else decide(other)
 
 
-def _recorded(seconds: Any) -> Any:
+class _LimitedReading(_Limit, Reading):
+    """A deadline from the clock of a replaying role."""
+
+
+def _recorded(seconds: Any, is_deadline: bool = False) -> Any:
     run = current_run.get()
     if run is None or not run.records_timers or run.wake is None or run.link.is_closed or not isinstance(seconds, int | float):
         return seconds
     # Even without a timer, answers must wait until the role has reacted to the expiry.
     run.tasks.has_set_timer = True
-    limit = _Limit(seconds)
-    limit.decide = functools.partial(run.deadlines.has_passed, run.now_ms)
+    limit: _Limit
+    if is_deadline and isinstance(seconds, Reading):
+        limit = _LimitedReading(float.__float__(seconds), seconds.clock, seconds.lead, seconds.is_time)
+    else:
+        limit = _Limit(seconds)
+        seconds = float(limit)
+    limit.decide = lambda now: run.deadlines.has_passed(run.now_ms, real_time(seconds, run.clock) <= real_time(now, run.clock))
     return limit
 
 
 def _timed(delay: Any) -> Any:
     """Gives a negative sleep a timer, which is recorded. A sleep of zero only lets other tasks run."""
-    run = current_run.get()
-    return _INSTANT if run is not None and run.records_timers and delay < 0 else delay
+    if (run := current_run.get()) is None:
+        return delay
+    run.tasks.note_sleep()
+    return _INSTANT if run.records_timers and delay < 0 else delay
 
 
 # These become the code of asyncio's functions, so they can use no global name.
@@ -70,4 +82,4 @@ def track() -> None:
     # Python 3.10 lacks it.
     if (timeout := getattr(asyncio, "Timeout", None)) is not None:
         reschedule = timeout.reschedule
-        timeout.reschedule = lambda self, when: reschedule(self, when and _recorded(when))
+        timeout.reschedule = lambda self, when: reschedule(self, when and _recorded(when, is_deadline=True))

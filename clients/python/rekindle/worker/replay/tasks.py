@@ -42,6 +42,8 @@ class RoleTask(asyncio.Task[Any]):
     is_wrapped = False
     """A tracer has put its own coroutine around the call that `on_discard` abandons."""
     rekindle_cancelled_in: introspection.Wait | None = None
+    rekindle_sleep: tuple[introspection.Wait, bool] | None = None
+    """Its latest `asyncio.sleep` since a cancellation, and whether it was handling an exception then."""
     _is_shielded = False
     _callbacks_left = 0
 
@@ -184,6 +186,18 @@ class Tasks:
         if place is not None and self.record_timer is not None and not self._link.is_closed:
             self.record_timer(place, True)
 
+    def note_sleep(self) -> None:
+        """Precedes `asyncio.sleep`."""
+        task = asyncio.current_task() if self.running else None
+        if isinstance(task, RoleTask) and task.rekindle_cancelled_in is not None:
+            task.get_loop().call_soon(self._note_sleeping, task, task.was_made_by_handler or sys.exc_info()[1] is not None)
+
+    def _note_sleeping(self, task: RoleTask, is_handling: bool) -> None:
+        if introspection.is_suspended(task):
+            task.rekindle_sleep = introspection.wait_of(task), is_handling
+            if self._on_call is not None:
+                self._on_call()
+
     def are_blocked(self, main: asyncio.Task[Any]) -> bool:
         """Whether they and `main` all wait for the agent, directly or through each other."""
         if self.framework_waits:
@@ -195,9 +209,9 @@ class Tasks:
         has_waited = introspection.awaited_by(task) is not None
         return has_waited and not introspection.is_woken_by_agent(task, self.running, self._owns)
 
-    def count_threads(self) -> int:
-        """The number of those that wait for a thread."""
-        return sum(map(introspection.waits_for_thread, self.running))
+    def count_threads(self) -> int | None:
+        """The number of those that wait for a thread. None if the role has had only its own task."""
+        return sum(map(introspection.waits_for_thread, self.running)) if self.is_concurrent else None
 
     def _owns(self, primitive: object) -> bool:
         """Whether only these tasks can release a lock or queue."""
@@ -232,7 +246,7 @@ class Tasks:
 
     def _on_task_done(self, task: RoleTask) -> None:
         self.running.discard(task)
-        task.creator = task.on_cancel = task.rekindle_cancelled_in = None
+        task.creator = task.on_cancel = task.rekindle_cancelled_in = task.rekindle_sleep = None
         if self._link.is_aborted and not task.cancelled():
             task.exception()
         if not self._link.is_closed and (losses := self._link.losses) is not None:

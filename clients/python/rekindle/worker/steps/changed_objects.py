@@ -26,24 +26,12 @@ def warn_of_changes(call: Call, watch: mutations.Watch | mutations.SmallWatch, c
 
 def warn_of_skipped_change(call: Call) -> None:
     """See the holders of `mutations`. The first run may have been that of a release which did not warn."""
-    run, key = call.run, f"skipped/{crc32(call.name.encode(errors='replace')):x}"
-    if run.memos.get(key) is not None:
-        return
-    text = (
+    call.run.warn_of_replay(
+        f"change/{crc32(call.name.encode(errors='replace')):x}",
         f"{call.place}: step `{call.name}` changed an object that holds a connection, and a replay does not repeat "
         "that change; if the role needs the new value, return it from the step, or tell the class's data from its "
-        "connection with `@rekindle.connection_state`"
+        "connection with `@rekindle.connection_state`",
     )
-
-    def warn() -> None:
-        run.link.warn_once(text)
-        run.memos.put(key, "", lasting=True)
-
-    # The agent drops the log lines of a replay.
-    if run.recorded.is_replaying:
-        run.recorded.postponed[key] = warn
-    else:
-        warn()
 
 
 def warn_of_restored_attributes(call: Call, watch: mutations.Watch | mutations.SmallWatch) -> None:

@@ -15,8 +15,8 @@ from tools.cluster import TIMEOUT, until
 HOUR = 3600
 
 
-def replayed(provider, body):
-    """Returns what `body` gives in a replay, for which the first run's short waits take an hour."""
+def replayed(provider, body, logs=None):
+    """Returns what `body` gives in a replay, for which the first run's short waits take an hour. The session's warnings go to `logs`."""
     seen = []
 
     @provider.app.workflow
@@ -29,6 +29,8 @@ def replayed(provider, body):
         until(lambda: handle.status().status == "waiting")
         handle.send("end")
         assert provider.end(handle) == ("completed", [])
+        if logs is not None:
+            logs += [line.text for line in handle.logs() if line.level == "warning"]
     assert len(seen) == 2
     return seen[1]
 
@@ -62,6 +64,56 @@ def test_a_replay_measures_its_sleep_with_converted_readings(make_provider, conv
     elapsed, delay = replayed(make_provider(evict_after=0.01), body)
     assert elapsed >= HOUR - 1
     assert HOUR / 2 < delay <= HOUR + 1
+
+
+@pytest.mark.parametrize(
+    "has_time",
+    [
+        lambda now, began, budget: now < began + budget,
+        lambda now, began, budget: now - began < budget,
+        lambda now, began, budget: began + budget - now > 0,
+    ],
+    ids=["deadline", "elapsed", "left"],
+)
+def test_a_budget_from_the_real_clock_ends_in_a_replay_and_the_session_warns(make_provider, has_time):
+    async def body(seconds):
+        loop, began = asyncio.get_running_loop(), time.monotonic()
+        before = has_time(loop.time(), began, HOUR / 2)
+        await asyncio.sleep(seconds)
+        return before, has_time(loop.time(), began, HOUR / 2), loop.time()
+
+    logs = []
+    before, after, shared = replayed(make_provider(evict_after=0.01), body, logs)
+    assert (before, after, shared <= time.monotonic()) == (True, False, True)
+    assert ["ahead of `time.monotonic()`" in text for text in logs] == [True]
+
+
+def test_other_sessions_get_no_lead_from_a_reading_between_two_replayed_sleeps(make_provider):
+    async def body(seconds):
+        await asyncio.sleep(seconds)
+        next_slot = asyncio.get_running_loop().time() + 1
+        await asyncio.sleep(seconds)
+        return next_slot
+
+    logs = []
+    assert replayed(make_provider(evict_after=0.01), body, logs) - time.monotonic() <= 1
+    assert logs == []
+
+
+@pytest.mark.skipif(not hasattr(asyncio, "timeout_at"), reason="Python 3.10 lacks it")
+@pytest.mark.parametrize("clock", ["real", "loop", "loop with a margin"])
+def test_a_timeout_between_two_replayed_sleeps_has_its_full_time(make_provider, clock):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        await asyncio.sleep(seconds)
+        deadline = (time.monotonic() if clock == "real" else loop.time()) + HOUR / 2
+        async with asyncio.timeout_at(deadline - 1 if "margin" in clock else deadline) as limit:
+            left = limit._timeout_handler.when() - time.monotonic()
+        await asyncio.sleep(seconds)
+        return left, loop.time() <= time.monotonic()
+
+    left, is_real = replayed(make_provider(evict_after=0.01), body)
+    assert (HOUR / 4 < left <= HOUR / 2, is_real) == (True, True)
 
 
 def test_a_token_bucket_does_not_move_the_clock_and_later_readings_are_plain(make_provider):
@@ -119,6 +171,6 @@ def test_a_replayed_poll_finds_a_thread_as_the_first_run_did(make_provider, has_
 
 
 def test_a_reading_is_stored_and_copied_as_a_number():
-    reading = Reading(1.5, ReplayClock(lambda: None))
+    reading = Reading(1.5, ReplayClock(lambda: None, print), 0)
     copies = [copy.deepcopy(reading), codecs.decode(*codecs.join(codecs.encode(reading))), exact.decode(*codecs.join(exact.encode(reading)))]
     assert [(type(it), it) for it in copies] == [(float, 1.5)] * 3
