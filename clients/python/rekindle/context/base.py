@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING
 
@@ -56,5 +57,6 @@ class Base:
         # The protocol decides whether a role returns to a `receive`.
         if call == "sleep" and (signed := signatures.of_wait(run, {}, ms, date_ms)):
             fields += f',"signature":{signatures.dump(signed["signature"])}'
+        timer.sleeps_until = time.monotonic() + ms / 1000
         run.timers[run.request("sleep", fields)] = timer
         return timer, key

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import time
 
 from ..replay.run import RoleRun
 from ..replay.scope import current_run
@@ -30,9 +31,13 @@ class Survivors:
         self._run = run
         self._steps = steps
         self._timer: asyncio.TimerHandle | None = None
-        self._has_expired = self._is_closed = self._has_run_step = False
+        self._has_expired = self._is_closed = self._has_run_step = self._has_recent_step = False
         self._periods = 0
+        self._period_seconds = max(steps.attempts.grace_ms / 1000, _MIN_GRACE_SECONDS)
         self._looping: set[RoleTask] = set()
+        self._waits: dict[RoleTask, introspection.Wait] = {}
+        self._idling: set[RoleTask] = set()
+        """They have swallowed their cancellation, and repeat one sleep with no call in between."""
         run.tasks.watch_calls(self._follow_call)
 
     async def outlast_grace(self) -> bool:
@@ -82,20 +87,30 @@ class Survivors:
 
     def _allowed_periods(self) -> int:
         self._observe()
-        if self._run.link.is_closed or not self._is_working():
+        looping = self._looping if self._has_recent_step else self._looping | self._idling
+        looping, self._has_recent_step = looping & self._run.tasks.running, False
+        if self._run.link.is_closed or not (self._has_timer() or any(map(self._is_busy, self._run.tasks.running))):
             return 1
         # One that waits for another task or for a signal does no work of its own.
-        if any(self._is_busy(task) for task in self._run.tasks.running - self._looping) or not self._looping:
+        if any(self._is_busy(task) for task in self._run.tasks.running - looping) or not looping:
             return _WORKING_PERIODS
         return _LOOPING_PERIODS if self._has_run_step else 1
 
-    def _is_working(self) -> bool:
-        """Whether a step, a child, a timer, a thread or I/O is going to wake a task."""
+    def _limit(self) -> float:
+        """When even a working task is dropped."""
+        return time.monotonic() + (_WORKING_PERIODS - self._periods) * self._period_seconds
+
+    def _has_timer(self) -> bool:
+        """Whether one of asyncio's fires before the limit."""
         run = self._run
-        has_timer = run in introspection.with_timers(run.loop, current_run) or (run.tasks.has_set_timer and run.firings.has_due)
-        return has_timer or any(map(self._is_busy, run.tasks.running))
+        return run in introspection.with_timers(run.loop, current_run, self._limit()) or (run.tasks.has_set_timer and run.firings.has_due)
 
     def _is_busy(self, task: RoleTask) -> bool:
+        """Whether a step, a child, a sleep, a thread or I/O may wake it before the limit."""
+        if _is_in_sleep(task):
+            return self._has_timer()
+        if (end := _end_of_timer(task)) is not None:
+            return end <= self._limit() or self._has_timer()
         answers = [*self._run.timers.values(), *(step.call.answer for step in self._steps.pending.values())]
         is_waiting_for_work = introspection.awaited_by(task) in answers or self._run.tasks.waits_for_process(task)
         return is_waiting_for_work or not introspection.is_suspended(task)
@@ -105,16 +120,27 @@ class Survivors:
             cancelled, present = task.rekindle_cancelled_in, introspection.wait_of(task)
             if cancelled is not None and cancelled.place == present.place and cancelled.future is not present.future:
                 self._looping.add(task)
+            if introspection.is_suspended(task):
+                self._follow_wait(task, present)
+
+    def _follow_wait(self, task: RoleTask, present: introspection.Wait) -> None:
+        earlier, self._waits[task] = self._waits.get(task, present), present
+        is_idle = _is_in_sleep(task, outside_handler=True) or (_end_of_timer(task) is not None and not task.is_handling)
+        if not (is_idle and earlier.place == present.place):
+            self._idling.discard(task)
+        elif earlier.future is not present.future:
+            self._idling.add(task)
 
     def _follow_call(self) -> None:
-        self._has_run_step |= any(not step.call.answer.done() for step in self._steps.pending.values())
+        if any(not step.call.answer.done() for step in self._steps.pending.values()):
+            self._has_run_step = self._has_recent_step = True
         self._observe()
         self._follow_cleanup()
 
     def _follow_cleanup(self) -> None:
         needs_timer = not (self._is_closed or self._is_cleaning_up())
         if needs_timer and self._timer is None:
-            self._timer = self._run.loop.call_later(max(self._steps.attempts.grace_ms / 1000, _MIN_GRACE_SECONDS), self._expire)
+            self._timer = self._run.loop.call_later(self._period_seconds, self._expire)
         elif not needs_timer and self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -139,6 +165,20 @@ async def finish(run: RoleRun, steps: StepTable) -> None:
         while run.tasks.running:
             if await survivors.outlast_grace():
                 survivors.leave()
+
+
+def _is_in_sleep(task: RoleTask, outside_handler: bool = False) -> bool:
+    """Whether it waits in `asyncio.sleep`."""
+    if task.rekindle_sleep is None or not introspection.is_suspended(task):
+        return False
+    wait, is_handling = task.rekindle_sleep
+    return wait.future is introspection.awaited_by(task) and not (outside_handler and is_handling)
+
+
+def _end_of_timer(task: RoleTask) -> float | None:
+    """That of the `ctx.sleep` in which it waits."""
+    awaited = introspection.awaited_by(task)
+    return awaited.sleeps_until if isinstance(awaited, introspection.Answer) and not awaited.done() else None
 
 
 def _name(task: RoleTask) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import sys
 import time
 from collections.abc import Callable, Collection, Iterator
@@ -19,6 +20,9 @@ _PRIMITIVE_MODULES = ("asyncio.locks", "asyncio.queues")
 
 class Answer(asyncio.Future[Any]):
     """A future that only a frame from the agent, or the end of the instance's own tasks, resolves."""
+
+    sleeps_until: float | None = None
+    """For `ctx.sleep`: its latest end by `time.monotonic()`."""
 
 
 class Wait(NamedTuple):
@@ -102,9 +106,9 @@ def callback_context(frame: FrameType) -> Context | None:
     return context
 
 
-def with_timers(loop: Any, owner: ContextVar[T]) -> set[T]:
+def with_timers(loop: Any, owner: ContextVar[T], until: float = math.inf) -> set[T]:
     """The owners that wait for a timer of the loop, as in `asyncio.sleep` and `asyncio.wait_for`."""
-    return {handle._context.get(owner) for handle in loop._scheduled if not handle.cancelled()}
+    return {handle._context.get(owner) for handle in loop._scheduled if not handle.cancelled() and handle.when() <= until}
 
 
 def awaited_by(task: Any) -> object:

@@ -16,7 +16,7 @@ LONGER = 2.5 * GRACE
 @pytest.fixture(autouse=True)
 def short_grace(monkeypatch):
     monkeypatch.setattr(survivors, "_MIN_GRACE_SECONDS", GRACE)
-    monkeypatch.setattr(survivors, "_WORKING_PERIODS", TIMEOUT / GRACE)
+    monkeypatch.setattr(survivors, "_WORKING_PERIODS", 2 * TIMEOUT / GRACE)
 
 
 async def until_cancelled():
@@ -58,11 +58,32 @@ async def spins(provider):
             await asyncio.sleep(TIMEOUT)
 
 
-async def never_ends(provider):
+async def idles(provider):
     await until_cancelled()
     while True:
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.sleep(GRACE / 3)
+
+
+async def oversleeps(provider):
+    await until_cancelled()
+    await asyncio.sleep(10 * TIMEOUT)
+
+
+async def polls(provider):
+    try:
+        await asyncio.Event().wait()
+    finally:
+        for _ in range(8):
+            await asyncio.sleep(GRACE / 3)
+        await provider.do("last")
+
+
+async def never_ends(provider):
+    await until_cancelled()
+    while True:
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.to_thread(time.sleep, GRACE / 3)
 
 
 def run_beside(provider, works):
@@ -80,14 +101,34 @@ def run_beside(provider, works):
 @pytest.mark.parametrize("edition", [2, 3])
 def test_a_cleanup_that_works_beyond_the_grace_is_awaited(make_provider, edition):
     provider = make_provider(edition=edition, cancel_grace=0.01)
-    assert run_beside(provider, [drains, waits_until_quiet, computes]) == [("completed", [])] * 3
-    assert (provider.effects.count("mail"), provider.effects.count("last")) == (3, 3)
+    assert run_beside(provider, [drains, waits_until_quiet, computes, polls]) == [("completed", [])] * 4
+    assert (provider.effects.count("mail"), provider.effects.count("last")) == (3, 4)
 
 
 @pytest.mark.parametrize("edition", [2, 3])
 def test_a_task_without_work_is_dropped_and_listed(make_provider, edition):
-    ends = run_beside(make_provider(edition=edition, cancel_grace=0.01), [blocks, spins])
-    assert ends == [("completed", [("blocks", "failed")]), ("completed", [("spins", "failed")])]
+    works = [blocks, spins, idles, oversleeps]
+    ends = run_beside(make_provider(edition=edition, cancel_grace=0.01), works)
+    assert ends == [("completed", [(work.__name__, "failed")]) for work in works]
+
+
+@pytest.mark.parametrize("seconds", [GRACE / 3, 10 * TIMEOUT])
+def test_a_task_that_only_waits_for_durable_timers_is_dropped(make_provider, seconds):
+    provider = make_provider(cancel_grace=0.01)
+
+    async def ticks(ctx):
+        await until_cancelled()
+        while True:
+            await ctx.sleep(seconds)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        task = asyncio.ensure_future(ticks(ctx))
+        await provider.do("order")
+        assert not task.done()
+
+    with provider.serve() as client:
+        assert provider.end(client.start(flow)) == ("completed", [("ticks", "failed")])
 
 
 def test_the_wait_for_a_working_task_has_a_limit(make_provider, monkeypatch):
