@@ -65,6 +65,15 @@ pub fn rewrite(path: &Path, text: &str, kind: UserFile) -> io::Result<()> {
     sync_parent(&target)
 }
 
+/// Makes other commands wait until the result is dropped, so that none replaces the file between its reading and its [`rewrite`].
+/// The lock is on the directory, because a replaced file would take its lock with it.
+pub fn lock_for_edit(path: &Path) -> io::Result<File> {
+    let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let directory = File::open(parent_of(&target))?;
+    directory.lock()?;
+    Ok(directory)
+}
+
 fn is_irreplaceable(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy)
 }

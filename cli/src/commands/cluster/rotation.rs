@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures::future::join_all;
 use rekindle_console::exit;
 use rekindle_console::terminal::output::{Output, shown};
@@ -26,7 +26,9 @@ pub(super) fn run(step: &RotateSecret, global: &Global, output: &Output) -> Resu
             "there is no secret to rotate\nhint: name the cluster's secret file with --secret-file",
         ));
     };
-    let (mut secrets, file) = (read_all(secret_file)?, secret_file.display());
+    let file = secret_file.display();
+    let _lock = rekindle_files::lock_for_edit(secret_file).with_context(|| format!("cannot change {file}"))?;
+    let mut secrets = read_all(secret_file)?;
     let next = match step {
         RotateSecret::Begin => {
             // Repeating the command must not replace a new secret that other hosts may have.

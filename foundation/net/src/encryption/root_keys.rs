@@ -125,6 +125,7 @@ pub fn create_key_file(path: &Path) -> io::Result<String> {
 
 /// Puts a new root key before those in a file, and returns its id.
 pub fn rotate_key_file(path: &Path) -> io::Result<String> {
+    let _lock = rekindle_files::lock_for_edit(path)?;
     let (key, earlier) = (Cipher(rand::random()), read_file(path)?);
     let text: String = std::iter::once(&key).chain(&earlier).map(|key| hex(&key.0) + "\n").collect();
     rekindle_files::rewrite(path, &text, UserFile::Private)?;

@@ -4,12 +4,13 @@ import contextlib
 import os
 import random
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from helpers.sites import PARCELS, Site, new_key, wrapping_keys
 
 import rekindle
-from tools.cluster import TIMEOUT, until
+from tools.cluster import TIMEOUT, cli, until
 
 SEEDS = [int(os.environ["REKINDLE_SEED"])] if "REKINDLE_SEED" in os.environ else [1, 2]
 MOVES = 16
@@ -120,6 +121,13 @@ def test_a_key_that_was_dropped_before_the_store_was_rewrapped_is_reported(tmp_p
         site.restart("new")
         until(lambda: "mixed_keys" not in site.problems())
         assert site.read("order").startswith("order")
+
+
+def test_simultaneous_rotations_keep_every_key(tmp_path):
+    key, count = new_key(tmp_path / "key"), 16
+    with ThreadPoolExecutor(count) as pool:
+        list(pool.map(lambda _: cli("cluster", "key", "rotate", key), range(count)))
+    assert len(set(key.read_text().split())) == count + 1
 
 
 class Pair:
