@@ -51,6 +51,16 @@ pub enum ToStore {
         request: u64,
         reference: Reference,
     },
+    /// For agents of level 11: the answer's body is the store's id and URL, with a space between them. With `once_used`, the agent
+    /// answers only when the store has the cluster's directory, or when it begins to write a value.
+    Describe {
+        request: u64,
+        once_used: bool,
+    },
+    /// For agents of level 11: the answer's body has the paths of the values in other clusters' directories, one per line.
+    ListOthers {
+        request: u64,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -80,6 +80,12 @@ impl Store {
                 ToStore::Find { request, paths } => drop(jobs.spawn(async move {
                     answer(&outgoing, request, find(&blobs, &paths).await).await;
                 })),
+                ToStore::Describe { request, once_used } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, describe(&blobs, once_used).await).await;
+                })),
+                ToStore::ListOthers { request } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, blobs.paths_of_others().await.map(|paths| text(paths.join("\n")))).await;
+                })),
                 ToStore::Inherit { request, reference } => drop(jobs.spawn(async move {
                     answer(&outgoing, request, blobs.inherit_value(&reference).await.map(|()| Payload::default()))
                         .await;
@@ -133,7 +139,7 @@ async fn list_all(blobs: &Blobs) -> Result<Payload, String> {
         let names = blobs.values_in(&directory).await?;
         lines.extend(names.iter().map(|name| format!("{name}\n")));
     }
-    Ok(Payload { content_type: "text/plain".to_owned(), data: lines.into() })
+    Ok(text(lines))
 }
 
 /// Those of the paths that exist, one per line.
@@ -144,7 +150,18 @@ async fn find(blobs: &Blobs, paths: &[String]) -> Result<Payload, String> {
             lines.extend([path.as_str(), "\n"]);
         }
     }
-    Ok(Payload { content_type: "text/plain".to_owned(), data: lines.into() })
+    Ok(text(lines))
+}
+
+async fn describe(blobs: &Blobs, once_used: bool) -> Result<Payload, String> {
+    if once_used {
+        blobs.await_use().await?;
+    }
+    Ok(text(format!("{} {}", blobs.id().await?.0, blobs.url())))
+}
+
+fn text(text: String) -> Payload {
+    Payload { content_type: "text/plain".to_owned(), data: text.into() }
 }
 
 async fn report(outgoing: &Outgoing, found: &[Name]) {

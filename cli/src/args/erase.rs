@@ -24,6 +24,9 @@ pub(crate) struct EraseArgs {
     /// How long to wait for the nodes and the blob store to confirm
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = rekindle_files::parse_duration)]
     pub(crate) wait: Duration,
+    /// Confirm although the cluster cannot check some blobs, because you know that they are gone
+    #[arg(long)]
+    pub(crate) assume_gone: bool,
     /// Print the sessions without erasing them
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -34,7 +34,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{SessionKey, StoreId};
 use rekindle_statemachine::saved::{Blob, BlobName, Content, SaveError, Source};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use copy::{ContentDigest, CopyError, copy};
 use directory::Directory;
@@ -73,6 +73,8 @@ struct Shared {
     cleanup: CleanupQueue,
     transfers: Semaphore,
     keys: keys::Keys,
+    /// Whether this process has begun to write a value of an app.
+    has_written: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
@@ -137,6 +139,7 @@ impl Blobs {
             cleanup,
             transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             keys: keys::Keys::default(),
+            has_written: watch::Sender::new(false),
         }))
     }
 

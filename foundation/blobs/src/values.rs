@@ -13,6 +13,7 @@ use rekindle_net::encryption;
 use rekindle_statemachine::apps::blobs::{Name, Reference, value_directory};
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::StoreId;
 use tokio::time::{Instant, sleep};
 
 use super::copy::{ContentDigest, CopyError, copy};
@@ -40,6 +41,7 @@ impl Blobs {
 
     /// Stores a value durably and returns the reference to it. Retries for a few seconds.
     pub async fn save_value(&self, name: Name, value: &Payload) -> Result<Payload, String> {
+        self.0.has_written.send_replace(true);
         let path = self.own_path(name);
         let (mut backoff, mut attempts) = (Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), 1..MAX_ATTEMPTS);
         let _turn = self.0.transfers.acquire().await;
@@ -132,15 +134,43 @@ impl Blobs {
         if path.split('/').any(|part| matches!(part, "" | "..")) {
             return Err(format!("`{path}` is not a path in the blob store"));
         }
-        let exists = self.0.backend.exists(path).await;
-        exists.map_err(|error| format!("cannot read from the blob store {}: {}", self.url(), describe(&error)))
+        self.0.backend.exists(path).await.map_err(|error| self.unreadable(&error))
+    }
+
+    /// The id that the store got at its creation.
+    pub async fn id(&self) -> Result<StoreId, String> {
+        self.0.backend.id().await.map_err(|error| self.unreadable(&error))
+    }
+
+    /// Returns when the store has this cluster's directory, or when this process begins to write a value.
+    pub async fn await_use(&self) -> Result<(), String> {
+        if !self.has(&self.own_directory()).await? {
+            drop(self.0.has_written.subscribe().wait_for(|has_written| *has_written).await);
+        }
+        Ok(())
+    }
+
+    /// The paths of the values in other clusters' directories.
+    pub async fn paths_of_others(&self) -> Result<Vec<String>, String> {
+        let mut clusters = self.0.backend.list("").await.map_err(|error| self.unreadable(&error))?;
+        clusters.retain(|it| it.ends_with(&value_directory("")) && *it != self.own_directory());
+        let mut paths = Vec::new();
+        for cluster in clusters {
+            for directory in self.0.backend.list(&cluster).await.map_err(|error| self.unreadable(&error))? {
+                let names = self.values_of(&cluster, &directory).await?;
+                paths.extend(names.iter().map(|name| format!("{cluster}/{name}")));
+            }
+        }
+        Ok(paths)
+    }
+
+    fn unreadable(&self, error: &io::Error) -> String {
+        format!("cannot read from the blob store {}: {}", self.url(), describe(error))
     }
 
     pub(super) async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, FetchError> {
         let url = self.url();
-        let unreadable = |error: io::Error| {
-            FetchError::Failed(format!("cannot read from the blob store {url}: {}", describe(&error)))
-        };
+        let unreadable = |error: io::Error| FetchError::Failed(self.unreadable(&error));
         let path = self.locate(reference).await.map_err(unreadable)?;
         let failed = |error: io::Error| match error.kind() {
             ErrorKind::NotFound => FetchError::Lost(format!(
@@ -178,7 +208,11 @@ impl Blobs {
 
     /// The values in one directory from [`Blobs::value_directories`], including partly written ones.
     pub async fn values_in(&self, directory: &str) -> Result<Vec<Name>, String> {
-        let files = match self.0.backend.list(&format!("{}/{directory}", self.own_directory())).await {
+        self.values_of(&self.own_directory(), directory).await
+    }
+
+    async fn values_of(&self, cluster: &str, directory: &str) -> Result<Vec<Name>, String> {
+        let files = match self.0.backend.list(&format!("{cluster}/{directory}")).await {
             Err(error) if error.kind() == ErrorKind::NotADirectory => Vec::new(),
             files => files.map_err(|error| describe(&error))?,
         };

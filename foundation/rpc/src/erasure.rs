@@ -27,9 +27,11 @@ impl Client {
     }
 
     /// Returns who may still hold erased values.
-    pub async fn confirm_erasure(&self, sweep_blobs: bool) -> Result<v1::ConfirmErasureReply, ClientError> {
+    pub async fn confirm_erasure(
+        &self,
+        request: v1::ConfirmErasureRequest,
+    ) -> Result<v1::ConfirmErasureReply, ClientError> {
         let patient = self.clone().with_timeout(self.timeout.max(ERASURE_TIMEOUT));
-        let request = v1::ConfirmErasureRequest { sweep_blobs };
         patient
             .call_node(None, false, ERASURE_TIMEOUT, request, |channel, request| {
                 let mut stub = self.dialer.cluster(channel);

@@ -78,6 +78,10 @@ impl ApplyContext<'_> {
                 self.index.buckets.erase(self.state, erasure, self.now);
                 Ok(AppReply::Done)
             }
+            AppCommand::RecordStore(id, store) => {
+                self.state.history.record_store(*id, store.as_ref());
+                Ok(AppReply::Done)
+            }
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);
                 Ok(AppReply::Done)

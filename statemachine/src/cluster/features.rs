@@ -119,6 +119,8 @@ pub enum Feature {
     RestrictedTokens,
     /// A session records what has started it, and its ancestors.
     Provenance,
+    /// The state records the blob stores to which the cluster has written.
+    UsedStores,
     /// Agents read a restored cluster's own copies of the large values that it has inherited.
     InheritedValues,
     /// A protocol can declare a role external, and an on-demand role may wait for a message after its last one.
@@ -184,6 +186,7 @@ impl Feature {
             | Feature::Moves
             | Feature::Repairs => Level(10),
             Feature::Provenance
+            | Feature::UsedStores
             | Feature::InheritedValues
             | Feature::SharedProtocols
             | Feature::UncheckedPasts

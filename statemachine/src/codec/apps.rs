@@ -72,7 +72,7 @@ layout! {
 layout! {
     Summary: id, generation, app, revision, status, reason, started, finished, labels, agent;
     extension: workflow, flow if is_set, orphans if is_set, resolutions if is_set, provenance if is_set,
-        erased_blobs if is_set;
+        erased_blobs if is_set, erased_at if is_set;
 }
 
 layout! {
@@ -157,6 +157,7 @@ const LEVEL_11: &[(Feature, Uses)] = &[
     (Feature::GuardedRepairs, AppCommand::uses_guarded_repairs),
     (Feature::SkippedWaits, AppCommand::uses_skipped_waits),
     (Feature::Provenance, AppCommand::uses_provenance),
+    (Feature::UsedStores, |command| matches!(command, AppCommand::RecordStore(..))),
     (Feature::UncheckedPasts, AppCommand::uses_unchecked_pasts),
 ];
 

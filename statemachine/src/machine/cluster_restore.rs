@@ -64,6 +64,8 @@ impl StateMachine {
             }
         }
         self.emitted.clear();
+        // The new cluster has directories of its own, and has written to none of them yet.
+        self.state.apps.history.stored.iter_mut().for_each(|index| index.used_stores.clear());
         let sessions: Vec<_> = self.state.sessions.keys().cloned().collect();
         for id in sessions {
             let Some(session) = self.state.sessions.get_mut(&id) else { continue };

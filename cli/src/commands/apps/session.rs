@@ -2,6 +2,7 @@
 
 mod bad_release;
 pub(crate) mod bulk;
+mod children;
 mod deletion;
 mod erase;
 mod export;

@@ -3,6 +3,7 @@
 //! Neither call keeps any state, so a client can repeat both on the next leader.
 
 mod blobs;
+mod doubts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +46,7 @@ pub(crate) async fn erase(
     let term = cluster.consensus.leading()?;
     let _archiving = cluster.replica.apps().stores.archiving.lock().await;
     commit(cluster, term, AppCommand::Expire).await?;
-    let (groups, paths) = run_blocking(|| plan(cluster, &request.sessions))?;
+    let (groups, mut reply) = run_blocking(|| plan(cluster, &request.sessions))?;
     for Group { segment, sessions } in groups {
         let mut others = None;
         if let Some(reference) = segment {
@@ -61,13 +62,12 @@ pub(crate) async fn erase(
         commit(cluster, term, AppCommand::Erase(Box::new(Erasure { sessions, others }))).await?;
     }
     // The blobs count as remaining unless the agents can tell that they do not.
-    let mut foreign_blobs: Vec<String> = paths.into_iter().filter(|path| path.contains('/')).collect();
-    if !foreign_blobs.is_empty()
-        && let Ok(remaining) = blobs::find(cluster, &foreign_blobs).await
+    if !reply.foreign_blobs.is_empty()
+        && let Ok(remaining) = blobs::find(cluster, &reply.foreign_blobs).await
     {
-        foreign_blobs.retain(|path| remaining.contains(path));
+        reply.foreign_blobs.retain(|path| remaining.contains(path));
     }
-    Ok(v1::EraseSessionsReply { foreign_blobs })
+    Ok(reply)
 }
 
 /// Answers a start or signal for a tombstone as the state machine would, because its entry would put the values back into the log.
@@ -144,17 +144,19 @@ async fn commit(cluster: &ClusterService, term: u64, command: AppCommand) -> Res
     check_term()
 }
 
-/// Also returns the [`Summary::erased_blobs`] of the sessions, or without sessions those of all tombstones. The cluster from which this one
-/// was restored may still be running, so its blobs are only reported.
+/// The reply has the paths among the [`Summary::erased_blobs`] of the sessions, or without sessions those of all tombstones. The cluster
+/// from which this one was restored may still be running, so its blobs are only reported.
 ///
 /// There is always a group, so that the nodes also rewrite their files if the sessions were deleted before.
 fn plan(
     cluster: &ClusterService,
     targets: &[v1::ErasedSession],
-) -> Result<(Vec<Group>, BTreeSet<String>), RequestError> {
+) -> Result<(Vec<Group>, v1::EraseSessionsReply), RequestError> {
     let (apps, store) = (cluster.replica.state().apps().clone(), cluster.consensus.history());
     let (own, mut groups) = (blobs::own_directory(cluster), BTreeMap::from([(None::<Name>, Group::default())]));
     let mut paths = if targets.is_empty() { blobs::of_tombstones(store).map_err(unreadable)? } else { BTreeSet::new() };
+    let (now, mut unrecorded) = (*cluster.replica.applied().borrow(), Vec::new());
+    let mut erased_at = None;
     for target in targets {
         let id = SessionId(target.id.clone());
         if apps.find(&id).is_some_and(|session| session.lifecycle.started.0 == target.started_ms) {
@@ -170,6 +172,9 @@ fn plan(
             continue;
         }
         if finished.kind.is_erased() {
+            unrecorded.extend((summary.erased_at == 0).then(|| target.id.clone()));
+            // Every sweep that the state has recorded has followed the erasures of 0.7.0.
+            erased_at = erased_at.max(Some(summary.erased_at.max(1)));
             paths.extend(summary.erased_blobs);
             continue;
         }
@@ -188,12 +193,15 @@ fn plan(
             }
         }
         summary.erased_blobs = erased_blobs.iter().cloned().collect();
+        (summary.erased_at, erased_at) = (now, Some(now));
         paths.append(&mut erased_blobs);
         let group = groups.entry(segment.as_ref().map(|reference| reference.name)).or_default();
         group.segment = segment;
         group.sessions.push(summary.tombstone(&finished));
     }
-    Ok((groups.into_values().collect(), paths))
+    let foreign_blobs = paths.into_iter().filter(|path| path.contains('/')).collect();
+    let reply = v1::EraseSessionsReply { foreign_blobs, erased_at: erased_at.unwrap_or(now), unrecorded };
+    Ok((groups.into_values().collect(), reply))
 }
 
 pub(crate) async fn confirm(
@@ -204,7 +212,8 @@ pub(crate) async fn confirm(
     cluster.consensus.read_barrier().await?;
     let mut reply = v1::ConfirmErasureReply::default();
     if request.sweep_blobs {
-        reply.blob_problem = blobs::sweep(cluster, term).await.err().map(|error| error.to_string()).unwrap_or_default();
+        reply.blob_problem =
+            clear_stores(cluster, term, &request).await.err().map(|error| error.to_string()).unwrap_or_default();
     }
     let index = cluster.replica.state().apps().history().last_erasure();
     let others = cluster.consensus.others();
@@ -215,4 +224,17 @@ pub(crate) async fn confirm(
     reply.pending_nodes.extend(others.keys().filter(|id| !clean.contains(*id)).map(|id| id.0));
     reply.pending_nodes.sort_unstable();
     Ok(reply)
+}
+
+async fn clear_stores(
+    cluster: &ClusterService,
+    term: u64,
+    request: &v1::ConfirmErasureRequest,
+) -> Result<(), RequestError> {
+    let swept = blobs::sweep(cluster, term).await?;
+    if request.assume_gone {
+        doubts::dismiss(cluster, term, &swept).await
+    } else {
+        doubts::check(cluster, request).await
+    }
 }

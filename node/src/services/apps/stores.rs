@@ -1,6 +1,8 @@
-//! The leader's end of an agent's stream for large values: delivers the agent's responses, and tells it which blobs are garbage.
+//! The leader's end of an agent's stream for large values: delivers the agent's responses, tells it which blobs are garbage, and records
+//! its store once the cluster writes to it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -8,15 +10,22 @@ use futures::stream::BoxStream;
 use rekindle_proto::v1::BatchPiece;
 use rekindle_proto::values::{self, FromStore, ToStore};
 use rekindle_statemachine::apps::Apps;
-use rekindle_statemachine::apps::blobs::Name;
+use rekindle_statemachine::apps::blobs::{Name, UsedStore};
+use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::StoreId;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 use tonic::{Status, Streaming};
 
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::runtime::threads::offload;
 use crate::state::app_stores::StoreLink;
 use crate::state::replica::Replica;
+
+const RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct StoreStream {
     consensus: Consensus,
@@ -50,7 +59,31 @@ impl StoreStream {
             () = deposed => {}
             _ = self.serve(incoming) => {}
             _ = self.announce_deletions() => {}
+            () = self.record_use() => {}
         }
+    }
+
+    /// Never returns.
+    async fn record_use(&self) {
+        let mut applied = self.replica.applied();
+        while !self.replica.state().level().has(Feature::UsedStores) {
+            drop(applied.changed().await);
+        }
+        while self.try_to_record_use().await.is_none() {
+            sleep(RECORD_RETRY_INTERVAL).await;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    async fn try_to_record_use(&self) -> Option<()> {
+        let describe = |request| ToStore::Describe { request, once_used: true };
+        let (id, url) = description(&self.link.call(describe, Bytes::new()).await?.ok()?)?;
+        let known = self.replica.state().apps().history().used_stores().remove(&id);
+        if known.is_none_or(|known| known.url != url) {
+            let record = AppCommand::RecordStore(id, Some(UsedStore { url, swept: 0 }));
+            self.consensus.propose(None, Command::App(record)).await.ok()?;
+        }
+        Some(())
     }
 
     /// Returns when the stream cannot continue.
@@ -78,6 +111,12 @@ impl StoreStream {
     async fn send(&self, message: ToStore) -> Option<()> {
         self.link.outgoing.send((message, Bytes::new())).await.ok()
     }
+}
+
+/// The store's id and URL in the answer to [`ToStore::Describe`].
+pub(super) fn description(answer: &Payload) -> Option<(StoreId, String)> {
+    let (id, url) = str::from_utf8(&answer.data).ok()?.split_once(' ')?;
+    Some((StoreId(id.parse().ok()?), url.to_owned()))
 }
 
 /// The blobs in `found` that no entry refers to or will refer to. `None` if this node does not lead.

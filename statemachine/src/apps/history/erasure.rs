@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use super::records::{Finished, Kind, decode, encode, id_key, summary_key};
 use super::summary::Summary;
 use super::{ERASED_LABEL, History};
+use crate::apps::model::blobs::UsedStore;
 use crate::apps::model::{AppEffect, Erasure, Flow, HistoryWrite, IdHash, Tombstone};
+use crate::ids::StoreId;
 use crate::reply::Refusal;
 
 impl Summary {
@@ -31,6 +33,7 @@ impl Summary {
             resolutions: Vec::new(),
             provenance: self.provenance.clone(),
             erased_blobs: self.erased_blobs.clone(),
+            erased_at: self.erased_at,
         };
         Tombstone { hash: finished.hash, generation: finished.generation, summary: encode(&summary) }
     }
@@ -40,6 +43,18 @@ impl History {
     /// The index of the last entry that erased sessions, or 0.
     pub fn last_erasure(&self) -> u64 {
         self.stored.as_ref().map_or(0, |index| index.last_erasure)
+    }
+
+    /// The blob stores to which the cluster is known to have written.
+    pub fn used_stores(&self) -> BTreeMap<StoreId, UsedStore> {
+        self.stored.as_ref().map(|index| index.used_stores.clone()).unwrap_or_default()
+    }
+
+    /// A store's last sweep stays on record when another agent reports the store.
+    pub(crate) fn record_store(&mut self, id: StoreId, store: Option<&UsedStore>) {
+        let Some(index) = &mut self.stored else { return };
+        let swept = index.used_stores.remove(&id).map_or(0, |known| known.swept);
+        index.used_stores.extend(store.map(|it| (id, UsedStore { url: it.url.clone(), swept: swept.max(it.swept) })));
     }
 
     /// The session or tombstone whose id has this hash. `get` reads the store.

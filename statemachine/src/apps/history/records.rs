@@ -41,7 +41,7 @@ pub(crate) const EXPIRY_BATCH_SIZE: usize = 256;
 /// The index entry of a finished session: enough to refuse its id, find its records and delete them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finished {
-    pub(crate) hash: IdHash,
+    pub hash: IdHash,
     pub generation: Generation,
     pub(crate) expires_second: u64,
     pub(crate) bytes: u64,

@@ -4,13 +4,16 @@
 //! * the store has every change, and the state has those after `released`;
 //! * a lookup that saw at least `released` changes therefore gives the current answer, once later changes are laid over it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::lookups::Lookups;
 use super::records::Finished;
+use crate::apps::model::blobs::UsedStore;
 use crate::apps::model::{IdHash, Name};
 use crate::encoding::is_default;
-use crate::ids::Generation;
+use crate::ids::{Generation, StoreId};
 use crate::shared::SharedMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +37,9 @@ pub(crate) struct StoredIndex {
     /// The index of the last entry that erased sessions.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) last_erasure: u64,
+    /// The blob stores that an erasure must sweep.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) used_stores: BTreeMap<StoreId, UsedStore>,
     /// The lookups of the entry that is being applied, if they are recent enough. `None` between entries.
     #[serde(skip)]
     lookups: Option<Lookups>,

@@ -38,8 +38,10 @@ pub struct Summary {
     pub resolutions: Vec<Resolution>,
     pub provenance: Option<Box<Provenance>>,
     /// In a tombstone: the paths of the session's blobs in the directories of earlier clusters, and the cluster's own directory if it
-    /// had any blob. The leader writes it at any feature level, because earlier releases skip it.
+    /// had any blob. The leader writes it at any feature level: every release stores a tombstone's bytes as its entry has them.
     pub erased_blobs: Vec<String>,
+    /// In a tombstone: the index of the log at which the leader read `erased_blobs`. It is 0 if an earlier release recorded none.
+    pub erased_at: u64,
 }
 
 impl Summary {
@@ -97,6 +99,7 @@ impl Summary {
             resolutions: ledger.map(|it| it.resolutions.clone()).unwrap_or_default(),
             provenance: session.provenance.clone(),
             erased_blobs: Vec::new(),
+            erased_at: 0,
         }
     }
 }

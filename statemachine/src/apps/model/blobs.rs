@@ -63,6 +63,15 @@ pub fn value_directory(cluster: &str) -> String {
     format!("{cluster}-apps")
 }
 
+/// A blob store to which the cluster has written.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsedStore {
+    /// As an agent was last given it.
+    pub url: String,
+    /// The index of the log up to which erased and deleted sessions have no blob left in the store, or 0.
+    pub swept: u64,
+}
+
 impl Payload {
     /// Whether this step outcome or checkpoint describes compensations, which an instance can run without replaying their steps.
     pub fn describes_undo(&self) -> bool {

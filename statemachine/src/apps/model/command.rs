@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rekindle_protocol::network::{Cursor, Network};
 use serde::{Deserialize, Serialize};
 
+use super::blobs::UsedStore;
 use super::interactions::ledger::Choices;
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
@@ -14,7 +15,7 @@ use super::{
     RevisionId, RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext,
 };
 use crate::cluster::leases::Host;
-use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+use crate::ids::{EntryTime, Epoch, Generation, SessionId, StoreId};
 use crate::shared::Shared;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,6 +103,8 @@ pub enum AppCommand {
     ResumeRepair(#[serde(with = "crate::encoding::named")] Box<ResumeRepair>),
     /// From the leader, after a trial replay. It replaces `Rebind` with `Adopt`, or `Move`.
     Transfer(Box<Transfer>),
+    /// From the leader: adds or updates the record of a blob store, or with `None` deletes it.
+    RecordStore(StoreId, Option<UsedStore>),
 }
 
 impl AppCommand {
@@ -134,6 +137,7 @@ impl AppCommand {
             | AppCommand::Expire
             | AppCommand::Archive(_)
             | AppCommand::Erase(_)
+            | AppCommand::RecordStore(..)
             | AppCommand::Promote(_)
             | AppCommand::Adopt(_)
             | AppCommand::Transfer(_)

@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::provenance::PARENT_LABEL;
 use serde::Serialize;
 use serde_json::json;
 
+use super::children::{Timelines, possible_parents};
 use super::{control_request, list};
 use crate::args::apps::SessionFilter;
 use crate::commands::apps::text;
@@ -80,28 +81,57 @@ async fn descendants(client: &Client, roots: &[v1::AppSession]) -> Result<Vec<v1
 }
 
 async fn children(client: &Client, parents: &[v1::AppSession]) -> Result<Vec<v1::AppSession>> {
-    let since = parents.iter().map(|parent| parent.started_ms).min();
-    let label = |parent: &v1::AppSession| vec![(PARENT_LABEL.to_owned(), parent.id.clone())];
-    let labels = if parents.len() > MAX_LISTINGS { vec![Vec::new()] } else { parents.iter().map(label).collect() };
-    let by_id: BTreeMap<&String, _> = parents.iter().map(|parent| (&parent.id, parent)).collect();
+    let mut timelines = Timelines::default();
+    let by_id: BTreeMap<&str, _> = parents.iter().map(|parent| (parent.id.as_str(), parent)).collect();
     // An earlier or later session may have had the parent's id.
     let generations: BTreeSet<u64> = parents.iter().map(|parent| parent.generation).collect();
-    let is_child = |child: &v1::AppSession| {
-        if let Some(provenance) = &child.provenance {
-            let parent = provenance.ancestors.first().filter(|_| !provenance.is_fork);
-            return parent.is_some_and(|parent| generations.contains(&parent.generation));
-        }
-        child.labels.get(PARENT_LABEL).and_then(|id| by_id.get(id)).is_some_and(|parent| {
-            parent.started_ms <= child.started_ms && (parent.finished_ms == 0 || child.started_ms <= parent.finished_ms)
-        })
+    let was_running = |id: &str, at_ms: u64| {
+        by_id.get(id).is_some_and(|it| it.started_ms <= at_ms && (it.finished_ms == 0 || at_ms <= it.finished_ms))
     };
     let mut children = Vec::new();
-    for label in labels {
-        let filter = SessionFilter { label, since, ..SessionFilter::default() };
-        children
-            .extend(list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions.into_iter().filter(is_child));
+    for child in candidates(client, parents, &mut timelines).await? {
+        let mut is_child = false;
+        if let Some(provenance) = &child.provenance {
+            let parent = provenance.ancestors.first().filter(|_| !provenance.is_fork);
+            is_child = parent.is_some_and(|parent| generations.contains(&parent.generation));
+        } else if let Some(label) = child.labels.get(PARENT_LABEL) {
+            is_child = was_running(label, child.started_ms);
+            for parent in possible_parents(&child.id).into_iter().filter(|id| was_running(id, child.started_ms)) {
+                is_child = is_child || timelines.of(client, parent).await.is_ok_and(|it| it.lists(&child));
+            }
+        }
+        children.extend(is_child.then_some(child));
     }
     Ok(children)
+}
+
+/// The sessions whose label names one of the parents. A child may have changed that label, so unless the parents' timelines show that
+/// none is missing, this returns all sessions that have started since the first parent.
+async fn candidates(
+    client: &Client,
+    parents: &[v1::AppSession],
+    timelines: &mut Timelines,
+) -> Result<Vec<v1::AppSession>> {
+    let since = parents.iter().map(|parent| parent.started_ms).min();
+    let listing = |label| async move {
+        let filter = SessionFilter { label, since, ..SessionFilter::default() };
+        anyhow::Ok(list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions)
+    };
+    if parents.len() > MAX_LISTINGS {
+        return listing(Vec::new()).await;
+    }
+    let mut all = Vec::new();
+    for parent in parents {
+        let labelled = listing(vec![(PARENT_LABEL.to_owned(), parent.id.clone())]).await?;
+        let ids: BTreeSet<&String> = labelled.iter().map(|it| &it.id).collect();
+        // An archived session's timeline is unavailable while the blob store is.
+        let timeline = timelines.of(client, &parent.id).await;
+        if !timeline.is_ok_and(|it| it.is_complete && it.children.iter().all(|child| ids.contains(&child.session))) {
+            return listing(Vec::new()).await;
+        }
+        all.extend(labelled);
+    }
+    Ok(all)
 }
 
 /// Warns that these sessions take orphaned steps with them which no operator has resolved.

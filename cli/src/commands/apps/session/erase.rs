@@ -24,8 +24,9 @@ use crate::commands::apps::text;
 const SESSIONS_PER_REQUEST: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_RECEIPT_BYTES: u64 = 1 << 30;
-const ALWAYS_OUT_OF_REACH: [&str; 7] = [
+const ALWAYS_OUT_OF_REACH: [&str; 8] = [
     "backups, session snapshots and exports, and the clusters and sessions that were started from those",
+    "blob stores that no agent has had since the cluster reached feature level 11",
     "other sessions' copies of the signals that they exchanged with these",
     "relatives whose only link is a deleted session with these labels, and those from before feature level 11 that have no link",
     "runs that were archived and then deleted or replaced, which stay in the blob store until their `keep` ends",
@@ -33,6 +34,7 @@ const ALWAYS_OUT_OF_REACH: [&str; 7] = [
     "the disks of removed nodes, snapshots of disks, and the blob store's older versions and directories of earlier clusters",
     "your own database, and whatever else the steps wrote to",
 ];
+const ASSUMED_GONE: &str = "the blobs that the cluster could not check, which --assume-gone has declared to be gone";
 
 #[derive(Default, Serialize, Deserialize)]
 struct Receipt {
@@ -44,6 +46,9 @@ struct Receipt {
     unconfirmed: Vec<String>,
     /// The related sessions that stay, each with the values that it has.
     copies: BTreeMap<String, String>,
+    /// Those of them that may descend from the sessions, and are left for the operator to check.
+    #[serde(default)]
+    left: BTreeSet<String>,
     out_of_reach: BTreeSet<String>,
 }
 
@@ -56,41 +61,59 @@ struct Erased {
 
 pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> Result<ExitCode> {
     let earlier = args.receipt.as_deref().filter(|file| file.exists()).map(Receipt::read).transpose()?;
+    let confirmed_before: BTreeSet<String> =
+        earlier.iter().filter(|it| it.confirmed).flat_map(|it| &it.sessions).map(|it| it.session.clone()).collect();
     let mut receipt =
         Receipt { dry_run: args.dry_run, confirmed: false, confirmed_at: None, ..earlier.unwrap_or_default() };
     let earlier = receipt.sessions.clone();
-    let Family { levels, copies, unproven, .. } = select(client, args, &receipt).await?;
+    let Family { levels, copies, unproven, left, .. } = select(client, args, &receipt).await?;
     let sessions: Vec<_> = levels.values().flatten().cloned().collect();
     refuse_unfinished(&sessions, args.from.is_some())?;
     deletion::warn_of_orphans(sessions.iter());
     if !unproven.is_empty() {
         let ids: Vec<&str> = unproven.keys().map(String::as_str).collect();
-        say(&format!("warning: not included, because only a label links them to these: {}", deletion::counted(&ids)));
+        say(&format!(
+            "warning: not included, because the cluster has no record that they descend from these: {}",
+            deletion::counted(&ids)
+        ));
     }
     receipt.add(&sessions, copies);
+    receipt.left = left;
     if !args.dry_run {
         // A tombstone has lost its labels, so a repeated command could not list it.
         receipt.write(args.receipt.as_deref())?;
         let mut foreign = BTreeSet::new();
+        let mut request =
+            v1::ConfirmErasureRequest { sweep_blobs: true, assume_gone: args.assume_gone, ..Default::default() };
         // Descendants go first, so that a repeated command still finds the rest through their ancestors.
         let batches = levels.values().rev().flat_map(|level| level.chunks(SESSIONS_PER_REQUEST));
         // A request without sessions makes the nodes remove the values of deleted ones.
         for batch in batches.chain(sessions.is_empty().then_some(&[][..])) {
             let batch = batch.iter().map(|it| v1::ErasedSession { id: it.id.clone(), started_ms: it.started_ms });
-            foreign.extend(client.erase_sessions(batch.collect()).await?.foreign_blobs);
+            let reply = client.erase_sessions(batch.collect()).await?;
+            foreign.extend(reply.foreign_blobs);
+            request.erased_at = request.erased_at.max(reply.erased_at);
+            request.unrecorded.extend(reply.unrecorded);
         }
-        let left = foreign
+        // Adding to a confirmed receipt does not reopen its erasures.
+        request
+            .unrecorded
+            .retain(|id| args.from.is_some() || args.sessions.contains(id) || !confirmed_before.contains(id));
+        receipt.out_of_reach.extend(args.assume_gone.then(|| ASSUMED_GONE.to_owned()));
+        let foreign = foreign
             .iter()
             .map(|path| format!("the earlier cluster's blob {path}: erase the session there too, or delete the blob"));
-        receipt.out_of_reach.extend(left.clone());
-        receipt.unconfirmed = await_confirmation(client, args.wait).await?.into_iter().chain(left).collect();
+        receipt.out_of_reach.extend(foreign.clone());
+        receipt.unconfirmed =
+            await_confirmation(client, request, args.wait).await?.into_iter().chain(foreign).collect();
         receipt.confirmed = receipt.unconfirmed.is_empty();
         receipt.confirmed_at =
             receipt.confirmed.then(|| humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
         receipt.write(args.receipt.as_deref())?;
     }
     output.value(&receipt, |it| it.text(&earlier))?;
-    Ok(if receipt.confirmed || receipt.dry_run { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let is_complete = receipt.confirmed && receipt.left.is_empty();
+    Ok(if is_complete || receipt.dry_run { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// The sessions that the arguments name and those of the receipt that is continued, with their relatives.
@@ -140,17 +163,23 @@ fn refuse_unfinished(sessions: &[v1::AppSession], is_restored: bool) -> Result<(
 }
 
 /// Returns who has not confirmed within `wait`.
-async fn await_confirmation(client: &Client, wait: Duration) -> Result<Vec<String>> {
-    let (started, mut must_sweep) = (Instant::now(), true);
+async fn await_confirmation(
+    client: &Client,
+    mut request: v1::ConfirmErasureRequest,
+    wait: Duration,
+) -> Result<Vec<String>> {
+    let started = Instant::now();
     loop {
-        let v1::ConfirmErasureReply { pending_nodes, blob_problem } = client.confirm_erasure(must_sweep).await?;
-        must_sweep = !blob_problem.is_empty();
+        let v1::ConfirmErasureReply { pending_nodes, blob_problem } = client.confirm_erasure(request.clone()).await?;
+        request.sweep_blobs = !blob_problem.is_empty();
         // Each entry of the receipt is one line.
         let blob_problem = blob_problem.replace("\nhint: ", "; ");
         let mut pending: Vec<String> =
             pending_nodes.iter().map(|node| format!("node {node}, which finishes by itself while it runs")).collect();
         pending.extend(
-            must_sweep.then(|| format!("the blob store, for which you must repeat the command: {blob_problem}")),
+            request
+                .sweep_blobs
+                .then(|| format!("the blob store, for which you must repeat the command: {blob_problem}")),
         );
         if pending.is_empty() || started.elapsed() >= wait {
             return Ok(pending);
@@ -216,6 +245,10 @@ impl Receipt {
         }
         lines.extend((!self.copies.is_empty()).then(|| "not included, although they hold copies:".to_owned()));
         lines.extend(self.copies.iter().map(|(id, values)| item(&format!("{id} has {values}"))));
+        if !self.left.is_empty() {
+            lines.push("incomplete, because these may be descendants; check each, and erase it by its id:".to_owned());
+            lines.extend(self.left.iter().map(item));
+        }
         lines.join("\n")
     }
 }

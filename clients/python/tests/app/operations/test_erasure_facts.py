@@ -30,7 +30,7 @@ def test_labels_neither_add_a_relative_nor_hide_one(site):
     receipt = site.json("session", "erase", "account")
     (child,) = erased(receipt) - {"account"}
     assert child.startswith("account:") and not receipt["copies"]
-    assert site.json("session", "delete", "account", "--descendants")["descendants"] == []
+    assert site.json("session", "delete", "account", "--descendants")["descendants"] == [child]
     assert site.read("parent") == site.read("forked_from") == 3
 
 
@@ -60,6 +60,53 @@ def test_agents_without_the_clusters_store_cannot_confirm(tmp_path):
         assert site.json("session", "erase", "order")["confirmed"] and not list(store.glob("*-apps/*/*"))
 
 
+def switch_store(site, store):
+    site.blobs, address = store, site.ports.reserve()
+    site.kill("agent")
+    site.start_agent(listen=address)
+    until(lambda: address in str(site.json("cluster", "status")["agents"]))
+
+
+def await_doubt(site, store, *selection):
+    """Repeats an erasure until it is not confirmed because no agent has this store."""
+    erase, remedy = ("session", "erase", *selection, "--wait", "1ms"), f"start an agent with `--blobs file://{store}`"
+    until(lambda: remedy in str(site.json(*erase, status=1)["unconfirmed"]))
+
+
+@pytest.mark.slow
+def test_the_store_of_a_deleted_session_must_confirm_unless_it_is_declared_gone(tmp_path):
+    with Site(tmp_path / "site") as site:
+        site.deploy(PARCELS)
+        store, nothing = site.blobs, ("--label", "person=none")
+        site.complete("measure", "small", "ada")
+        switch_store(site, None)
+        assert site.json("session", "erase", "small")["confirmed"], "nothing was written to the store"
+
+        switch_store(site, store)
+        site.complete("large", "order", "ada")
+        switch_store(site, None)
+        site.cli("session", "delete", "order")
+        await_doubt(site, store, *nothing)
+        assert list(store.glob("*-apps/*/*"))
+        assert "--assume-gone" in str(site.json("session", "erase", *nothing, "--assume-gone")["out_of_reach"])
+        assert site.json("session", "erase", *nothing)["confirmed"]
+
+
+@pytest.mark.slow
+def test_every_store_to_which_the_cluster_has_written_must_confirm(tmp_path):
+    with Site(tmp_path / "site") as site:
+        site.deploy(PARCELS)
+        first, second = site.blobs, tmp_path / "second"
+        site.complete("large", "order", "ada")
+        switch_store(site, second)
+        site.complete("large", "other", "bob")
+        await_doubt(site, first, "order")
+        assert list(first.glob("*-apps/*/*"))
+        switch_store(site, first)
+        assert site.json("session", "erase", "order")["confirmed"] and not list(first.glob("*-apps/*/*"))
+        await_doubt(site, second, "other")
+
+
 @pytest.mark.slow
 def test_an_earlier_session_with_only_a_label_is_named_and_stays(tmp_path):
     with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
@@ -82,13 +129,27 @@ def test_an_earlier_child_is_erased_although_it_has_changed_its_label(tmp_path):
 
 
 @pytest.mark.slow
-def test_an_earlier_child_is_erased_behind_a_deleted_one(tmp_path):
+def test_earlier_sessions_that_no_timeline_lists_are_named_and_fail_the_command(tmp_path):
     with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
         site.deploy(PARCELS.with_name("family.py"))
         client.start("family.nest", ("ada", 2), id="account").result(TIMEOUT)
         (child,) = client.list(labels={"parent": "account"})
         (grandchild,) = client.list(labels={"parent": child.id})
-        client.start("family.nest", ("bob", 0), id="other", labels={"parent": child.id}).result(TIMEOUT)
+        imitator = f"{child.id}:nest:other"
+        client.start("family.nest", ("bob", 0), id=imitator, labels={"parent": child.id}).result(TIMEOUT)
         client.session(child.id).delete()
-        receipt = site.json("session", "erase", "account")
-        assert erased(receipt) == {"account", grandchild.id} and list(receipt["copies"]) == ["other"]
+        receipt = site.json("session", "erase", "account", status=1)
+        assert erased(receipt) == {"account"} and set(receipt["left"]) == {grandchild.id, imitator}
+        assert site.read(imitator) == "bob"
+        site.cli("session", "erase", grandchild.id)
+        assert site.cli("session", "erase", "account", status=1).stdout.endswith(f"erase it by its id:\n  {imitator}\n")
+
+
+@pytest.mark.parametrize("level", [pytest.param("10", marks=pytest.mark.slow), "11"])
+def test_a_deletion_includes_a_child_that_has_changed_its_label(tmp_path, level):
+    with Site(tmp_path / "site", node_flags=["--highest-level", level]) as site:
+        site.deploy(PARCELS)
+        site.complete("enrol", "account", "ada")
+        site.complete("measure", "account:enrol:other", "bob", labels={"parent": "someone"})
+        (child,) = site.json("session", "delete", "account", "--descendants")["descendants"]
+        assert child.startswith("account:") and site.read("account:enrol:other") == 3

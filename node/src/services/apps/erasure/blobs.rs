@@ -1,18 +1,19 @@
-//! The part of an erasure that concerns the blob store: deletes the cluster's unused blobs, and finds those that it cannot reach.
+//! The part of an erasure that concerns the blob store: finds the blobs of sessions, and deletes those that the cluster no longer uses.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use rekindle_proto::status::{NO_BLOB_STORE, RequestError};
+use rekindle_proto::status::RequestError;
 use rekindle_proto::values::{MAX_NAMES_PER_MESSAGE, ToStore};
 use rekindle_statemachine::apps::Apps;
-use rekindle_statemachine::apps::blobs::{Name, Reference, value_directory};
+use rekindle_statemachine::apps::blobs::{Name, Reference, UsedStore, value_directory};
 use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::history::{self, Page, SUMMARIES_END};
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::ids::{Generation, StoreId};
 
 use super::commit;
 use crate::raft::history::HistoryStore;
@@ -20,6 +21,7 @@ use crate::runtime::threads::run_blocking;
 use crate::services::apps::{stores, values};
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
+use crate::state::app_stores::StoreLink;
 
 /// Keeps a request within the size of one message.
 const MAX_PATHS_PER_MESSAGE: usize = 1_024;
@@ -63,61 +65,50 @@ pub(super) async fn find(cluster: &ClusterService, paths: &[String]) -> Result<B
     Ok(found)
 }
 
-/// Fails if erased sessions had blobs, and no connected agent has the store to which they were written.
-async fn check_store(cluster: &ClusterService) -> Result<(), RequestError> {
-    let has_store = !values::lacks_store(cluster);
-    if has_store {
-        // An agent of an earlier release can only list its store.
-        let can_tell = cluster.levels.agents_support(Feature::InheritedValues);
-        let Some(own) = own_directory(cluster).filter(|_| can_tell) else { return Ok(()) };
-        if !find(cluster, &[own]).await?.is_empty() {
-            return Ok(());
-        }
-    }
-    let paths = run_blocking(|| of_tombstones(cluster.consensus.history())).map_err(unreadable)?;
-    let directories: BTreeSet<_> = paths.iter().filter_map(|path| path.split('/').next()).map(str::to_owned).collect();
-    let directories = Vec::from_iter(directories);
-    if directories.is_empty() || (has_store && !find(cluster, &directories).await?.is_empty()) {
-        return Ok(());
-    }
-    let message = format!(
-        "erased sessions had large values in {}/, and no connected agent has a blob store with that directory\n\
-         hint: start an agent with the `--blobs URL` that the cluster had",
-        directories.join("/ or ")
-    );
-    Err(RequestError::Unfit { reason: NO_BLOB_STORE, message })
-}
-
-/// Deletes every blob and segment to which nothing refers, through each agent, because their stores may differ.
-pub(super) async fn sweep(cluster: &ClusterService, term: u64) -> Result<(), RequestError> {
-    check_store(cluster).await?;
+/// Deletes every blob and segment to which nothing refers, through each agent, because their stores may differ. Returns the ids of
+/// the stores, from the feature level on at which the state records them.
+pub(super) async fn sweep(cluster: &ClusterService, term: u64) -> Result<BTreeSet<StoreId>, RequestError> {
+    let mut swept_stores = BTreeSet::new();
     if values::lacks_store(cluster) {
-        return Ok(());
+        return Ok(swept_stores);
     }
     let _archiving = cluster.replica.apps().stores.archiving.lock().await;
-    let store = cluster.consensus.history();
     for link in values::links(cluster).await? {
-        let link = [link];
-        let listing = values::transfer(cluster, &link, |request| ToStore::List { request }, &Bytes::new()).await?;
-        let listing = String::from_utf8_lossy(&listing.data).into_owned();
-        let (mut segments, blobs): (Vec<Name>, Vec<Name>) = listing
-            .lines()
-            .filter_map(|line| line.parse::<Name>().ok())
-            .partition(|name| matches!(name, Name::Archived { .. }));
-        // No upload is in progress, so after this entry no other can refer to a listed segment for the first time.
-        commit(cluster, term, AppCommand::Expire).await?;
-        if !segments.is_empty() {
-            let used = run_blocking(|| used_segments(store)).map_err(unreadable)?;
-            segments.retain(|name| !used.contains(name));
+        let (link, swept) = ([link], *cluster.replica.applied().borrow());
+        sweep_store(cluster, term, &link).await?;
+        if !cluster.levels.in_force().has(Feature::UsedStores) {
+            continue;
         }
-        let (apps, blobs) =
-            stores::candidates(&cluster.consensus, &cluster.replica, blobs).await.ok_or_else(stopping)?;
-        let mut garbage = run_blocking(|| unused_blobs(&apps, store, blobs));
-        garbage.append(&mut segments);
-        for names in garbage.chunks(MAX_NAMES_PER_MESSAGE) {
-            let delete = |request| ToStore::Delete { request, names: names.to_vec() };
-            values::transfer(cluster, &link, delete, &Bytes::new()).await?;
+        let describe = |request| ToStore::Describe { request, once_used: false };
+        let answer = values::transfer(cluster, &link, describe, &Bytes::new()).await?;
+        let Some((id, url)) = stores::description(&answer) else { continue };
+        if swept_stores.insert(id) && cluster.replica.state().apps().history().used_stores().contains_key(&id) {
+            commit(cluster, term, AppCommand::RecordStore(id, Some(UsedStore { url, swept }))).await?;
         }
+    }
+    Ok(swept_stores)
+}
+
+async fn sweep_store(cluster: &ClusterService, term: u64, link: &[Arc<StoreLink>]) -> Result<(), RequestError> {
+    let store = cluster.consensus.history();
+    let listing = values::transfer(cluster, link, |request| ToStore::List { request }, &Bytes::new()).await?;
+    let listing = String::from_utf8_lossy(&listing.data).into_owned();
+    let (mut segments, blobs): (Vec<Name>, Vec<Name>) = listing
+        .lines()
+        .filter_map(|line| line.parse::<Name>().ok())
+        .partition(|name| matches!(name, Name::Archived { .. }));
+    // No upload is in progress, so after this entry no other can refer to a listed segment for the first time.
+    commit(cluster, term, AppCommand::Expire).await?;
+    if !segments.is_empty() {
+        let used = run_blocking(|| used_segments(store)).map_err(unreadable)?;
+        segments.retain(|name| !used.contains(name));
+    }
+    let (apps, blobs) = stores::candidates(&cluster.consensus, &cluster.replica, blobs).await.ok_or_else(stopping)?;
+    let mut garbage = run_blocking(|| unused_blobs(&apps, store, blobs));
+    garbage.append(&mut segments);
+    for names in garbage.chunks(MAX_NAMES_PER_MESSAGE) {
+        let delete = |request| ToStore::Delete { request, names: names.to_vec() };
+        values::transfer(cluster, link, delete, &Bytes::new()).await?;
     }
     Ok(())
 }

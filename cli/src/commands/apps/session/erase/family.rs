@@ -1,19 +1,20 @@
 //! Finds the sessions that an erasure includes, and the related ones that it leaves.
 //!
 //! A child or a fork records its ancestors, so it is found although some of them were deleted. A session from before feature level 11 names
-//! its source only in a label, which a user may have set: it is included if its parent's timeline has it, or if that timeline is incomplete
-//! and its id has the form of a child's. Otherwise it is only named. A run that has left its id to a successor is called `ID@GENERATION`.
+//! its source only in a label, which a user may have set: it is included if its parent's timeline has it, and otherwise only named.
+//! A run that has left its id to a successor is called `ID@GENERATION`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use anyhow::Result;
 use rekindle_proto::v1::found_session::Kind;
-use rekindle_proto::v1::{AppAncestor, AppSession, AppTimeline, AppTimelineEntry, AppTimelineKind};
+use rekindle_proto::v1::{AppAncestor, AppSession};
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, PARENT_LABEL};
 
 use crate::args::apps::SessionFilter;
+use crate::commands::apps::session::children::{Timelines, possible_parents, unnumbered};
 use crate::commands::apps::session::list;
 
 const SOURCE_LABELS: [&str; 2] = [PARENT_LABEL, ORIGINAL_LABEL];
@@ -28,21 +29,15 @@ pub(super) struct Family {
     pub(super) levels: BTreeMap<usize, Vec<AppSession>>,
     /// The related sessions that may stay, each with the values that it has.
     pub(super) copies: BTreeMap<String, String>,
-    /// The sessions that stay because only a label links them, or an ancestor of theirs, to an erased session. By id, with that source.
+    /// The sessions that stay because only a label or an id links them, or an ancestor of theirs, to an erased session. By id, with that source.
     pub(super) unproven: BTreeMap<String, String>,
+    /// Those of the `unproven` sessions that may be descendants, because no complete timeline says otherwise.
+    pub(super) left: BTreeSet<String>,
     /// By id. A later run overrides an earlier one.
     runs: BTreeMap<String, Vec<Run>>,
     /// The level of each erased session, by its generation.
     generations: BTreeMap<u64, usize>,
-    /// The timelines that have been read, by the parent's id.
-    timelines: BTreeMap<String, Timeline>,
-}
-
-/// What a session's timeline says about its children.
-struct Timeline {
-    children: Vec<AppTimelineEntry>,
-    /// A long session's timeline has lost its oldest entries, and a deleted session has none.
-    is_complete: bool,
+    timelines: Timelines,
 }
 
 impl Family {
@@ -82,6 +77,7 @@ impl Family {
             }
             let Some(level) = level else { continue };
             family.unproven.remove(id);
+            family.left.remove(id);
             if let Some(source) = source(session).filter(|_| inherited.is_none()) {
                 let holder = holder(&sessions, source, started);
                 if existed(client, holder, started).await? {
@@ -94,7 +90,7 @@ impl Family {
         }
         for (id, source) in &family.unproven {
             let values = format!(
-                "values of {source} if it descends from that, which only a label says: check it, and erase it by its id"
+                "values of {source} if it descends from that, which the cluster has not recorded: check it, and erase it by its id"
             );
             family.copies.entry(id.clone()).or_insert(values);
         }
@@ -118,17 +114,28 @@ impl Family {
             return Ok(Some(level));
         }
         let labelled = if session.provenance.is_none() { self.level_of_label(client, session).await? } else { None };
-        if labelled.is_some() && self.has_started(client, holder(all, source, session.started_ms), session).await? {
-            return Ok(labelled);
-        }
-        if labelled.is_some() || self.unproven.contains_key(source) {
-            self.unproven.insert(session.id.clone(), source.to_owned());
+        if labelled.is_some() {
+            let timeline = self.timelines.of(client, holder(all, source, session.started_ms)).await?;
+            if timeline.lists(session) {
+                return Ok(labelled);
+            }
+            // No timeline lists a fork, or a child from before feature level 6.
+            let may_descend =
+                !timeline.is_complete || session.labels.contains_key(ORIGINAL_LABEL) || has_id_of_child(session);
+            self.name(session, source, may_descend);
+        } else if self.unproven.contains_key(source) {
+            self.name(session, source, self.left.contains(source));
         }
         Ok(None)
     }
 
+    fn name(&mut self, session: &AppSession, source: &str, may_descend: bool) {
+        self.unproven.insert(session.id.clone(), source.to_owned());
+        self.left.extend(may_descend.then(|| session.id.clone()));
+    }
+
     /// For a child without provenance that has changed its label: the level of the erased session that its id names, if that has the
-    /// child in its timeline.
+    /// child in its timeline. Names the child if that timeline may have lost it.
     async fn level_of_relabelled(
         &mut self,
         client: &Client,
@@ -138,46 +145,28 @@ impl Family {
         if child.provenance.is_some() || has_id_of_child(child) {
             return Ok(None);
         }
-        let parents: Vec<&str> = child.id.rmatch_indices(':').skip(1).map(|(end, _)| &child.id[..end]).collect();
-        for parent in parents {
+        for parent in possible_parents(&child.id) {
             let Some(runs) = self.runs.get(parent) else { continue };
             let level = runs.iter().rfind(|(times, _)| times.contains(&child.started_ms)).and_then(|(_, level)| *level);
-            if level.is_some() && self.has_started(client, holder(all, parent, child.started_ms), child).await? {
+            if level.is_none() {
+                continue;
+            }
+            let timeline = self.timelines.of(client, holder(all, parent, child.started_ms)).await?;
+            if timeline.lists(child) {
                 return Ok(level);
+            }
+            if !timeline.is_complete {
+                self.name(child, parent, true);
             }
         }
         Ok(None)
-    }
-
-    /// Whether the timeline of `parent` has this child, or may have lost it while the child's id confirms its label.
-    async fn has_started(&mut self, client: &Client, parent: &str, child: &AppSession) -> Result<bool> {
-        if !self.timelines.contains_key(parent) {
-            let timeline = match client.app_session_timeline(parent).await {
-                Err(ClientError::Refused { reason, .. })
-                    if reason == "UNKNOWN_SESSION" || reason == "SESSION_ERASED" =>
-                {
-                    AppTimeline::default()
-                }
-                timeline => timeline?,
-            };
-            let is_complete = timeline.omitted == 0 && !timeline.entries.is_empty();
-            let mut children = timeline.entries;
-            children.retain(|entry| entry.kind() == AppTimelineKind::Child);
-            self.timelines.insert(parent.to_owned(), Timeline { children, is_complete });
-        }
-        let ids = [Some(child.id.as_str()), unnumbered(child).map(|(requested, _)| requested)];
-        let is_its =
-            |entry: &AppTimelineEntry| ids.contains(&Some(entry.session.as_str())) && entry.time_ms <= child.started_ms;
-        let timeline = &self.timelines[parent];
-        Ok(timeline.children.iter().any(is_its) || (!timeline.is_complete && has_id_of_child(child)))
     }
 
     /// The level of the nearest ancestor that the session's label suggests and that has not been deleted, if that is erased. The id of a
     /// deleted child still names its ancestors, because it is `PARENT:ROLE:NAME`.
     async fn level_of_label(&self, client: &Client, session: &AppSession) -> Result<Option<usize>> {
         let Some(source) = source(session) else { return Ok(None) };
-        let prefixes = source.rmatch_indices(':').skip(1).map(|(end, _)| &source[..end]);
-        let ancestors: Vec<&str> = [source].into_iter().chain(prefixes).collect();
+        let ancestors = [vec![source], possible_parents(source)].concat();
         let run = |id: &str| self.runs.get(id)?.iter().rfind(|(times, _)| times.contains(&session.started_ms));
         let known = ancestors.iter().enumerate().find_map(|(nearer, id)| Some((nearer, run(id)?.1)));
         let Some((nearer, level)) = known else { return Ok(None) };
@@ -210,12 +199,6 @@ fn holder<'a>(all: &'a [AppSession], source: &'a str, at_ms: u64) -> &'a str {
         unnumbered(it).is_some_and(|(former, _)| former == source) && (it.started_ms..=it.finished_ms).contains(&at_ms)
     };
     all.iter().find(was_source).map_or(source, |it| it.id.as_str())
-}
-
-/// Splits an id that looks like that of an earlier run.
-fn unnumbered(session: &AppSession) -> Option<(&str, u64)> {
-    let suffix = &session.id[session.id.rfind('@')?..];
-    Some((session.id.trim_end_matches(suffix), suffix[1..].parse().ok()?))
 }
 
 /// Whether an app's session has this id, and had started by then.

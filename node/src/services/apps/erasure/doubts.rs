@@ -1,0 +1,148 @@
+//! Finds the reasons why erased values may still be in a blob store after the connected agents' stores were swept.
+//!
+//! Three sources tell where values may be: the state's record of the stores that the cluster has used, the directories that tombstones
+//! name, and for a tombstone of 0.7.0, which names none, the contents of the connected stores.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use rekindle_proto::status::{NO_BLOB_STORE, RequestError};
+use rekindle_proto::v1;
+use rekindle_proto::values::ToStore;
+use rekindle_statemachine::apps::blobs::Name;
+use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::history::Finished;
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::{SessionId, StoreId};
+
+use super::{blobs, commit};
+use crate::backup::first_own_generation;
+use crate::runtime::threads::run_blocking;
+use crate::services::apps::values;
+use crate::services::cluster::ClusterService;
+use crate::services::cluster::history::unreadable;
+
+/// The paths that a message names.
+const NAMED_PATHS: usize = 20;
+
+/// Fails with the first doubt and its remedy.
+pub(super) async fn check(cluster: &ClusterService, request: &v1::ConfirmErasureRequest) -> Result<(), RequestError> {
+    check_directories(cluster).await?;
+    check_used_stores(cluster, request.erased_at)?;
+    check_unrecorded(cluster, &request.unrecorded).await
+}
+
+/// Drops the record of the stores that were not swept. A store is recorded again if an agent connects with it.
+pub(super) async fn dismiss(
+    cluster: &ClusterService,
+    term: u64,
+    swept: &BTreeSet<StoreId>,
+) -> Result<(), RequestError> {
+    let used = cluster.replica.state().apps().history().used_stores();
+    for id in used.into_keys().filter(|id| !swept.contains(id)) {
+        commit(cluster, term, AppCommand::RecordStore(id, None)).await?;
+    }
+    Ok(())
+}
+
+fn doubt(problem: &str, remedy: &str) -> RequestError {
+    RequestError::Unfit { reason: NO_BLOB_STORE, message: format!("{problem}\nhint: {remedy}") }
+}
+
+/// Whether a connected agent's store has one of these directories.
+async fn is_connected(cluster: &ClusterService, directories: &[String]) -> Result<bool, RequestError> {
+    Ok(!values::lacks_store(cluster) && !blobs::find(cluster, directories).await?.is_empty())
+}
+
+/// Fails if erased sessions had blobs, and no connected agent has a store with their directory.
+async fn check_directories(cluster: &ClusterService) -> Result<(), RequestError> {
+    // An agent of an earlier release can only list its store.
+    let own = blobs::own_directory(cluster).filter(|_| cluster.levels.agents_support(Feature::InheritedValues));
+    let has_own = match own {
+        Some(own) => is_connected(cluster, &[own]).await?,
+        None => !values::lacks_store(cluster),
+    };
+    if has_own {
+        return Ok(());
+    }
+    let paths = run_blocking(|| blobs::of_tombstones(cluster.consensus.history())).map_err(unreadable)?;
+    let directories: BTreeSet<_> = paths.iter().filter_map(|path| path.split('/').next()).map(str::to_owned).collect();
+    let directories = Vec::from_iter(directories);
+    if directories.is_empty() || is_connected(cluster, &directories).await? {
+        return Ok(());
+    }
+    let directories = directories.join("/ or ");
+    Err(doubt(
+        &format!(
+            "erased sessions had large values in {directories}/, and no connected agent has a blob store with that directory"
+        ),
+        "start an agent with the `--blobs URL` that the cluster had, or add --assume-gone if that store no longer exists",
+    ))
+}
+
+/// Fails if the cluster has written to a store that has not been swept since the erasure.
+fn check_used_stores(cluster: &ClusterService, erased_at: u64) -> Result<(), RequestError> {
+    let state = cluster.replica.state();
+    let history = state.apps().history();
+    let erased_at = if erased_at == 0 { history.last_erasure() } else { erased_at };
+    let Some(store) = history.used_stores().into_values().find(|store| store.swept < erased_at) else { return Ok(()) };
+    let url = store.url;
+    Err(doubt(
+        &format!("the cluster has written large values to {url}, and no connected agent has that store"),
+        &format!("start an agent with `--blobs {url}`, or add --assume-gone if that store no longer exists"),
+    ))
+}
+
+/// Fails if the blobs of these tombstones of 0.7.0 may be in the directory of an earlier cluster, or if no agent has any store.
+async fn check_unrecorded(cluster: &ClusterService, ids: &[String]) -> Result<(), RequestError> {
+    let Some(first) = ids.first() else { return Ok(()) };
+    let subject = format!("0.7.0 kept no record of the blobs of the sessions that it erased, such as `{first}`");
+    if values::lacks_store(cluster) {
+        return Err(doubt(
+            &format!("{subject}, and no connected agent has a blob store"),
+            "start an agent with the `--blobs URL` that the cluster had, or add --assume-gone if it had none",
+        ));
+    }
+    let inherited = run_blocking(|| inherited(cluster, ids))?;
+    if inherited.is_empty() {
+        return Ok(());
+    }
+    let may_be_theirs = |path: &&str| {
+        let name = path.split_once('/').and_then(|(_, name)| name.parse::<Name>().ok());
+        name.is_some_and(|name| inherited.iter().any(|session| may_hold(&name, session)))
+    };
+    for link in values::links_with(cluster, Feature::InheritedValues).await? {
+        let list = |request| ToStore::ListOthers { request };
+        let answer = values::transfer(cluster, &[link], list, &Bytes::new()).await?;
+        let paths = String::from_utf8_lossy(&answer.data);
+        let suspects: Vec<&str> = paths.lines().filter(may_be_theirs).take(NAMED_PATHS).collect();
+        if !suspects.is_empty() {
+            return Err(doubt(
+                &format!("{subject}, and these blobs of other clusters may hold their values: {}", suspects.join(", ")),
+                "erase the sessions in the cluster from which this one was restored, or delete its directory if it is gone for good; \
+                 add --assume-gone if you have done so, and these blobs remain",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Those of the tombstones whose sessions ran in the cluster of a backup.
+fn inherited(cluster: &ClusterService, ids: &[String]) -> Result<Vec<Finished>, RequestError> {
+    let end = first_own_generation(*cluster.replica.applied().borrow());
+    let (apps, mut found) = (cluster.replica.state().apps().clone(), Vec::new());
+    for id in ids {
+        let finished = cluster.consensus.history().find(&apps, &SessionId(id.clone())).map_err(unreadable)?;
+        found.extend(finished.filter(|it| it.generation < end));
+    }
+    Ok(found)
+}
+
+/// A segment's name does not tell which sessions it has.
+fn may_hold(name: &Name, session: &Finished) -> bool {
+    match *name {
+        Name::Reported { session: generation, .. } => generation == session.generation,
+        Name::Uploaded { id, .. } => id == session.hash,
+        Name::Archived { .. } => true,
+    }
+}
