@@ -34,6 +34,8 @@ pub(crate) struct AppHub {
     pub(crate) streams: StreamBuffers,
     pub(crate) stores: Stores,
     pub(crate) rollouts: Rollouts,
+    /// The sessions for which a client has stopped waiting while this leader had no quorum.
+    pub(crate) abandoned_waits: Mutex<BTreeSet<Generation>>,
 }
 
 /// The changes for one agent that its stream has not read yet. The size is bounded by the number of the agent's sessions.

@@ -21,6 +21,7 @@ use tonic::Status;
 use super::lookup::{self, Found};
 use super::waiting;
 use crate::raft::consensus::Leadership;
+use crate::runtime::lock;
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::workers::status;
 use crate::services::authorization::Caller;
@@ -31,6 +32,7 @@ use crate::state::app_hub::{Interest, Subscription};
 /// How long a leader without a quorum holds a wait. Clients take a wait of this length as a sign that the cluster is reachable, so they
 /// try another node without giving up.
 const ISOLATED_WAIT: Duration = Duration::from_secs(7);
+const MAX_ABANDONED_WAITS: usize = 65_536;
 
 pub(crate) struct Follower {
     cluster: Arc<ClusterService>,
@@ -151,7 +153,40 @@ pub(crate) async fn wait(
             });
         }
         drop(found);
-        follower.changed().await?;
+        let mut wait = OpenWait::begin(&follower)?;
+        let changed = follower.changed().await;
+        wait.is_abandoned = false;
+        changed?;
+    }
+}
+
+/// Sends a client that polls to another node if this leader has no quorum. Such a client gives up before [`ISOLATED_WAIT`] and would
+/// never see a failure, so the next wait for its session fails at once.
+struct OpenWait {
+    cluster: Arc<ClusterService>,
+    session: Generation,
+    is_abandoned: bool,
+}
+
+impl OpenWait {
+    fn begin(follower: &Follower) -> Result<Self, RequestError> {
+        let (cluster, session) = (Arc::clone(&follower.cluster), follower.generation);
+        if *cluster.consensus.isolation().borrow() && lock(&cluster.replica.apps().abandoned_waits).remove(&session) {
+            return Err(cluster.consensus.not_leading());
+        }
+        Ok(OpenWait { cluster, session, is_abandoned: true })
+    }
+}
+
+impl Drop for OpenWait {
+    fn drop(&mut self) {
+        if self.is_abandoned && *self.cluster.consensus.isolation().borrow() {
+            let mut sessions = lock(&self.cluster.replica.apps().abandoned_waits);
+            if sessions.len() >= MAX_ABANDONED_WAITS {
+                sessions.pop_first();
+            }
+            sessions.insert(self.session);
+        }
     }
 }
 
