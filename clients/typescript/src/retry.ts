@@ -16,7 +16,9 @@ export class RetryAfter extends RekindleError {
   /** @param delay A duration, a time, or the text of a `Retry-After` header. */
   constructor(delay: Duration | Date, message?: string, options?: { cause?: unknown }) {
     const end = typeof delay === "string" && delay.endsWith(" GMT") ? new Date(delay) : delay;
-    const ms = milliseconds(end instanceof Date ? end.getTime() - Date.now() : end);
+    // Like a time in the past, a negative number of seconds means no delay.
+    const isNegative = typeof end === "string" && Number(end) < 0;
+    const ms = isNegative ? 0 : milliseconds(end instanceof Date ? end.getTime() - Date.now() : end);
     super(message ?? `the step asks for a retry in ${ms / 1000} s`, options);
     this.retryAfterMs = ms;
   }

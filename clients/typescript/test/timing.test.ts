@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { type Retry, remainingTime } from "../src/index.js";
+import { type Retry, RetryAfter, remainingTime } from "../src/index.js";
 import { RetryPolicy } from "../src/retry.js";
 import { Agent, appOf, only, resultOf } from "./agent.js";
 import { test } from "./limit.js";
@@ -33,4 +33,9 @@ test("a step sees the nearest timeout", async () => {
   };
   assert.deepEqual([await seen("2h"), await seen("2h", 5 * HOUR_MS), await seen("9h", 5 * HOUR_MS), await seen()], [2, 2, 5, null]);
   assert.equal(remainingTime(), undefined);
+});
+
+test("a Retry-After header with negative seconds asks for no delay", () => {
+  assert.deepEqual(["-1", " -0.5 ", "2"].map((header) => new RetryAfter(header).retryAfterMs), [0, 0, 2000]);
+  assert.throws(() => new RetryAfter("-soon"), /not a duration/);
 });
