@@ -2,6 +2,8 @@
 
 import contextlib
 import itertools
+import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -20,6 +22,7 @@ import os, pathlib, time, rekindle
 app = rekindle.App("python", edition=3)
 @rekindle.step
 def prepare():
+    pathlib.Path("preparing").touch()
     while not os.path.exists("ready"): time.sleep(0.01)
 @rekindle.step(idempotent=True)
 def strike():
@@ -36,6 +39,7 @@ NODE = """
 const fs = require("node:fs");
 const app = new (require("rekindle").App)("node", { edition: 3 });
 async function prepare() {
+  fs.writeFileSync("preparing", "");
   while (!fs.existsSync("ready")) await require("node:timers/promises").setTimeout(10);
 }
 function strike() {
@@ -58,10 +62,10 @@ PROGRAMS = {
 
 
 @pytest.fixture(autouse=True)
-def node_package(request, language, tmp_path):
-    if language == "typescript":
+def node_package(request, tmp_path):
+    if "language" in request.fixturenames and request.getfixturevalue("language") == "typescript":
         # This installs the package beside the conformance apps.
-        request.getfixturevalue("cluster").deploy(LANGUAGES[language].format("workflows"))
+        request.getfixturevalue("cluster").deploy(LANGUAGES["typescript"].format("workflows"))
         (tmp_path / "node_modules").symlink_to(APPS / "node_modules")
 
 
@@ -81,20 +85,40 @@ def assert_finishes(program):
     assert (program.returncode, output) == (0, "done\n"), log
 
 
-def embedded_server(directory):
+def embedded_process(directory, flag):
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            if (process / "cwd").readlink().is_relative_to(directory) and "--server" in (process / "cmdline").read_text():
+            if (process / "cwd").readlink().is_relative_to(directory) and flag in (process / "cmdline").read_text():
                 return process.name
     return None
 
 
-def test_a_program_exits_although_its_cluster_has_lost_the_grant_of_a_step(language, tmp_path):
+@pytest.mark.parametrize("kills_supervisor", [False, True])
+def test_a_program_exits_although_its_cluster_has_lost_the_grant_of_a_step(language, tmp_path, kills_supervisor):
     with running(language, tmp_path) as program:
-        (tmp_path / "server").write_text(until(lambda: embedded_server(tmp_path)))
-        (tmp_path / "ready").touch()
+        (tmp_path / "server").write_text(until(lambda: embedded_process(tmp_path, "--server")))
+        until((tmp_path / "preparing").exists)
+        supervisor = int(embedded_process(tmp_path, "--for-parent"))
+        if kills_supervisor:
+            # A frozen supervisor keeps the cluster up, and cannot restart it.
+            os.kill(supervisor, signal.SIGSTOP)
+        try:
+            (tmp_path / "ready").touch()
+            until((tmp_path / "killed").exists)
+        finally:
+            if kills_supervisor:
+                os.kill(supervisor, signal.SIGKILL)
         assert_finishes(program)
-    assert (tmp_path / "killed").exists()
+
+
+def test_a_rust_worker_needs_no_directory(tmp_path):
+    # Unlike directories without permissions, these also stop root.
+    directories = ["--chdir=/proc", "HOME=/dev/null/nowhere", "TMPDIR=/dev/null/nowhere", "XDG_CACHE_HOME="]
+    command = ["env", *directories, BINARY, "worker", LANGUAGES["rust"].format("served")]
+    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client, (tmp_path / "worker.log").open("w") as log:
+        cluster.processes["worker"] = cluster.launch(command, env=cluster.environment, stdout=log, stderr=log)
+        cluster.wait_for("worker", lambda: cluster.json("app", "list")["apps"])
+        assert "Ada" in client.start("rust.greet", {"name": "Ada"}).result(TIMEOUT)
 
 
 @pytest.fixture

@@ -102,6 +102,7 @@ async fn pay(ctx: Context, cents: u64) -> Result<String> {
 /// Its idempotent step kills the process that the file `server` names.
 async fn strike(ctx: Context, (): ()) -> Result<String> {
     let prepare = || async {
+        std::fs::write("preparing", "")?;
         wait_for("ready").await;
         Ok(())
     };

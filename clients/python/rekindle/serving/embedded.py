@@ -9,6 +9,7 @@ import logging
 import os
 import subprocess
 import sys
+import threading
 from collections.abc import Mapping
 from typing import Any
 
@@ -18,6 +19,8 @@ from . import forks
 
 _CREDENTIALS = ("token", "token_file", "secret_file", "tls_dir", "tls_ca")
 _EXIT_TIMEOUT = 30
+# The return code after SIGKILL, for which `signal` has no name on Windows.
+_KILLED = -9
 
 
 class EmbeddedCluster:
@@ -35,23 +38,9 @@ class EmbeddedCluster:
         return cls()
 
     def __init__(self) -> None:
-        binary = _binary()
-        # An empty variable means "unset" here, and the binary would reject it.
-        environment = {name: value for name, value in os.environ.items() if value or not name.startswith("REKINDLE_")}
-        try:
-            # In its own session it outlives the Ctrl-C after which this process finishes its steps.
-            self._process = subprocess.Popen(
-                [binary, "embedded", "--for-parent", "-o", "json"],
-                env=environment,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                start_new_session=True,
-            )
-        except OSError as error:
-            raise AppError(f"cannot run {binary}: {error.strerror}") from None
-        assert self._process.stdin is not None
-        forks.parent_only.add(self._process.stdin)
+        self._has_left = False
+        self._lock = threading.Lock()
+        self._process = _spawn()
 
     def wait(self) -> dict[str, Any]:
         """Returns the arguments of `Client` once the cluster is ready."""
@@ -61,16 +50,49 @@ class EmbeddedCluster:
             client = {"endpoints": address["endpoints"], "secret_file": address["secret_file"]}
         except (ValueError, KeyError, TypeError):
             raise Unavailable(self.leave() or "the embedded cluster did not start") from None
+        threading.Thread(target=self._hold, args=[address["directory"]], name="rekindle-embedded", daemon=True).start()
         _announce(address["directory"], address["web"])
         return client
 
+    def _hold(self, directory: str) -> None:
+        """Replaces the command whenever it is killed, because the cluster stops without it."""
+        while self._process.wait() == _KILLED:
+            with self._lock:
+                if self._has_left:
+                    return
+                with self._process:
+                    self._process = _spawn("--dir", directory)
+
     def leave(self) -> str:
         """If no other process uses the cluster, waits until it has stopped. Returns the command's error message."""
+        with self._lock:
+            self._has_left = True
         if self._process.returncode is None:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 _, errors = self._process.communicate(b"\n", _EXIT_TIMEOUT)
                 return errors.decode(errors="replace").strip().removeprefix("error: ")
         return ""
+
+
+def _spawn(*flags: str) -> subprocess.Popen[bytes]:
+    binary = _binary()
+    # An empty variable means "unset" here, and the binary would reject it.
+    environment = {name: value for name, value in os.environ.items() if value or not name.startswith("REKINDLE_")}
+    try:
+        # In its own session it outlives the Ctrl-C after which this process finishes its steps.
+        process = subprocess.Popen(
+            [binary, "embedded", "--for-parent", "-o", "json", *flags],
+            env=environment,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise AppError(f"cannot run {binary}: {error.strerror}") from None
+    assert process.stdin is not None
+    forks.parent_only.add(process.stdin)
+    return process
 
 
 def _binary() -> str:

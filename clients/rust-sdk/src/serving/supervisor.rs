@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -32,7 +33,7 @@ pub(super) async fn supervise(worker: &Arc<Worker>, revision: Revision, started:
         match Agents::attach(worker, revision, &mut embedded).await {
             Ok(agents) => {
                 let _ = started.send(Ok(Arc::clone(&agents.registration)));
-                agents.follow().await;
+                futures::future::join(agents.follow(), OptionFuture::from(embedded.as_mut().map(Embedded::hold))).await;
             }
             Err(error) => drop(started.send(Err(error))),
         }

@@ -16,6 +16,8 @@ const CREDENTIALS = new Map([
   ["tlsCa", "REKINDLE_TLS_CA"],
 ]);
 
+const COMMAND = ["embedded", "--for-parent", "-o", "json"];
+
 const announced = new Set<string>();
 
 /** Credentials show that the process was meant for a real cluster. */
@@ -26,9 +28,25 @@ function refuseCredentials(options: ClientOptions): void {
   }
 }
 
-export async function joinEmbedded(options: ClientOptions): Promise<{ access: ClientOptions; binary: Binary }> {
+/** Replaces the command whenever it is killed, because the cluster stops without it. Returns the function that leaves the cluster. */
+function hold(binary: Binary, directory: string): () => Promise<void> {
+  let hasLeft = false;
+  const revive = (): void => {
+    if (hasLeft || binary.child.signalCode !== "SIGKILL") return;
+    binary = new Binary(...COMMAND, "--dir", directory);
+    binary.child.stdout.resume();
+    void binary.ended.then(revive);
+  };
+  void binary.ended.then(revive);
+  return () => {
+    hasLeft = true;
+    return binary.stop();
+  };
+}
+
+export async function joinEmbedded(options: ClientOptions): Promise<{ access: ClientOptions; leave: () => Promise<void> }> {
   refuseCredentials(options);
-  const binary = new Binary("embedded", "--for-parent", "-o", "json");
+  const binary = new Binary(...COMMAND);
   try {
     const firstLine = new Promise<string>((resolve) => createInterface(binary.child.stdout).once("line", resolve));
     const line = await Promise.race([firstLine, binary.ended]);
@@ -40,7 +58,7 @@ export async function joinEmbedded(options: ClientOptions): Promise<{ access: Cl
       process.stderr.write(`rekindle: sessions are stored in ${cluster.directory}; set REKINDLE_ENDPOINTS to use a cluster\n`);
     }
     announced.add(cluster.directory);
-    return { access: { endpoints: cluster.endpoints, secretFile: cluster.secret_file }, binary };
+    return { access: { endpoints: cluster.endpoints, secretFile: cluster.secret_file }, leave: hold(binary, cluster.directory) };
   } catch (error) {
     await binary.stop();
     throw error;

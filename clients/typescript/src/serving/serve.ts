@@ -95,7 +95,7 @@ export async function serve(app: App, options: ServeOptions = {}, supervise?: (s
   let service: Service | undefined;
   const stop = async (): Promise<void> => {
     await service?.stop(graceMs);
-    await embedded?.binary.stop();
+    await embedded?.leave();
   };
   try {
     const ownsProcess = supervise !== undefined;
