@@ -76,7 +76,7 @@ export function fates({ restarted, unaffected }, rollback) {
 function rewindPlan(plan) {
   const fatesOf = (/** @type {boolean} */ stays) => stepFates({ ...plan, steps: plan.steps.filter(({ fate }) => LASTING.includes(fate) === stays) });
   const lasting = fatesOf(true);
-  return [...fatesOf(false), ...(lasting.length > 0 ? ["", "These effects stay, and may happen twice:", ...lasting] : [])];
+  return [...fatesOf(false), ...(lasting.length > 0 ? ["These effects stay, and may happen twice:", ...lasting] : [])];
 }
 
 /**
@@ -86,7 +86,9 @@ function rewindPlan(plan) {
  */
 function describePlan(question, { cuts, unaffected }, fates) {
   const spared = unaffected.length > 0 ? [`Not affected: ${foldNames(unaffected).join(", ")}.`] : [];
-  return [question, ...cuts.map((cut) => `${cut.role} ${distance(cut)}.`), ...spared, ...fates].join("\n");
+  const lines = [...cuts.map((cut) => `${cut.role} ${distance(cut)}.`), ...spared, ...fates];
+  const items = lines.map((line) => html("li", line.endsWith(":") ? { class: "heading" } : {}, line));
+  return html("span", {}, html("b", {}, question), html("ul", {}, items));
 }
 
 /**
@@ -135,8 +137,9 @@ export async function resume(id) {
     const [cause, hint = ""] = problem instanceof Problem && problem.status === 400 ? problem.message.split("\nhint: ") : [];
     const names = [...new Set([...hint.matchAll(/`--keep (.+?)` if /g)].map(([, name]) => name))];
     if (names.length === 0) throw problem;
+    const doubt = `${cause.replace(`session \`${id}\` was not resumed: the`, "The")}.`;
     const choices = names.map((name, at) => keepBox(at, name === "callback" ? "An answer through the old URL" : `The answer ${name}`));
-    const reason = await askForReason([withCode(cause), choices], "Resume the session");
+    const reason = await askForReason([html("b", {}, `Resume ${id}?\n`), withCode(doubt), choices], "Resume the session");
     if (reason === undefined) return "";
     const keep = names.filter((_, at) => isKept(at));
     await call(path, { method: "POST", body: JSON.stringify({ reason, keep, ask_again: names.filter((name) => !keep.includes(name)) }) });
@@ -178,7 +181,9 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     const undecided = plan.steps.filter(({ fate }) => fate === "undecided");
     const hasNamesake = (/** @type {Rollback["steps"][number]} */ own) => undecided.some((it) => it !== own && it.role === own.role && it.name === own.name);
     const answers = undecided.map((it) => `${it.role}:${(hasNamesake(it) && it.key) || it.name}`);
-    const fates = stepFates({ ...plan, steps: plan.steps.filter(({ fate }) => fate !== "undecided") });
+    // The request confirms the child, so the session does not pause for it.
+    const isConfirmed = (/** @type {Rollback["steps"][number]} */ it) => isChild && it.name === key && it.fate === "uncompensated";
+    const fates = stepFates({ ...plan, steps: plan.steps.filter((it) => it.fate !== "undecided" && !isConfirmed(it)) });
     const choices = undecided.map((it, at) => keepBox(at, `The answer ${it.role}:${it.name}${it.arguments && ` (${it.arguments})`}`));
     const reason = await askForReason([describePlan(question, plan, fates), choices], act);
     if (reason === undefined) return "";
@@ -189,7 +194,7 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   };
   const setResult = async () => {
     const result = await askForResult(entry);
-    return result === undefined ? "" : repair(`Give step ${name} of session ${id} this result?\n${result}\n`, "Set the result", result);
+    return result === undefined ? "" : repair(`Give step ${name} of session ${id} this result?\n${result}`, "Set the result", result);
   };
   const caution = isChild ? " The effects of a completed child are not undone." : "";
   const runAgain = () => repair(`Run ${isChild ? "child" : "step"} ${name} of session ${id} again?${caution}`, "Run it again");

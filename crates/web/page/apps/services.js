@@ -39,5 +39,6 @@ function cells(workers, awaited) {
   let state = revisions.length > 0 ? "serving" : "fits no revision";
   if (roles.some((role) => awaited.includes(role))) state += "; must release the new protocol";
   if (workers.every(({ leaving }) => leaving)) state = "leaving";
-  return [roles.join(", ") || "all roles", version, names, revisions.join(", "), state];
+  const note = html("span", state === "serving" || state === "leaving" ? {} : { class: "failure" }, state);
+  return [roles.join(", ") || "all roles", version, names, revisions.join(", "), note];
 }

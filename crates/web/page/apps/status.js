@@ -72,6 +72,6 @@ export function diagnosis({ status, reason, recoveries }, error) {
     html("h2", {}, heading),
     html("p", { class: "reason" }, withCode(cause)),
     isFailure && isCause && error && html("pre", { class: "value", tabindex: 0, "aria-label": "Traceback" }, error.text),
-    html("p", {}, html("b", {}, "Next: "), withCode(hint?.replace(/\n(hint: )?/g, ". ") ?? next)),
+    (hint?.split(/\n(?:hint: )?/) ?? [next]).map((line, at) => html("p", {}, at === 0 && html("b", {}, "Next: "), withCode(line))),
   );
 }

@@ -269,7 +269,7 @@ def test_a_step_gets_another_result(dev, page):
         page.fill("The result of step rate", result)
         page.click("Show the plan")
         page.reads(reply, "dialog[open]" if result == 9 else "body")
-    page.reads("this result?\n9\n", "dialog[open]")
+    page.reads("this result?\n9", "dialog[open] b")
     late_question = "import('/elements.js').then(({ sure }) => sure('Another question?', 'Yes'))"
     assert page.browser.evaluate(late_question) is False
     page.check("result")
@@ -280,6 +280,7 @@ def test_a_step_gets_another_result(dev, page):
     session.send("close")
     until(lambda: page.click("Resume") or page.browser.evaluate("Boolean(document.querySelector('dialog[open]'))"))
     page.reads("The answer close still counts", "dialog[open]")
+    assert "was not resumed" not in page.visible_text("dialog[open]")
     page.click("Resume the session")
     page.reads("109", "#signals")
     page.reads("still in effect", "#timeline")
