@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
 use rekindle_files::{abridge, parse_path, read_document, syntax_error};
@@ -62,7 +62,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let from_file = if written { add_file(&mut arguments)? } else { None };
     let matches = with_paths(Cli::command())
         .try_get_matches_from(&arguments)
-        .map_err(|error| explain(error, from_file.as_ref()))?;
+        .map_err(|error| explain(offer_filters(error, &arguments), from_file.as_ref()))?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     cli.global.has_default_endpoints = matches.value_source("endpoints") == Some(ValueSource::DefaultValue);
     if matches!(cli.command, args::Command::Demo(_)) && matches.value_source("log") == Some(ValueSource::DefaultValue) {
@@ -74,6 +74,19 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let configured = inner(&matches).filter(|(path, _)| path.last().is_some_and(|verb| verb == CONFIG));
     cli.settings = configured.map(|(path, matches)| settings(&path, matches, &keys)).unwrap_or_default();
     Ok(cli)
+}
+
+/// Names the alternatives to a missing id, if the command also acts on the sessions that match its filters.
+fn offer_filters(error: Error, arguments: &[OsString]) -> Error {
+    let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg) else { return error };
+    let lacks_id = error.kind() == ErrorKind::MissingRequiredArgument && missing.iter().any(|it| it == "<SESSION>");
+    let matches = lacks_id.then(|| Cli::command().ignore_errors(true).try_get_matches_from(arguments).ok()).flatten();
+    if !matches.as_ref().and_then(inner).is_some_and(|(names, _)| known(&names).contains_key("all")) {
+        return error;
+    }
+    let hint = "hint: in place of an id, select sessions with filters such as --app and --label, or with --all";
+    let text = format!("{}\n{hint}\n", error.to_string().trim_end());
+    Error::raw(error.kind(), text.trim_start_matches("error: "))
 }
 
 /// Gives every path argument the same parser. No shell expands a path in a file, in a variable or after `--flag=`.

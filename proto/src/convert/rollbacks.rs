@@ -27,6 +27,11 @@ pub fn rollback(rollback: &Rollback, roles: &Roles<'_>) -> v1::AppRollback {
         received_position: arrow.received,
         undone: arrow.is_undone,
     };
+    let confirmed = rollback.terms.as_ref().map_or(&[][..], |terms| &terms.confirmed);
+    let planned = |own: &AffectedStep| v1::AppAffectedStep {
+        confirmed: confirmed.iter().any(|(role, key)| (*role, key) == (own.role, &own.key)),
+        ..step(own, roles)
+    };
     let spared = (0..).map(RoleId).zip(roles).filter(|(id, _)| rollback.cuts.iter().all(|cut| cut.role != *id));
     v1::AppRollback {
         time_ms: rollback.time.0,
@@ -34,7 +39,7 @@ pub fn rollback(rollback: &Rollback, roles: &Roles<'_>) -> v1::AppRollback {
         cause: rollback.cause.clone(),
         cuts: rollback.cuts.iter().map(cut).collect(),
         unaffected: spared.filter(|(_, (_, is_external))| !is_external).map(|(id, _)| name(roles, id)).collect(),
-        steps: rollback.steps.iter().map(|it| step(it, roles)).collect(),
+        steps: rollback.steps.iter().map(planned).collect(),
         messages: rollback.messages.iter().map(arrow).collect(),
         borrowed: Vec::new(),
     }
@@ -56,5 +61,6 @@ pub fn step(step: &AffectedStep, roles: &Roles<'_>) -> v1::AppAffectedStep {
         name: step.name.clone(),
         fate: step.fate.name().to_owned(),
         arguments: step.arguments.clone(),
+        confirmed: false,
     }
 }

@@ -59,7 +59,6 @@ fn rewind_hint((role, failed): (RoleId, &Attempt), slots: &[Slot], env: &Env, st
     let (key, name) = (failed.step(), &failed.name);
     let effects = later_effects((role, key), slots, env, stores)?;
     if !effects.is_empty() {
-        let position = stores.calls.call(role, key).map_or(0, |call| call.position);
         let more =
             effects.len().checked_sub(LISTED_EFFECTS).filter(|more| *more > 0).map(|more| format!("{more} more"));
         let listed: Vec<String> = effects.into_iter().take(LISTED_EFFECTS).chain(more).collect();
@@ -67,7 +66,7 @@ fn rewind_hint((role, failed): (RoleId, &Attempt), slots: &[Slot], env: &Env, st
             "these effects have followed the error of step `{name}`: {}. A resume only replays the error, and retrying that step \
              alone would run it after them, as without a lock, and then repeat them. {}",
             listed.join(", "),
-            remedies::after_cleanup(role, position, env, &stores.calls)
+            remedies::after_cleanup(role, key, env, &stores.calls)
         ));
     }
     // A name stands for its last call, and only if one role has it.

@@ -977,18 +977,20 @@ class AppCut(_message.Message):
     def __init__(self, role: _Optional[str] = ..., from_position: _Optional[int] = ..., to_position: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class AppAffectedStep(_message.Message):
-    __slots__ = ("role", "key", "name", "fate", "arguments")
+    __slots__ = ("role", "key", "name", "fate", "arguments", "confirmed")
     ROLE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     FATE_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
     role: str
     key: str
     name: str
     fate: str
     arguments: str
-    def __init__(self, role: _Optional[str] = ..., key: _Optional[str] = ..., name: _Optional[str] = ..., fate: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
+    confirmed: bool
+    def __init__(self, role: _Optional[str] = ..., key: _Optional[str] = ..., name: _Optional[str] = ..., fate: _Optional[str] = ..., arguments: _Optional[str] = ..., confirmed: _Optional[bool] = ...) -> None: ...
 
 class AppRollbackMessage(_message.Message):
     __slots__ = ("sender", "receiver", "label", "sent_position", "received_position", "undone")

@@ -340,6 +340,7 @@ export const MESSAGES = {
     name: [3, "string"],
     fate: [4, "string"],
     arguments: [5, "string"],
+    confirmed: [6, "bool"],
   },
   AppResolution: {
     step: [1, "AppAffectedStep", "optional"],

@@ -84,6 +84,8 @@ fn describe(step: &v1::AppAffectedStep, origin: &str) -> String {
         "kept" if is_repair => "otherwise runs again",
         "unchanged" => "does not run again",
         "reversible" => "is otherwise compensated",
+        "irreversible" if step.confirmed => "otherwise stays in effect, as confirmed",
+        "uncompensated" if step.confirmed => "stays in effect, as confirmed",
         "irreversible" => "cannot be undone, so the session otherwise pauses",
         "uncompensated" if is_repair => "cannot be undone, so the session first pauses unless --confirm names it",
         "answered" => return answer("counts again"),

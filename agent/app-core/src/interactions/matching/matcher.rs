@@ -481,7 +481,8 @@ impl Matcher {
         let (id, role) = self.raised.as_deref()?;
         let effects = || self.records().filter(|it| it.call.kind() == Kind::Step && it.call.is_effect());
         let cleanup = effects().filter(|it| it.call.position >= position).min_by_key(|it| it.call.position)?;
-        let last = effects().filter(|it| it.call.position < position).max_by_key(|it| it.call.position);
+        let earlier = self.records().filter(|it| it.call.kind() == Kind::Step && it.call.position < position);
+        let last = earlier.max_by_key(|it| (it.call.is_effect(), it.call.position));
         Some(format!(
             "the recorded run has ended with an exception, and step `{}` may be its cleanup, which the new calls must not follow. {}",
             cleanup.name(),

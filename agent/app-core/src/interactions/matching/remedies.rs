@@ -148,24 +148,25 @@ impl Edit {
     }
 }
 
-/// The commands that are safe once the calls after this position may have cleaned up, as by releasing a lock.
-pub(crate) fn after_cleanup(role: RoleId, position: u64, env: &Env, calls: &CallLog) -> String {
+/// The commands that are safe once the calls after a failed step may have cleaned up, as by releasing a lock.
+pub(crate) fn after_cleanup(role: RoleId, failed: &str, env: &Env, calls: &CallLog) -> String {
+    let position = calls.call(role, failed).map_or(0, |call| call.position);
     let earlier = calls
         .state
         .calls_of(role)
         .filter(|(_, it)| it.kind() == Kind::Step && it.is_effect() && it.position < position);
     let last = earlier.max_by_key(|(_, it)| it.position).map(|(key, _)| key.as_str());
-    safe_commands(&env.id_for_shell(), env.network.role_name(role), last)
+    safe_commands(&env.id_for_shell(), env.network.role_name(role), last.or(Some(failed)))
 }
 
-/// `last` is the key of the last effect before the cleanup.
+/// `last` is the key of the last effect before the cleanup, or of the last step if none is an effect.
 pub(super) fn safe_commands(id: &str, role: &str, last: Option<&str>) -> String {
     let step = last.map(|key| format!(" --step {}", shell_word(key))).unwrap_or_default();
     // Only a rewind can go back without a step.
     let verb = if last.is_some() { "repair" } else { "rewind" };
     format!(
         "End the session with `rekindle session cancel {id}`, or go back to the step that began what the cleanup has ended. This shows \
-         the plan for the last effect before it: `rekindle session {verb} {id} --role {}{step} --dry-run`",
+         the plan for the nearest such step: `rekindle session {verb} {id} --role {}{step} --dry-run`",
         shell_word(role)
     )
 }

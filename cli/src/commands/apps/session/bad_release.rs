@@ -206,6 +206,9 @@ impl<'a> Report<'a> {
             lines.push(format!("{} {what}", count(sessions)));
             lines.push(format!("    {}{more}", shown(&sessions[..sessions.len().min(EXAMPLES)].join(", "))));
         }
+        if self.sessions(Outcome::MayPause).next().is_some() {
+            lines.push(self.after_pause(args));
+        }
         let runs = if self.dry_run { "would run" } else { "runs" };
         for Revision { number, version, sessions, .. } in &self.revisions {
             let version = if version.is_empty() { String::new() } else { format!(" (version {})", shown(version)) };
@@ -227,6 +230,18 @@ impl<'a> Report<'a> {
         }
         lines.extend(self.unmatched.map(|part| part.describe(args)));
         lines.join("\n")
+    }
+
+    /// What to do about the sessions that may pause.
+    fn after_pause(&self, args: &RepairArgs) -> String {
+        if self.dry_run {
+            return "hint: to accept in advance that such an effect stays, add `--confirm NAME`".to_owned();
+        }
+        let app = shown(&shell_word(args.app.as_deref().unwrap_or_default()));
+        format!(
+            "hint: `rekindle session list --app {app} --status paused` shows those that have paused; read the reason of each, and \
+             continue it with `rekindle session resume ID`"
+        )
     }
 
     fn warn(&self) {
@@ -280,7 +295,8 @@ fn classify(reply: &v1::AppRewindReply, args: &RepairArgs) -> (Outcome, String) 
         })
     };
     let unconfirmed = |fates: &[&str]| {
-        let own = steps.iter().filter(|step| fates.contains(&step.fate.as_str()) && !is_in(&args.confirm, step));
+        let is_open = |step: &&v1::AppAffectedStep| !step.confirmed && !is_in(&args.confirm, step);
+        let own = steps.iter().filter(|step| fates.contains(&step.fate.as_str())).filter(is_open);
         Vec::from_iter(own.map(|step| step.name.as_str()).collect::<BTreeSet<_>>()).join(", ")
     };
     let lasting = unconfirmed(&["irreversible", "uncompensated"]);

@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import re
+import shlex
 import uuid
 from collections import defaultdict
 from datetime import timezone
@@ -145,6 +147,19 @@ async def guarded(ctx):
 async def buggy(ctx):
     async with locked():
         await book({1: 1}[RATES[ctx.session]])
+
+
+@rekindle.step(readonly=True)
+async def look_up() -> str:
+    raise KeyError("unknown customer")
+
+
+@app.workflow
+async def apologetic(ctx):
+    try:
+        return await look_up()
+    finally:
+        await mail("sorry")
 
 
 @pytest.fixture(scope="module")
@@ -390,4 +405,11 @@ def test_the_hint_after_a_cleanup_does_not_lead_past_the_lock(admin):
     handle.resume()
     reason = until(lambda: "replay differs" in (reason := pause(handle)) and reason)
     assert "--accept-changes" not in reason and "--step 0/step/mail/1 --dry-run" in reason
+    handle.terminate()
+
+
+def test_the_hint_after_a_cleanup_names_a_repair_although_no_effect_precedes_the_error(cluster, admin):
+    handle = admin.start(apologetic)
+    [command] = re.findall(r"`rekindle (session repair .* --dry-run)`", pause(handle))
+    assert "step look_up of apologetic (0/step/look_up/1) runs again" in cluster.cli(*shlex.split(command)).stdout
     handle.terminate()

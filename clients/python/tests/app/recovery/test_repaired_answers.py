@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shlex
 import threading
 import urllib.error
@@ -279,7 +280,7 @@ def test_one_signal_is_asked_for_again_by_its_number(admin):
     handle.terminate()
 
 
-def test_a_child_gets_a_result_or_runs_again(admin):
+def test_a_child_gets_a_result_or_runs_again(cluster, admin):
     asks(handle := admin.start(purchase), "end", 200)
     name = f"{app.name}.estimate"
     with pytest.raises(InvalidRequest):
@@ -290,10 +291,25 @@ def test_a_child_gets_a_result_or_runs_again(admin):
     PRICES[handle.id] = 7
     with pytest.raises(InvalidRequest, match=f"--confirm {name}"):
         handle.repair(name)
+    command = bad_release(f"{app.name}.purchase", name, start_of(handle))
+    assert [it["outcome"] for it in cluster.json(*command, "--confirm", name, "--dry-run")["groups"]] == ["repaired"]
     handle.repair(name, confirm=[name])
     asks(handle, "end", 107)
     assert CALLS[handle.id] == ["charge 200", "refund 200", "charge 101", "refund 101", "charge 107"]
     assert (len(list(admin.list(labels={"parent": handle.id}))), handle.status().orphaned_steps) == (3, [])
+    handle.terminate()
+
+
+def test_a_bad_release_says_how_to_continue_the_sessions_that_pause(cluster, admin):
+    mailed(handle := admin.start(offer), 1)
+    PRICES[handle.id] = 900
+    command = bad_release(f"{app.name}.offer", "quote", start_of(handle))
+    assert "`--confirm NAME`" in cluster.cli(*command, "--dry-run").stdout
+    listing, resume = re.findall(r"`rekindle (session .+?)`", cluster.cli(*command).stdout)
+    pause(handle)
+    assert handle.id in cluster.cli(*shlex.split(listing)).stdout
+    cluster.cli(*shlex.split(resume.replace("ID", handle.id)))
+    mailed(handle, 2)
     handle.terminate()
 
 
@@ -303,7 +319,8 @@ def test_a_bad_release_prints_the_command_for_the_parent_of_finished_children(cl
     command = bad_release(f"{app.name}.estimate", "quote", start_of(handle))
     [parent] = cluster.json(*command)["parents"]
     assert parent["command"] in cluster.cli(*command).stdout
-    cluster.cli(*shlex.split(parent["command"])[1:])
+    plan = cluster.cli(*shlex.split(parent["command"])[1:]).stdout
+    assert plan.count("stays in effect, as confirmed") == 2 and "first pauses" not in plan
     asks(handle, "end", 14)
     assert cluster.json(*command)["parents"] == []
     handle.terminate()
@@ -397,6 +414,7 @@ def test_filters_select_the_sessions_to_resolve(cluster, admin):
         pause(handle)
         handle.terminate()
     command = ["session", "resolve", "--label", f"group={group}", "--reason", "sent a correction"]
+    assert "filters such as --app" in cluster.cli("session", "resolve", "--reason", "none", status=2).stderr
     assert cluster.json(*command, "--step", "charge")["matched"] == 0
     assert cluster.json(*command, "--dry-run")["matched"] == 2
     assert cluster.json(*command, "--step", "mail")["matched"] == 2
