@@ -21,7 +21,7 @@ mod search;
 use self::hidden::Side;
 use self::journals::Journal;
 use crate::counts::Counts;
-use crate::image::{Action, Direction, RoleId};
+use crate::image::{Action, Direction, RoleId, StateId};
 use crate::mutants::Mutant;
 use crate::network::{Cursor, Network, Participant, Trigger};
 
@@ -281,11 +281,7 @@ fn fit_role(journal: &Journal<'_>, machine: &Participant, new: &Network) -> Resu
         let text = format!("has returned, but the new protocol expects it to {}", paths::expected(new, machine, &end));
         return misfit(MisfitKind::Returned, &text);
     }
-    let is_lost = |label: &&String| {
-        let (before, after) =
-            (takers(journal.machine, past.is_external, label), takers(machine, past.is_external, label));
-        !before.is_empty() && !before.iter().any(|payload| after.contains(payload))
-    };
+    let is_lost = |label: &&String| loses_signal(journal, machine, label);
     if let Some(label) = past.signals.iter().find(is_lost).filter(|_| !Mutant::FitIgnoresSignals.is_injected()) {
         let text = format!("has a buffered signal `{label}`, for which the new protocol has no such message or branch");
         return misfit(MisfitKind::Signal, &text);
@@ -293,12 +289,29 @@ fn fit_role(journal: &Journal<'_>, machine: &Participant, new: &Network) -> Resu
     Ok(RoleFit { checkpoint, steps, end })
 }
 
-/// The payload types of the messages and branches that would take a signal.
-fn takers<'a>(role: &'a Participant, is_external: bool, label: &str) -> Vec<&'a [String]> {
-    let answers = actions(role).filter(|it| is_external && it.direction == Direction::Send && it.label == label);
-    let fallbacks = role.nodes.iter().flat_map(|node| &node.fallbacks);
-    let triggered = fallbacks.filter(|it| matches!(&it.trigger, Trigger::Signal { name } if name == label));
-    answers.chain(triggered.filter_map(|it| it.sends.first())).map(|action| action.payload.as_slice()).collect()
+/// A signal has no type, so each type as which the role could still take it has to stay. If it has passed them all, one has to stay.
+fn loses_signal(journal: &Journal<'_>, machine: &Participant, label: &str) -> bool {
+    let (old, is_external) = (journal.machine, journal.past.is_external);
+    let (before, after) = (takers(old, is_external, label), takers(machine, is_external, label));
+    let is_gone = |payload: &[String]| after.iter().all(|(_, kept)| *kept != payload);
+    // No such path enters a lane, so the nodes of lanes are never passed.
+    let is_passed = |node| old.reaches(old.initial, node, None) && !old.reaches(journal.end.state(), node, None);
+    before.iter().any(|(node, payload)| is_gone(payload) && !is_passed(*node))
+        || !before.is_empty() && before.iter().all(|(_, payload)| is_gone(payload))
+}
+
+/// The nodes and payload types of the messages and branches that would take a signal.
+fn takers<'a>(role: &'a Participant, is_external: bool, label: &str) -> Vec<(StateId, &'a [String])> {
+    let mut takers = Vec::new();
+    for (id, node) in (0..).map(StateId).zip(&role.nodes) {
+        let actions = node.edges.iter().map(|edge| &edge.action);
+        let answers = actions.filter(|it| is_external && it.direction == Direction::Send && it.label == label);
+        let triggered =
+            node.fallbacks.iter().filter(|it| matches!(&it.trigger, Trigger::Signal { name } if name == label));
+        let actions = answers.chain(triggered.filter_map(|it| it.sends.first()));
+        takers.extend(actions.map(|action| (id, action.payload.as_slice())));
+    }
+    takers
 }
 
 fn actions(role: &Participant) -> impl Iterator<Item = &Action> {

@@ -40,6 +40,21 @@ fn a_misfit_names_the_role_and_its_first_message() {
 }
 
 #[test]
+fn a_buffered_signal_keeps_each_type_as_which_its_role_can_still_take_it() {
+    let typed = |name: &str| two_roles(&format!("note({name}) from a to b; done() from a to b; note(T) from a to b;"));
+    let signalled = RolePast { is_external: true, signals: vec!["note".to_owned()], ..RolePast::default() };
+    assert_eq!(check(&typed("U"), &typed("T"), vec![signalled.clone()]).unwrap_err().kind, MisfitKind::Signal);
+
+    let choice = |name: &str| {
+        two_roles(&format!(
+            "choice at a {{ yes() from a to b; note({name}) from a to b; }} or {{ no() from a to b; note(T) from a to b; }}"
+        ))
+    };
+    let declined = RolePast { steps: vec![Step::Answered { label: "no".to_owned() }], ..signalled };
+    assert_eq!(check(&choice("U"), &choice("T"), vec![declined]), Ok(()));
+}
+
+#[test]
 fn checkpoints_a_round_apart_do_not_fit_a_loop_with_an_acknowledgement() {
     let old = two_roles("rec L { job() from a to b; continue L; }");
     let new = two_roles("rec L { job() from a to b; ack() from b to a; continue L; }");
