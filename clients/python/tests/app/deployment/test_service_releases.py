@@ -30,7 +30,33 @@ async def bank(ctx):
         await note(f"score {ctx.session}")
         await ctx.send("shop", "risk")
 """
+# In the first round, the bank has yet to receive the new message, so only the shop's messages do not fit.
+NOTIFIED = OLD.replace("review()", "notice() from shop to bank; review()", 1)
 BROKEN_BANK = BANK.replace("await note(", "await ctx.step('rate', str); await note(")
+TRADE = """global protocol Trade(role shop, role bank, role vault%s) { pay() from shop to bank;
+  %s() from bank to vault; stored() from vault to shop; %s }"""
+TRADERS = """
+@app.role("shop")
+async def shop(ctx):
+    await ctx.signal("go")
+    await ctx.send("bank", "pay")
+    await ctx.receive("vault")
+
+@app.role("bank")
+async def bank(ctx):
+    await ctx.receive("shop")
+    await ctx.send("vault", LABEL)
+
+@app.role("vault")
+async def vault(ctx):
+    await ctx.receive("bank")
+    await ctx.send("shop", "stored")
+"""
+AUDITOR = """
+@app.role("auditor")
+async def auditor(ctx):
+    await ctx.receive("shop")
+"""
 
 
 @pytest.fixture
@@ -67,6 +93,28 @@ def test_a_check_replays_with_the_other_service_once_that_has_released(loans, cl
     assert verdicts(report) == {first: "same", second: "same"}
     assert report["services"] == [{"roles": ["bank"], "released": True, "versions": ["bank2"]}]
     assert len(loans.effects()) == 3
+
+
+@pytest.mark.parametrize("loans", ["first"], indirect=True)
+def test_the_first_team_to_change_the_protocol_gets_the_verdict_of_the_protocol(loans):
+    first = loans.sessions[0].id
+    forgotten = loans.write("forgotten", NOTIFIED, BANK)
+    report = loans.check(forgotten, "--role", "bank", status=1)
+    assert verdicts(report)[first] == "differs" and report["suggested_patches"]
+
+    patched = NOTIFIED.replace("notice() from shop to bank;", "patch notice { notice() from shop to bank; }")
+    reasons = [it["reason"] for it in loans.check(loans.write("right", patched, BANK), "--role", "bank")["sessions"]]
+    assert [it.startswith("it fits the new protocol") for it in reasons] == [True, True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loans", ["outdated"], indirect=True)
+def test_a_misfit_of_another_role_is_no_failure_if_the_copy_may_be_outdated(loans):
+    stop(loans.bank)
+    loans.serve(loans.write("bank2", OLD.replace("no()", "never()"), BANK), "--role", "bank")
+    report = loans.check(loans.write("bank3", NOTIFIED, BANK), "--role", "bank", status=1)
+    [reason] = [it["reason"] for it in report["unchecked_sessions"] if it["session"] == loans.sessions[0].id]
+    assert "it cannot move unless this copy is outdated" in reason and "role `shop`" in reason
 
 
 @pytest.mark.slow
@@ -126,3 +174,48 @@ def test_a_halted_rollout_names_the_service_that_needs_the_protocol(loans, clust
         session.signal("person", "yes")
         session.result(TIMEOUT)
     assert len(loans.effects()) == 3
+
+
+def trade(releases, version, label, has_auditor=False):
+    """Writes a release, in which `label` is the message that the leading service neither sends nor receives."""
+    role, audit = (", role auditor", "audit() from shop to auditor;") if has_auditor else ("", "")
+    code = TRADERS.replace("LABEL", repr(label)) + (AUDITOR if has_auditor else "")
+    return releases.write(version, TRADE % (role, label, audit), code)
+
+
+def waiting(client, app):
+    session = client.start(app)
+    until(lambda: session.status().status == "waiting")
+    return session
+
+
+@pytest.mark.slow
+def test_a_check_does_not_count_on_the_old_workers_for_a_role_that_the_release_drops(cluster, client, tmp_path):
+    with contextlib.closing(Releases(cluster, tmp_path, "dropping")) as releases:
+        releases.serve(trade(releases, "shop1", "store", has_auditor=True), "--role", "shop,bank")
+        releases.serve(trade(releases, "vault1", "store", has_auditor=True), "--role", "vault,auditor")
+        session = waiting(client, releases.name)
+        report = releases.check(trade(releases, "vault2", "store"), "--role", "vault")
+        assert verdicts(report) == {session.id: "unchecked"}
+        assert {"roles": ["bank", "shop"], "released": False, "versions": ["shop1"]} in report["services"]
+
+
+@pytest.mark.slow
+def test_a_return_to_an_earlier_protocol_waits_for_the_leading_service(cluster, client, tmp_path):
+    with contextlib.closing(Releases(cluster, tmp_path, "returning")) as releases:
+
+        def serve(role, number, label):
+            return releases.serve(trade(releases, f"{role}{number}", label), "--role", role)
+
+        first = serve("shop", 1, "store")
+        for role in ("shop", "bank", "vault"):
+            serve(role, 2, "keep")
+        stop(first)
+        session = waiting(client, releases.name)
+        serve("vault", 3, "store")
+        bank = trade(releases, "bank3", "store")
+        report = releases.check(bank, "--role", "bank")
+        assert verdicts(report) == {session.id: "unchecked"}
+        assert {"roles": ["shop"], "released": False, "versions": ["shop2"]} in report["services"]
+        serve("shop", 3, "store")
+        assert verdicts(releases.check(bank, "--role", "bank", "--strict")) == {session.id: "same"}

@@ -208,12 +208,15 @@ impl Prospects {
         self.candidates.front()
     }
 
-    /// Whether the session fits, or fails to fit because of a role that `is_own` accepts. The empty name stands for no role.
+    /// Whether the session fails to fit because of a role that `is_own` accepts. The empty name stands for no role.
     pub(crate) fn concerns(&self, is_own: impl Fn(&str) -> bool) -> bool {
         let roles = &self.obstacle.roles;
-        self.candidate().is_some()
-            || roles.iter().any(|role| is_own(declared_name(role)))
-            || roles.is_empty() && is_own("")
+        roles.iter().any(|role| is_own(declared_name(role))) || roles.is_empty() && is_own("")
+    }
+
+    /// Why the session does not fit, if it has no candidate.
+    pub(crate) fn obstacle(&self) -> &str {
+        &self.obstacle.text
     }
 
     /// Takes the finding of the candidate's trial. `None` if the next candidate has to be tried.

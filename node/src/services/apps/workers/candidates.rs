@@ -94,6 +94,8 @@ struct Release {
     leads: bool,
     /// The services at the candidate's agent, with the candidate.
     neighbours: Arc<[Arc<Service>]>,
+    /// The running versions of the candidate's service.
+    replaced: Vec<Arc<Service>>,
     /// The app's attached revisions. A session stays on its own if the candidate and the other services can run that.
     current: BTreeMap<RevisionId, Target>,
     /// The revision to which the other sessions would move.
@@ -114,14 +116,22 @@ impl Release {
             .find(|services| services.iter().any(|service| service.candidate == Some(id)))
             .ok_or_else(|| RequestError::Overloaded { what: "the candidate is not attached to an agent".into() })?;
         let service = Service::of(&own);
-        let mut services = cluster.replica.apps().services();
-        services.retain(|other| other.roles.is_empty() || other.roles.is_disjoint(&service.roles));
+        let is_other = |other: &Arc<Service>| other.roles.is_empty() || other.roles.is_disjoint(&service.roles);
+        let (mut services, mut replaced): (Vec<_>, Vec<_>) =
+            cluster.replica.apps().services().into_iter().partition(is_other);
+        replaced.retain(|other| other.app == service.app);
         services.push(Arc::new(service.clone()));
+        // The service's old workers stand in for those of its roles that the candidate leaves out, unless the release drops one.
+        let mut dropped: BTreeSet<String> = replaced.iter().flat_map(|other| other.roles.clone()).collect();
+        dropped.retain(|role| registration::protocol_roles(&own).all(|kept| kept != role));
+        let stays = |other: &&Arc<Service>| !replaced.contains(other) || other.roles.is_disjoint(&dropped);
+        let neighbours = neighbours.iter().filter(stays).cloned().collect();
 
         let latest = apps.latest(&own.app).map(|(_, latest)| &*latest.spec);
         let leader = registration::leading_role(latest.unwrap_or(&own)).unwrap_or_default().to_owned();
         let leads = service.has_role(&leader);
         let known = if leads { None } else { revision_with(cluster, apps, &own, &services).await? };
+        let known = known.filter(|spec| registration::protocol_roles(spec).all(|role| !dropped.contains(role)));
         let awaited_leader = (!leads && known.is_none()).then_some(leader);
         let next = known.unwrap_or(own);
         let next = promotion::with_policies(&next, &services).unwrap_or(next);
@@ -129,7 +139,7 @@ impl Release {
         let attached = apps.revisions_of(&service.app).filter(|(_, revision)| revision.spec.is_attached());
         let current = attached.map(|(id, revision)| (id, copy(RevisionSpec::clone(&revision.spec)))).collect();
         let next = copy(next);
-        Ok(Release { service, leads, neighbours, current, next, awaited_leader })
+        Ok(Release { service, leads, neighbours, replaced, current, next, awaited_leader })
     }
 
     async fn verdict(
@@ -176,12 +186,29 @@ impl Release {
         if obstacles.is_empty() {
             return compatibility::decide(cluster, &rebound, (*revision, target), prospects).await;
         }
-        // Until all services agree, a copy of the protocol may be outdated where it concerns only the roles of others.
+        let reason = obstacles.join("; ");
+        if prospects.candidate().is_some() {
+            let is_changed = machines::stored(apps.spec_of(session)) != machines::stored(workflow);
+            let fits = if is_changed { "it fits the new protocol, but cannot be replayed yet: " } else { "" };
+            return Ok(prospects.untried(&format!("{fits}{reason}")));
+        }
         let is_own = |role: &str| {
             self.service.has_role(role) || self.leads && workflow.roles_with_code().all(|other| other != role)
         };
-        let reason = obstacles.join("; ");
-        Ok(if prospects.concerns(is_own) { prospects.untried(&reason) } else { Finding::Unchecked(reason).into() })
+        if self.makes_whole_change(apps.spec_of(session), workflow) || prospects.concerns(is_own) {
+            return Ok(prospects.last_resort());
+        }
+        // Until all services agree, a copy of the protocol may be outdated where it concerns only the roles of others.
+        let misfit = prospects.obstacle();
+        Ok(Finding::Unchecked(format!("{reason}; it cannot move unless this copy is outdated: {misfit}")).into())
+    }
+
+    /// Whether the service runs the protocol `from` and brings the protocol `to`, in the machines of every role.
+    fn makes_whole_change(&self, from: &RevisionSpec, to: &RevisionSpec) -> bool {
+        let has_copy = |service: &Service, spec: &RevisionSpec| {
+            spec.attached.as_ref().is_some_and(|it| it.machines.values().all(|it| service.machines.contains_key(it)))
+        };
+        has_copy(&self.service, to) && self.replaced.iter().any(|service| has_copy(service, from))
     }
 
     /// The session's binding, without what the release would end.
@@ -218,6 +245,9 @@ async fn revision_with(
     let complete = known.iter().rfind(|spec| promotion::is_complete(spec, services));
     if let Some(spec) = complete.or(known.last()) {
         return Ok(Some(RevisionSpec::clone(spec)));
+    }
+    if registration::is_known(apps, &service) {
+        return Ok(None);
     }
     let derived = registration::with_protocols(cluster, borrowing::base_of(apps, &latest.spec), own).await?;
     Ok(derived.filter(has_service))

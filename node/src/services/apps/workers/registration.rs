@@ -7,6 +7,7 @@ use std::time::Duration;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
+use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{RunId, Service};
 use rekindle_statemachine::apps::command::{AppCommand, AppReply};
 use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_role};
@@ -55,11 +56,10 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     let latest = apps.latest(&own.app).map(|(_, latest)| &*latest.spec);
     let leads =
         service.roles.is_empty() || leading_role(latest.unwrap_or(&own)).is_some_and(|role| service.has_role(role));
-    let is_known = apps.revisions_of(&own.app).any(|(_, revision)| has_machines(&revision.spec, &service));
     reply.warnings.extend(latest.filter(|_| !leads || run.is_some()).and_then(|it| overridden_limit(it, &service)));
     let spec = match latest {
         _ if leads => Some(own),
-        Some(latest) if !is_known && (run.is_none() || latest.is_from_run()) => {
+        Some(latest) if !is_known(&apps, &service) && (run.is_none() || latest.is_from_run()) => {
             with_protocols(cluster, borrowing::base_of(&apps, latest), &own).await?
         }
         _ => None,
@@ -147,13 +147,19 @@ pub(super) async fn revision(
     Ok(spec)
 }
 
-fn protocol_roles(revision: &RevisionSpec) -> impl Iterator<Item = &str> {
+pub(super) fn protocol_roles(revision: &RevisionSpec) -> impl Iterator<Item = &str> {
     revision.protocols().filter(|spec| !spec.is_plain).flat_map(RevisionSpec::roles_with_code)
 }
 
 /// The role whose service registers the app's revisions.
 pub(super) fn leading_role(revision: &RevisionSpec) -> Option<&str> {
     protocol_roles(revision).next()
+}
+
+/// Whether a stored revision has the machines of a service that does not lead. Its workers then register no other, because they may be
+/// replicas of an old version.
+pub(super) fn is_known(apps: &Apps, service: &Service) -> bool {
+    apps.revisions_of(&service.app).any(|(_, revision)| has_machines(&revision.spec, service))
 }
 
 /// Whether the service's roles have the same machines in this revision.
