@@ -13,6 +13,7 @@ mod interpreter;
 mod patches;
 mod payments;
 mod reference;
+mod services;
 mod sessions;
 
 use std::collections::BTreeMap;

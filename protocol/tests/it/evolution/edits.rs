@@ -5,6 +5,7 @@ use crate::recovery::random::Rng;
 /// `a` leads, and is the only peer of the family `w`. `e` occurs only in edits.
 const PEERS: [&str; 4] = ["b", "c", "d", "w[*]"];
 const TYPES: [&str; 3] = ["", "", "T"];
+pub(super) const RETRY: &str = "remove the branch that repeats a loop";
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Version {
@@ -54,6 +55,36 @@ pub(super) fn generate(rng: &mut Rng) -> Edited {
 /// The edit moves a message to any other place, such as the other side of a loop's head.
 pub(super) fn generate_move(rng: &mut Rng) -> Edited {
     generate_with(rng, true)
+}
+
+/// The edit changes only messages between two roles that do not lead. It may add or drop one of them.
+pub(super) fn generate_aside(rng: &mut Rng) -> Edited {
+    let mut generator = Generator { rng, labels: 0 };
+    let mut body = generator.messages(&["b", "c"], 3);
+    body.extend(generator.rounds(&["b", "c"], &[]));
+    let mut aside = || {
+        let &peer = generator.rng.pick(&["c", "c", "d"]);
+        Vec::from_iter(generator.rng.chance(75).then(|| generator.fresh("b", peer)))
+    };
+    let edit = Statement::Edit { new: aside(), old: aside() };
+    generator.insert(&mut body, edit);
+    Edited { body, on_demand: Vec::new(), kind: "change a message between two other roles" }
+}
+
+/// The edit removes the only way back to a loop's head. The on-demand roles in that loop keep their messages.
+pub(super) fn generate_retry(rng: &mut Rng) -> Edited {
+    let mut generator = Generator { rng, labels: 0 };
+    let on_demand: Vec<_> = PEERS[1..].iter().copied().filter(|_| generator.rng.chance(60)).collect();
+    let (mut body, mut round) = (generator.messages(&["b"], 2), Block::new());
+    for peer in &on_demand {
+        round.extend([generator.fresh("a", peer), generator.fresh(peer, "a")]);
+    }
+    let mut branch = |label| ("", [vec![message(label, "b", "a")], generator.messages(&["b"], 2)].concat());
+    let retry = Statement::Edit { new: Vec::new(), old: vec![message("more", "b", "a"), Statement::Continue("L")] };
+    let branches = vec![branch("yes"), branch("no"), ("", vec![retry])];
+    round.extend([message("ask", "a", "b"), Statement::Choice("b", branches)]);
+    body.push(Statement::Loop("L", round));
+    Edited { body, on_demand, kind: RETRY }
 }
 
 fn generate_with(rng: &mut Rng, is_move: bool) -> Edited {

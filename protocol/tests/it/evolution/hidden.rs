@@ -1,10 +1,11 @@
 //! Judges the doubts about the messages before a checkpoint. Unlike the fit check, it knows each session's whole past.
 //!
-//! Releases move a message, make any other edit, withdraw a patch, or add one late. `REKINDLE_SEEDS=160000` tries more than 100,000.
+//! Releases move a message, make any other edit, withdraw a patch, or add one late. Several services then roll each of them out.
+//! `REKINDLE_SEEDS=160000` tries more than 100,000.
 
 use std::collections::{BTreeSet, HashSet};
 
-use rekindle_protocol::fit::{Fit, Misfit, MisfitKind, fit, takes_late_patches};
+use rekindle_protocol::fit::{Doubt, Fit, Misfit, MisfitKind, fit, takes_late_patches};
 use rekindle_protocol::image::Action;
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::network::{Network, Participant};
@@ -12,6 +13,7 @@ use rekindle_protocol::network::{Network, Participant};
 use super::edits::{self, Version};
 use super::interpreter::State;
 use super::reference::{Counts, Target, compile, walk};
+use super::services::{self, Flaw, Standing};
 use super::sessions::{self, Role, Session};
 use crate::recovery::random::Rng;
 
@@ -184,9 +186,14 @@ fn check_late_patch(current: &Network, text: &str, session: &Session<'_>, has_do
     Ok(takes)
 }
 
-fn check_release(seed: u64, counts: &mut Counts) -> Result<(), String> {
+fn check_release(seed: u64, flaw: Option<Flaw>, counts: &mut Counts) -> Result<(), String> {
     let rng = &mut Rng::new(seed);
-    let edited = if rng.chance(65) { edits::generate_move(rng) } else { edits::generate(rng) };
+    let edited = match rng.below(100) {
+        0..50 => edits::generate_move(rng),
+        50..55 => edits::generate_retry(rng),
+        55..70 => edits::generate_aside(rng),
+        _ => edits::generate(rng),
+    };
     let (patched, is_withdrawn) = (edited.text(Version::Patched), rng.chance(35));
     let (from, to) = if is_withdrawn { (Version::Patched, Version::Old) } else { (Version::Old, Version::New) };
     let Some((old, new)) = compile(&edited.text(from), false).zip(compile(&edited.text(to), false)) else {
@@ -195,11 +202,11 @@ fn check_release(seed: u64, counts: &mut Counts) -> Result<(), String> {
     let new = new.renumbered(&old);
     let Some(target) = Target::explore(&old, &new)? else { return Ok(()) };
     let mut count = |key: &str| *counts.entry(key.to_owned()).or_default() += 1;
-    count("releases");
     count(&format!("edit: {}{}", edited.kind, if is_withdrawn { ", withdrawn" } else { "" }));
     // The second patch changes no message.
     let mut late_patches = vec![patched.clone(), edited.text(Version::New).replacen("{\n", "{\npatch p { }\n", 1)];
     late_patches.retain(|_| !is_withdrawn);
+    let mut standings = Vec::new();
     for _ in 0..SESSIONS_PER_RELEASE {
         let session = Session::with_checkpoints(rng, &old);
         if !session.can_be_explored() {
@@ -212,6 +219,7 @@ fn check_release(seed: u64, counts: &mut Counts) -> Result<(), String> {
             Err(misfit) => {
                 check_misfit(&new, &session, &misfit).map_err(context)?;
                 count("sessions that do not fit");
+                standings.push(Standing::Misfit { roles: [vec![misfit.role], misfit.others].concat() });
                 continue;
             }
         };
@@ -226,13 +234,20 @@ fn check_release(seed: u64, counts: &mut Counts) -> Result<(), String> {
         });
         // Compiling takes longer than all the rest, so the first session with a checkpoint stands for all.
         let has_checkpoint = session.roles.iter().any(|role| role.checkpoint.is_some_and(|at| at > 0));
+        standings.push(match &fitted.doubt {
+            Some(Doubt { role, miscounted_by: Some(peer), .. }) => {
+                Standing::Misfit { roles: vec![role.clone(), peer.clone()] }
+            }
+            doubt => Standing::Fits { takes_patch: doubt.is_none() && !has_checkpoint },
+        });
         for text in late_patches.extract_if(.., |_| has_checkpoint) {
             if check_late_patch(&new, &text, &session, fitted.doubt.is_some()).map_err(context)? {
                 count("late patches taken");
             }
         }
     }
-    Ok(())
+    services::check_rollout(rng, (&edited, from, to), (&old, &new), (&standings, flaw), counts)
+        .map_err(|fault| format!("{fault}\n{patched}withdrawn: {is_withdrawn}"))
 }
 
 #[test]
@@ -240,7 +255,7 @@ fn no_session_repeats_or_skips_a_message_without_a_warning() {
     let mut counts = Counts::new();
     let seeds = rekindle_testkit::seeds(300, 2_000);
     for seed in seeds.clone() {
-        check_release(seed, &mut counts).unwrap_or_else(|fault| panic!("REKINDLE_SEED={seed}: {fault}"));
+        check_release(seed, None, &mut counts).unwrap_or_else(|fault| panic!("REKINDLE_SEED={seed}: {fault}"));
     }
     println!("{counts:#?}");
     let expected = [
@@ -249,6 +264,9 @@ fn no_session_repeats_or_skips_a_message_without_a_warning() {
         "sessions refused for a miscount",
         "edit: move a message, withdrawn",
         "late patches taken",
+        "passed, and moved",
+        "passed, with a service on another copy",
+        "roles that keep their code in a changed machine",
     ];
     assert!(seeds.count() < 300 || expected.iter().all(|key| counts.contains_key(*key)));
 }
@@ -266,10 +284,29 @@ fn a_mutant_of_each_rule_about_the_hidden_past_is_caught() {
         Mutant::LatePatchMayBeEmpty,
         Mutant::MisfitNamesOneRole,
     ] {
-        let fault = |seed| Some((seed, check_release(seed, &mut Counts::new()).err()?));
+        let fault = |seed| Some((seed, check_release(seed, None, &mut Counts::new()).err()?));
         let (seed, fault) =
             mutants::with(mutant, || (0..3_000).find_map(fault)).unwrap_or_else(|| panic!("{mutant:?}"));
-        assert_eq!(check_release(seed, &mut Counts::new()), Ok(()), "{mutant:?}");
+        assert_eq!(check_release(seed, None, &mut Counts::new()), Ok(()), "{mutant:?}");
         println!("{mutant:?}: seed {seed}: {:.100}", fault.lines().next().unwrap());
+    }
+}
+
+#[test]
+fn a_flaw_in_each_rule_about_separate_services_is_caught() {
+    for flaw in [
+        Flaw::DigestIgnoresPatchesOff,
+        Flaw::CheckIgnoresOtherServices,
+        Flaw::CheckIgnoresLeader,
+        Flaw::CheckDerivesKnownProtocol,
+        Flaw::CheckKeepsDroppedRole,
+        Flaw::OnlyNamedRolesFail,
+        Flaw::OutdatedCopyFails,
+        Flaw::IdleReceiveIsViolation,
+    ] {
+        let fault = |seed| Some((seed, check_release(seed, Some(flaw), &mut Counts::new()).err()?));
+        let (seed, fault) = (0..3_000).find_map(fault).unwrap_or_else(|| panic!("{flaw:?}"));
+        assert_eq!(check_release(seed, None, &mut Counts::new()), Ok(()), "{flaw:?}");
+        println!("{flaw:?}: seed {seed}: {:.100}", fault.lines().next().unwrap());
     }
 }

@@ -1,6 +1,6 @@
 //! A plain interpreter of compiled protocols. It reads their data, and calls none of their methods.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use rekindle_protocol::image::{Action, Direction};
 use rekindle_protocol::network::{Network, Node, Participant};
@@ -134,6 +134,49 @@ impl<'a> Configuration<'a> {
     pub(super) fn load(&self) -> usize {
         self.channels.values().map(|channel| channel.messages.len() + channel.debt).max().unwrap_or(0)
     }
+
+    /// The configurations after one move of `role`, or of a role that could enable another of its moves. The moves of all other roles
+    /// commute with these, so a search misses nothing if it takes them later.
+    fn successors(&self, network: &'a Network, role: usize) -> Vec<Self> {
+        let (mut roles, mut successors, mut done) = (vec![role], Vec::new(), 0);
+        while let Some(&role) = roles.get(done) {
+            done += 1;
+            for step in self.states[role].moves(&network.roles[role]) {
+                let peer = usize::from(step.action.peer.0);
+                match self.after(role, &step) {
+                    Some(next) if next.load() <= CAPACITY => successors.push(next),
+                    None if self.has_message(peer, role) => {}
+                    _ => {
+                        for other in step.dropped.into_iter().chain([peer]) {
+                            if !roles.contains(&other) {
+                                roles.push(other);
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        successors
+    }
+
+    fn has_message(&self, from: usize, to: usize) -> bool {
+        self.channels.get(&(from, to)).is_some_and(|channel| !channel.messages.is_empty())
+    }
+
+    /// All roles. Those with a message come first, which keeps the channels short.
+    fn receivers_first(&self) -> impl Iterator<Item = usize> {
+        let receivers = self.channels.iter().filter(|(_, it)| !it.messages.is_empty()).map(|((_, to), _)| *to);
+        receivers.chain(0..self.states.len())
+    }
+
+    fn is_stuck(&self, network: &'a Network) -> bool {
+        let roles = || self.states.iter().zip(&network.roles);
+        let can_move = roles()
+            .enumerate()
+            .any(|(role, (state, machine))| state.moves(machine).iter().any(|it| self.after(role, it).is_some()));
+        let has_ended = roles().all(|(state, machine)| state.may_rest(machine)) && self.channels.is_empty();
+        !can_move && !has_ended
+    }
 }
 
 pub(super) enum Explored {
@@ -142,31 +185,37 @@ pub(super) enum Explored {
     Fault(String),
 }
 
-/// Tries every continuation that is not in `safe`, and adds it.
-pub(super) fn explore<'a>(
-    network: &'a Network,
-    start: Configuration<'a>,
-    safe: &mut HashSet<Configuration<'a>>,
-) -> Explored {
-    let mut open = Vec::from_iter(safe.insert(start.clone()).then_some(start));
-    while let Some(configuration) = open.pop() {
-        let mut can_move = false;
-        for (role, machine) in network.roles.iter().enumerate() {
-            for next in configuration.states[role].moves(machine).iter().filter_map(|it| configuration.after(role, it))
-            {
-                can_move = true;
-                if next.load() <= CAPACITY && safe.insert(next.clone()) {
-                    open.push(next);
-                }
-            }
+/// Tries every run of the protocol, in one order of its independent moves.
+pub(super) fn explore(network: &Network) -> Explored {
+    let mut seen = HashSet::from([Configuration::start(network)]);
+    let mut open = Vec::from_iter(seen.clone());
+    while let Some(now) = open.pop() {
+        let successors = now.receivers_first().map(|role| now.successors(network, role)).find(|it| !it.is_empty());
+        if successors.is_none() && now.is_stuck(network) {
+            return Explored::Fault(format!("a deadlock or a stray message at {now:?}"));
         }
-        let have_ended = configuration.states.iter().zip(&network.roles).all(|(state, role)| state.may_rest(role));
-        if !(can_move || (have_ended && configuration.channels.is_empty())) {
-            return Explored::Fault(format!("a deadlock or a stray message at {configuration:?}"));
-        }
-        if safe.len() > MAX_CONFIGURATIONS {
+        open.extend(successors.into_iter().flatten().filter(|next| seen.insert(next.clone())));
+        if seen.len() > MAX_CONFIGURATIONS {
             return Explored::TooLarge;
         }
     }
     Explored::Safe
+}
+
+/// Whether the search finds a run of the protocol to this configuration.
+pub(super) fn reaches<'a>(network: &'a Network, target: &Configuration<'a>) -> bool {
+    let mut seen = HashSet::from([Configuration::start(network)]);
+    let mut open = VecDeque::from_iter(seen.clone());
+    while let Some(now) = open.pop_front().filter(|_| seen.len() <= MAX_CONFIGURATIONS) {
+        if now == *target {
+            return true;
+        }
+        // A role in another state than its target has to move.
+        let successors = match now.receivers_first().find(|role| now.states[*role] != target.states[*role]) {
+            Some(role) => now.successors(network, role),
+            None => (0..now.states.len()).flat_map(|role| now.successors(network, role)).collect(),
+        };
+        open.extend(successors.into_iter().filter(|next| seen.insert(next.clone())));
+    }
+    false
 }

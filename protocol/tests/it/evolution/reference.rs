@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use rekindle_protocol::fit::{Fit, Step, fit};
+use rekindle_protocol::image::{Action, Direction};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::network::{Network, Participant};
 
 use super::edits::{self, Edited, Version};
-use super::interpreter::{Configuration, Explored, State, explore};
+use super::interpreter::{Configuration, Explored, State, explore, reaches};
 use super::sessions::{self, Role, Session};
 use super::{payments, sizes};
 use crate::frontend::load;
@@ -24,11 +25,10 @@ pub(super) fn compile(text: &str, is_patch_off: bool) -> Option<Network> {
     program.compile_network(None, &sizes(&program)).ok()
 }
 
-/// A new protocol with everything that it can reach.
+/// A new protocol, all of whose runs have been tried.
 pub(super) struct Target<'a> {
     old: &'a Network,
     new: &'a Network,
-    reachable: HashSet<Configuration<'a>>,
 }
 
 /// A role's state before each of its events from `first` on, and after the last. `None` if they are no path from `start`.
@@ -41,12 +41,28 @@ pub(super) fn walk(machine: &Participant, start: State, role: &Role<'_>, first: 
     Some(states)
 }
 
+/// A signal has only a label. It may be meant for any message with that label which the role can still send.
+fn loses_signal((old, new): (&Participant, &Participant), role: &Role<'_>, label: &str) -> bool {
+    let is_kept =
+        |action: &Action| sessions::sends(new).any(|it| (&it.label, &it.payload) == (&action.label, &action.payload));
+    let mut seen = HashSet::from([role.states.last().unwrap().clone()]);
+    let mut open = Vec::from_iter(seen.clone());
+    while let Some(state) = open.pop() {
+        for step in state.moves(old) {
+            if step.action.direction == Direction::Send && step.action.label == label && !is_kept(step.action) {
+                return true;
+            }
+            open.extend(seen.insert(step.to.clone()).then_some(step.to));
+        }
+    }
+    !sessions::sends(old).any(|action| action.label == label && is_kept(action))
+}
+
 impl<'a> Target<'a> {
     /// `None` if the new protocol is too large to explore.
     pub(super) fn explore(old: &'a Network, new: &'a Network) -> Result<Option<Self>, String> {
-        let mut reachable = HashSet::new();
-        match explore(new, Configuration::start(new), &mut reachable) {
-            Explored::Safe => Ok(Some(Target { old, new, reachable })),
+        match explore(new) {
+            Explored::Safe => Ok(Some(Target { old, new })),
             Explored::TooLarge => Ok(None),
             Explored::Fault(fault) => Err(fault),
         }
@@ -67,9 +83,10 @@ impl<'a> Target<'a> {
         for (at, (role, start)) in session.roles.iter().zip(starts).enumerate() {
             let (machine, first) = (&self.new.roles[at], role.checkpoint.unwrap_or(0));
             let path = walk(machine, start, role, first).ok_or("a journal is no path of its machine")?;
-            let is_taken = |step: &Step| matches!(step, Step::Taken { .. });
-            let changes_kind = role.events[first..].iter().zip(&path).any(|(event, state)| {
-                is_taken(&event.step) && !is_taken(&sessions::step(machine, state, event.action, false))
+            let mut events = role.events[first..].iter().zip(&role.states[first..]).zip(&path);
+            let changes_kind = events.any(|((event, before), after)| {
+                let sends = |machine, state| sessions::branch(machine, state, event.action).map(|(_, sends)| sends);
+                sends(&self.old.roles[at], before) != sends(machine, after)
             });
             if changes_kind {
                 return Err("the runtime has taken a branch that it no longer takes".to_owned());
@@ -77,10 +94,8 @@ impl<'a> Target<'a> {
             if role.has_returned && !path.last().unwrap().moves(machine).is_empty() {
                 return Err("a role that has returned has more to do".to_owned());
             }
-            if role.signal.is_some_and(|signal| {
-                sessions::sends(machine).all(|it| (&it.label, &it.payload) != (&signal.label, &signal.payload))
-            }) {
-                return Err("a buffered signal is never taken".to_owned());
+            if role.signal.is_some_and(|label| loses_signal((&self.old.roles[at], machine), role, label)) {
+                return Err("a buffered signal is never taken, or as another type".to_owned());
             }
             if !role.events.is_empty() && machine.nodes.len() == 1 && machine.loops.is_empty() {
                 return Err("a role that has taken part is dropped".to_owned());
@@ -90,12 +105,10 @@ impl<'a> Target<'a> {
         }
         earliest.channels = session.channels_at(&cut);
         // Every continuation of a reachable position has been tried.
-        if self.reachable.contains(&earliest) {
-            return Ok(paths);
-        }
-        match explore(self.new, earliest.clone(), &mut HashSet::new()) {
-            Explored::Fault(fault) => Err(fault),
-            _ => Err(format!("the new protocol does not reach {earliest:?}")),
+        if reaches(self.new, &earliest) {
+            Ok(paths)
+        } else {
+            Err(format!("the new protocol does not reach {earliest:?}"))
         }
     }
 
@@ -107,15 +120,18 @@ impl<'a> Target<'a> {
         let paths = self.judge(session, roles().map(start).collect())?;
         for (at, (((role, machine), fit), path)) in roles().zip(&paths).enumerate() {
             let first = role.checkpoint.unwrap_or(0);
+            let is_recorded = |(events, _): &(usize, &State)| role.is_between_steps(*events);
+            let states: Vec<&State> = (first..).zip(path).filter(is_recorded).map(|(_, state)| state).collect();
             let cursors = fit.steps.iter().map(|step| &step.before).chain([&fit.end]);
-            if !cursors.map(|cursor| sessions::state(machine, cursor)).eq(path.iter().cloned()) {
+            if !cursors.map(|cursor| sessions::state(machine, cursor)).eq(states.iter().copied().cloned()) {
                 return Err("a cursor is not where the journal leads".to_owned());
             }
-            for ((event, state), step) in role.events[first..].iter().zip(path).zip(&fit.steps) {
+            let recorded = role.events[first..].iter().filter(|event| event.step.is_some());
+            for ((event, state), step) in recorded.zip(states).zip(&fit.steps) {
                 let mut moves = state.moves(machine).into_iter().filter(|it| it.action.peer == event.action.peer);
                 let sent = match event.step {
-                    Step::Sent { .. } => moves.nth(usize::from(step.index)).map(|it| it.action),
-                    Step::Taken { .. } => {
+                    Some(Step::Sent { .. }) => moves.nth(usize::from(step.index)).map(|it| it.action),
+                    Some(Step::Taken { .. }) => {
                         machine.nodes[state.node as usize].fallbacks.get(usize::from(step.index)).map(|it| &it.sends[0])
                     }
                     _ => continue,

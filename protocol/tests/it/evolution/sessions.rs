@@ -16,7 +16,8 @@ const MAX_LOAD: usize = 2;
 #[derive(Debug)]
 pub(super) struct Event<'a> {
     pub(super) action: &'a Action,
-    pub(super) step: Step,
+    /// `None` for the later messages of a branch that the runtime takes, which sends them all in one step.
+    pub(super) step: Option<Step>,
     pub(super) dropped: Vec<usize>,
 }
 
@@ -29,7 +30,8 @@ pub(super) struct Role<'a> {
     pub(super) checkpoint: Option<usize>,
     pub(super) has_returned: bool,
     pub(super) is_external: bool,
-    pub(super) signal: Option<&'a Action>,
+    /// The label of a buffered signal.
+    pub(super) signal: Option<&'a str>,
 }
 
 #[derive(Debug)]
@@ -39,6 +41,12 @@ pub(super) struct Session<'a> {
 
 fn id(role: usize) -> RoleId {
     RoleId(u16::try_from(role).unwrap())
+}
+
+impl Role<'_> {
+    pub(super) fn is_between_steps(&self, events: usize) -> bool {
+        self.events.get(events).is_none_or(|next| next.step.is_some())
+    }
 }
 
 impl<'a> Session<'a> {
@@ -71,20 +79,30 @@ impl<'a> Session<'a> {
                 break;
             }
             let (role, next, taken) = options.swap_remove(rng.below(options.len()));
-            let step = step(&old.roles[role], &now.states[role], taken.action, roles[role].is_external);
+            let (machine, state) = (&old.roles[role], &now.states[role]);
+            let step = Some(step(machine, state, taken.action, roles[role].is_external));
+            let sends = branch(machine, state, taken.action).map_or(&[][..], |(_, sends)| sends);
             roles[role].events.push(Event { action: taken.action, step, dropped: taken.dropped });
             roles[role].states.push(taken.to);
             now = next;
+            for action in sends.iter().skip(1) {
+                let taken = now.states[role].moves(machine).into_iter().find(|it| it.action == action).unwrap();
+                now = now.after(role, &taken).unwrap();
+                roles[role].events.push(Event { action, step: None, dropped: taken.dropped });
+                roles[role].states.push(taken.to);
+            }
         }
         let (share, at_heads) = (*rng.pick(shares), rng.chance(60));
         for (role, machine) in roles.iter_mut().zip(&old.roles) {
             let is_head = |state: &State| machine.loops.values().any(|head| *state == State::at(head.0));
-            let places: Vec<usize> =
-                (0..role.states.len()).filter(|at| !at_heads || is_head(&role.states[*at])).collect();
+            let places: Vec<usize> = (0..role.states.len())
+                .filter(|at| role.is_between_steps(*at) && (!at_heads || is_head(&role.states[*at])))
+                .collect();
             role.checkpoint = (!places.is_empty() && rng.chance(share)).then(|| *rng.pick(&places));
             role.has_returned = role.states.last().unwrap().moves(machine).is_empty() && rng.chance(60);
             let sends: Vec<&Action> = sends(machine).collect();
-            role.signal = (role.is_external && !sends.is_empty() && rng.chance(50)).then(|| *rng.pick(&sends));
+            role.signal =
+                (role.is_external && !sends.is_empty() && rng.chance(50)).then(|| rng.pick(&sends).label.as_str());
         }
         Session { roles }
     }
@@ -116,7 +134,7 @@ impl<'a> Session<'a> {
             let last = self.taken((from, to), cut[to]).iter().rposition(|is_received| *is_received);
             last.is_some_and(|last| last >= self.sent((from, to), cut[from]).len())
         }) {
-            cut[from] += 1;
+            cut[from] = (cut[from] + 1..usize::MAX).find(|events| self.roles[from].is_between_steps(*events)).unwrap();
         }
         cut
     }
@@ -153,11 +171,11 @@ impl<'a> Session<'a> {
             });
             RolePast {
                 checkpoint,
-                steps: role.events[base(at)..].iter().map(|event| event.step.clone()).collect(),
+                steps: role.events[base(at)..].iter().filter_map(|event| event.step.clone()).collect(),
                 stored: stored.collect(),
                 has_returned: role.has_returned,
                 is_external: role.is_external,
-                signals: role.signal.iter().map(|action| action.label.clone()).collect(),
+                signals: role.signal.into_iter().map(str::to_owned).collect(),
             }
         };
         Past { roles: self.roles.iter().enumerate().map(past).collect() }
@@ -169,9 +187,15 @@ pub(super) fn sends(role: &Participant) -> impl Iterator<Item = &Action> {
     actions.filter(|action| action.direction == Direction::Send)
 }
 
+/// The number and the messages of the runtime's branch that begins with this action.
+pub(super) fn branch<'a>(role: &'a Participant, state: &State, action: &Action) -> Option<(usize, &'a [Action])> {
+    let branches = node(role, state.node).fallbacks.iter().map(|it| &it.sends[..]);
+    branches.enumerate().find(|(_, sends)| sends.first() == Some(action))
+}
+
 /// The journal's record of an action.
-pub(super) fn step(role: &Participant, state: &State, action: &Action, is_external: bool) -> Step {
-    let fallback = node(role, state.node).fallbacks.iter().position(|it| it.sends == std::slice::from_ref(action));
+fn step(role: &Participant, state: &State, action: &Action, is_external: bool) -> Step {
+    let fallback = branch(role, state, action).map(|(number, _)| number);
     let edge = state.moves(role).iter().filter(|it| it.action.peer == action.peer).position(|it| it.action == action);
     match (action.direction, fallback) {
         (Direction::Receive, _) => Step::Received { from: action.peer },
