@@ -182,6 +182,8 @@ class Instance:
             run.crossings.note_answer(header.get("request", 0), not run.recorded.answers)
         if run.recorded.is_replaying:
             run.recorded.note_frame(kind)
+        if run.clock is not None and not run.recorded.is_replaying:
+            run.firings.finish_clock()
         if kind != "run":
             run.delivered += 1
             run.tasks.woken_by_timer = None
@@ -361,6 +363,7 @@ class Instance:
         self.link.is_closed = True
         if failure is not None and not (self.link.is_stopped and isinstance(failure, asyncio.CancelledError)):
             if terminal is None and not self._stopping():
+                self.run.note_crash()
                 raise failure
             self._report(failure)
             self.link.log("error", failures.format_traceback(failure))

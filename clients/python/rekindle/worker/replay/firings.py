@@ -201,9 +201,8 @@ class Firings:
         if firing == "replayed":
             for name in names:
                 self._fire(self._find(name, position[0], code == self._code))
-            if self.clock is not None and not self._link.unseen_firings:
-                self._loop.call_soon(self.clock.finish)
             return
+        self.finish_clock()
         self.is_asking = False
         if firing != "declined":
             self._fire([timer for name in names if (timer := self._timers.get(name[:-1])) is not None])
@@ -211,6 +210,11 @@ class Firings:
             self._may_lack_timeout |= not all(name.is_sleep for name in names)
         elif firing == "recorded" and not self._may_lack_timeout and self._repeats is None:
             self._memos.put(_COMPLETE, "", lasting=True)
+
+    def finish_clock(self) -> None:
+        """Precedes a frame that is not replayed."""
+        if self.clock is not None and not (self.clock.is_finished or self._link.unseen_firings):
+            self.clock.finish()
 
     def _awaits_thread(self, names: list[Name]) -> bool:
         """Whether a thread still runs that had ended when the recorded timers fired. It gets the time that the replay has skipped."""

@@ -2,8 +2,11 @@
 
 import asyncio
 import copy
+import marshal
+import statistics
 import threading
 import time
+from datetime import timedelta
 
 import pytest
 
@@ -16,13 +19,18 @@ HOUR = 3600
 
 
 def replayed(provider, body, logs=None):
-    """Returns what `body` gives in a replay, for which the first run's short waits take an hour. The session's warnings go to `logs`."""
+    """Returns what `body` gives in a replay, for which the first run's short waits take an hour. The session's warnings go to `logs`.
+
+    If that is a function, the role calls it after the replay.
+    """
     seen = []
 
     @provider.app.workflow
     async def flow(ctx):
         seen.append(await body(HOUR if seen else 0.05))
         await ctx.signal("end")
+        if callable(seen[-1]):
+            seen[-1] = seen[-1]()
 
     with provider.serve() as client:
         handle = client.start(flow)
@@ -41,11 +49,11 @@ def test_a_replay_measures_its_sleep_and_agrees_with_the_real_clock(make_provide
         began = loop.time()
         deadline = began + seconds
         await asyncio.sleep(seconds)
-        now = loop.time()
-        return now - began, now >= deadline, now > time.monotonic(), began, now
+        now, margin = loop.time(), deadline - 1
+        return lambda: (loop.time() - began, now >= deadline, loop.time() > margin, loop.time() > time.monotonic(), began, now)
 
-    elapsed, is_due, is_ahead, began, now = replayed(make_provider(evict_after=0.01), body)
-    assert (elapsed >= HOUR, is_due, is_ahead) == (True, True, False)
+    elapsed, *facts, began, now = replayed(make_provider(evict_after=0.01), body)
+    assert (elapsed >= HOUR, facts) == (True, [True, True, False])
     # A rate limiter would hand these to another session.
     assert time.monotonic() - HOUR / 2 < began <= now <= time.monotonic()
 
@@ -88,6 +96,44 @@ def test_a_budget_from_the_real_clock_ends_in_a_replay_and_the_session_warns(mak
     assert ["ahead of `time.monotonic()`" in text for text in logs] == [True]
 
 
+def test_a_single_look_at_a_deadline_from_the_real_clock_finds_it_passed_and_the_session_warns(make_provider):
+    async def body(seconds):
+        end = time.monotonic() + HOUR / 2
+        await asyncio.sleep(seconds)
+        return asyncio.get_running_loop().time() > end
+
+    logs = []
+    assert replayed(make_provider(evict_after=0.01), body, logs)
+    assert ["ahead of `time.monotonic()`" in text for text in logs] == [True]
+
+
+@pytest.mark.parametrize(
+    "copy_of",
+    [lambda now: timedelta(seconds=now).total_seconds(), lambda now: float(f"{now:.6f}"), lambda now: statistics.mean([now])],
+    ids=["timedelta", "text", "mean"],
+)
+def test_a_replay_measures_its_sleep_with_readings_that_a_library_has_copied(make_provider, copy_of):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        began = copy_of(loop.time())
+        await asyncio.sleep(seconds)
+        return copy_of(loop.time()) - began
+
+    assert replayed(make_provider(evict_after=0.01), body) >= HOUR - 1
+
+
+def test_a_role_whose_serialiser_refuses_a_reading_gets_plain_numbers_after_its_crash(make_provider):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        began = marshal.loads(marshal.dumps(loop.time()))
+        await asyncio.sleep(seconds)
+        return marshal.loads(marshal.dumps(loop.time())) - began
+
+    logs = []
+    assert replayed(make_provider(evict_after=0.01), body, logs) >= HOUR - 1
+    assert sum("ahead of `time.monotonic()`" in text for text in logs) == 1
+
+
 def test_other_sessions_get_no_lead_from_a_reading_between_two_replayed_sleeps(make_provider):
     async def body(seconds):
         await asyncio.sleep(seconds)
@@ -110,7 +156,7 @@ def test_a_timeout_between_two_replayed_sleeps_has_its_full_time(make_provider, 
         async with asyncio.timeout_at(deadline - 1 if "margin" in clock else deadline) as limit:
             left = limit._timeout_handler.when() - time.monotonic()
         await asyncio.sleep(seconds)
-        return left, loop.time() <= time.monotonic()
+        return lambda: (left, loop.time() <= time.monotonic())
 
     left, is_real = replayed(make_provider(evict_after=0.01), body)
     assert (HOUR / 4 < left <= HOUR / 2, is_real) == (True, True)
@@ -121,7 +167,7 @@ def test_a_token_bucket_does_not_move_the_clock_and_later_readings_are_plain(mak
         loop = asyncio.get_running_loop()
         tokens = (loop.time() - refilled_at) * 10
         await asyncio.sleep(seconds)
-        return tokens > 0, loop.time() <= time.monotonic(), type(loop.time())
+        return lambda: (tokens > 0, loop.time() <= time.monotonic(), type(loop.time()))
 
     refilled_at = time.monotonic()
     assert replayed(make_provider(evict_after=0.01), body) == (True, True, float)
