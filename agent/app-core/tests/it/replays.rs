@@ -6,6 +6,7 @@ use rekindle_app_core::ProcessId;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::journal::Event;
+use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::features::Level;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
@@ -95,6 +96,20 @@ impl Session {
 
     fn wait(&mut self, seconds: u32) {
         (0..seconds).for_each(|_| self.settle());
+    }
+
+    /// A timeout of role `b` expires once a second, as the Python SDK reports it.
+    fn expire_timeouts(&mut self, count: u32) {
+        let (process, instance) = self.agent.workers.by_role["b"];
+        for _ in 0..count {
+            let seen = self.agent.workers.seen[&instance];
+            let timers = format!("[[0,1],1.01,[[0,1,0,{seen},1000]],4294967295]");
+            let header = FromWorker::Elapse { timers, seen, optional: false };
+            self.cluster.now.0 += 1_000;
+            self.agent.engine.accept(process, Frame { instance, header, body: "".into() }, self.cluster.now);
+            self.agent.poll(&self.cluster);
+        }
+        self.settle();
     }
 
     fn crash(&mut self) {
@@ -231,4 +246,26 @@ fn a_slow_replay_gets_a_warning_and_stops_in_the_end() {
     session.cluster.now.0 += 3_600_000;
     session.settle();
     assert!(log(&session).contains("it has to run step `charge`"), "{}", log(&session));
+}
+
+#[test]
+fn a_loop_whose_timeout_expires_every_second_is_warned_days_before_it_pauses() {
+    let mut session = Session::start();
+    let mut expiries = 0;
+    let mut warnings = Vec::new();
+    let paused = loop {
+        session.expire_timeouts(1_000);
+        expiries += 1_000;
+        let (summary, details) = session.cluster.get(SESSION).expect("unfinished");
+        let lines = details.log.after(0).filter(|(_, line)| line.text.contains("% of the limit"));
+        warnings.extend(lines.skip(warnings.len()).map(|(_, line)| (expiries, line.text.clone())));
+        if summary.status != Status::Running || expiries > limits::JOURNAL_EVENTS {
+            break summary;
+        }
+    };
+    let times: Vec<usize> = warnings.iter().map(|(expiries, _)| *expiries).collect();
+    assert_eq!(times, [250_000, 300_000, 350_000, 400_000, 450_000]);
+    assert!(warnings.iter().all(|(_, text)| text.contains("`ctx.checkpoint`")), "{warnings:?}");
+    assert_eq!((paused.status, expiries), (Status::Paused, 501_000));
+    assert!(paused.reason.contains("500000 events of a role"), "{}", paused.reason);
 }
