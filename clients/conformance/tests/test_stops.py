@@ -161,6 +161,44 @@ def test_a_dropped_step_is_interrupted_after_its_grace(stops):
     assert stops.ending(stops.drop("interrupted")) == ("completed", "waiting next", ["uncompensated"])
 
 
+def retry(stops, scenario):
+    """Has a scenario drop its running step, and call it again."""
+    handle = stops.start(scenario)
+    until((stops.directory / "called").exists)
+    handle.send("drop")
+    return handle
+
+
+@only_rust
+def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(stops):
+    status, effects, fates = stops.ending(retry(stops, "hung"))
+    assert (status, fates) == ("completed", [])
+    assert len(effects.split()) == 3 and len(set(effects.split())) == 1
+
+
+@only_rust
+def test_a_retry_never_cuts_a_slow_attempt_short(stops):
+    handle = retry(stops, "slow")
+    until(lambda: sum("the key is in use" in line.text for line in handle.logs()) >= 3)
+    stops.open()
+    assert stops.ending(handle)[::2] == ("completed", [])
+
+
+@only_rust
+def test_the_error_of_a_slow_attempt_waits_for_the_second_run(stops):
+    assert stops.ending(retry(stops, "late_failure")) == ("completed", "", [])
+
+
+@only_rust
+@pytest.mark.parametrize("scenario", ["hung_unsafe", "hung_reversible"])
+def test_a_retry_only_waits_for_an_attempt_that_is_not_safe_to_repeat(stops, scenario):
+    handle = retry(stops, scenario)
+    assert next(iter(handle.outputs())) == "overdue"
+    stops.open()
+    status, effects, fates = stops.ending(handle)
+    assert (status, len(effects.split()), fates) == ("completed", 1, [])
+
+
 @only_rust
 def test_a_dropped_child_cleans_up_before_the_next_effect(stops):
     stops.open()

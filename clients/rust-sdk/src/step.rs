@@ -180,7 +180,8 @@ impl<T: Encode + Decode + 'static> Step<T> {
     }
 
     /// How long a stopping session waits for a running attempt, unless the step has a compensation. In edition 3, the role's next effect
-    /// also waits so long for an attempt whose future was dropped. Default: 5 seconds.
+    /// also waits so long for an attempt whose future was dropped. An equal call waits so long for an idempotent attempt, and then runs
+    /// the step again beside it. Default: 5 seconds.
     pub fn cancel_grace(mut self, grace: Duration) -> Self {
         self.plan.options.cancel_grace = Some(grace);
         self

@@ -50,6 +50,29 @@ async fn pay((job, _): Seat) -> Result {
     job.record("pay").map(drop)
 }
 
+/// Its first call waits for the file `open`. The provider refuses the second, and in the scenario `slow` all later ones.
+async fn render(job: Job) -> Result {
+    job.record(&rekindle_sdk::idempotency_key()?)?;
+    if job.first_time("called") {
+        job.wait_for("open").await
+    } else if job.first_time("refused") || job.scenario == "slow" {
+        Err(Error::terminal("the key is in use").into())
+    } else {
+        Ok(())
+    }
+}
+
+/// Its first call fails once another has begun, which then succeeds.
+async fn fail_late(job: Job) -> Result {
+    if job.first_time("called") {
+        job.clone().wait_for("repeated").await?;
+        job.first_time("failed");
+        return Err(Error::terminal("the connection was reset").into());
+    }
+    job.first_time("repeated");
+    job.wait_for("failed").await
+}
+
 async fn unlock(job: Job) -> Result {
     if ["under_way", "dropped_cleanup"].contains(&job.scenario.as_str()) && job.first_time("waiting") {
         job.record("waiting")?;
@@ -161,6 +184,29 @@ impl Role<'_> {
         Ok(())
     }
 
+    /// Drops a running step, and calls it again. The output follows long after the step's grace period.
+    async fn retry(self) -> Result {
+        let Role { ctx, job } = self;
+        let call = || {
+            let step = match job.scenario.as_str() {
+                "late_failure" => ctx.step_with("pay", fail_late, job.clone()),
+                _ => ctx.step_with("render", render, job.clone()),
+            };
+            let step = match job.scenario.as_str() {
+                "hung_unsafe" => step,
+                "hung_reversible" => step.idempotent().compensate(|()| std::future::ready(Ok(()))),
+                _ => step.idempotent(),
+            };
+            step.cancel_grace(POLL_INTERVAL).into_future()
+        };
+        self.race(call()).await?;
+        let overdue = async {
+            ctx.sleep(20 * POLL_INTERVAL).await?;
+            ctx.output("overdue").await
+        };
+        Ok(try_join(call(), overdue).await.map(drop)?)
+    }
+
     async fn drop_future(self) -> Result {
         let Role { ctx, job } = self;
         match job.scenario.as_str() {
@@ -182,6 +228,7 @@ impl Role<'_> {
                 self.race(self.pay().cancel_grace(POLL_INTERVAL).into_future()).await?;
                 self.note("next").await?;
             }
+            "hung" | "slow" | "hung_unsafe" | "hung_reversible" | "late_failure" => self.retry().await?,
             "dropped_child" => {
                 self.race(self.child("cleanup")).await?;
                 self.note("next").await?;

@@ -1,5 +1,7 @@
 //! Runs one attempt of a step, and reports its outcome.
 
+mod spares;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -61,6 +63,8 @@ pub(crate) struct Attempt {
     pub(crate) undo_description: String,
     /// Is set while the role waits for the end of an attempt that has no caller.
     pub(crate) grace: watch::Receiver<Option<Duration>>,
+    /// Whether an equal call has taken the attempt over, and waits for it.
+    pub(crate) is_joined: watch::Receiver<bool>,
     /// Succeeds if the role will never get the outcome, and fails once it has.
     pub(crate) abandoned: Shared<oneshot::Receiver<()>>,
     pub(crate) stragglers: Arc<RwLock<()>>,
@@ -233,7 +237,7 @@ impl Attempt {
     }
 
     async fn perform(self: &Arc<Self>) -> Result<Payload, (Facts, Failure)> {
-        let Plan { action, options, .. } = &*self.plan;
+        let options = &self.plan.options;
         if options.settles.is_some() {
             return self.settle().await;
         }
@@ -250,7 +254,7 @@ impl Attempt {
         }
         let miss = match self.beginning {
             Beginning::TimedOut => Miss::Timeout { may_retry: true },
-            Beginning::Fresh | Beginning::InDoubt => match self.call(action, false).await {
+            Beginning::Fresh | Beginning::InDoubt => match self.call_with_spares().await {
                 Ok(result) => return Ok(result),
                 Err(miss) => miss,
             },

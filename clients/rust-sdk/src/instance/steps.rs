@@ -60,6 +60,8 @@ struct Pending {
     is_in_doubt: bool,
     /// Limits the current attempt.
     grace: watch::Sender<Option<Duration>>,
+    /// Whether an equal call has taken the current attempt over, and waits for it.
+    is_joined: watch::Sender<bool>,
     /// Tells the current attempt that the role will never get its outcome.
     abandon: Option<oneshot::Sender<()>>,
     caller: Caller,
@@ -123,6 +125,7 @@ impl Steps {
             has_run: false,
             is_in_doubt: false,
             grace: watch::Sender::new(None),
+            is_joined: watch::Sender::new(false),
             abandon: None,
             caller: Caller::Waiting(answer),
         };
@@ -136,6 +139,7 @@ impl Steps {
             port.write(ToAgent::Rejoin { key: step.requested_key.clone(), attempt: step.attempt });
             Arc::make_mut(&mut step.plan).options.is_protected = is_protected;
             step.grace.send_replace(None);
+            step.is_joined.send_replace(true);
             step.caller = caller;
             step.id
         };
@@ -198,6 +202,7 @@ impl Steps {
     fn give_up(&mut self, request: u64, rules: Abandonment) {
         let Some(mut step) = self.pending.remove(&request) else { return };
         step.caller = Caller::Gone;
+        step.is_joined.send_replace(false);
         let is_kept = self.report(&step, rules);
         if step.backing_off {
             if is_kept {
@@ -316,6 +321,7 @@ impl Steps {
             grant: None,
             running: Weak::new(),
             grace: step.grace.subscribe(),
+            is_joined: step.is_joined.subscribe(),
             threads: Arc::clone(&instance.threads),
             is_given_up: Arc::default(),
             abandoned: abandoned.shared(),
@@ -460,6 +466,7 @@ impl Steps {
             Some(result) => self.foreseen = Some(result),
             None => self.forecast = None,
         }
+        step.is_joined.send_replace(false);
         self.pending.insert(request, Pending { attempt, backing_off: false, ..step });
     }
 
