@@ -34,6 +34,10 @@ async def play(ctx: rekindle.Context, job: Job) -> list[str]:
             job.crash_point(items)
         elif verb == "fail":
             raise rekindle.TerminalError(" ".join(results))
+        elif verb == "wait":
+            await ctx.signal("go")
+        elif verb == "sleep":
+            await ctx.sleep(int(items))
         elif verb == "mail":
             results.append((await mail(job, items))[1])
         elif verb == "pay" or await ctx.patched("extra", each=True):

@@ -24,6 +24,10 @@ export async function play(ctx: Context, input: unknown): Promise<string[]> {
       job.crashPoint(items);
     } else if (verb === "fail") {
       throw new TerminalError(results.join(" "));
+    } else if (verb === "wait") {
+      await ctx.signal("go");
+    } else if (verb === "sleep") {
+      await ctx.sleep(`${items}s`);
     } else if (verb === "mail") {
       results.push((await mail(input, items))[1]);
     } else if (verb === "pay" || ctx.patched("extra", { each: true })) {

@@ -31,6 +31,8 @@ async def left(ctx: Context, job: Job) -> None:
     while (message := await ctx.receive("main")).label == "ping":
         if job.scenario == "messages":
             job.crash_point("left")
+        elif job.scenario == "skipped_receive":
+            await ctx.signal("go")
         await ctx.send("right", "pass", message.payload)
     await ctx.send("right", "stop")
 
@@ -246,6 +248,15 @@ async def broken(ctx: Context, job: Job) -> Any:
     if not (job.directory / "repaired").exists():
         raise RuntimeError("a bug")
     return "repaired"
+
+
+@scenario
+async def skipped_receive(ctx: Context, job: Job) -> Any:
+    await ctx.step("effect", job.record, "first")
+    await ctx.send("left", "ping", 1)
+    if not job.first_time("started"):
+        await ctx.step("stray", job.record, "stray")
+    return (await ctx.receive("right")).payload
 
 
 @scenario

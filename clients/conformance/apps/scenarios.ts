@@ -29,6 +29,7 @@ async function main(ctx: Context, job: Job): Promise<unknown> {
 async function left(ctx: Context, job: Job): Promise<void> {
   for (let message; (message = await ctx.receive("main")).label === "ping"; ) {
     if (job.scenario === "messages") job.crashPoint("left");
+    if (job.scenario === "skipped_receive") await ctx.signal("go");
     await ctx.send("right", "pass", message.payload);
   }
   await ctx.send("right", "stop");
@@ -230,6 +231,13 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
     await ctx.step("effect", () => job.record("once"));
     if (!job.exists("repaired")) throw new Error("a bug");
     return "repaired";
+  },
+
+  async skipped_receive(ctx, job) {
+    await ctx.step("effect", () => job.record("first"));
+    await ctx.send("left", "ping", 1);
+    if (!job.firstTime("started")) await ctx.step("stray", () => job.record("stray"));
+    return (await ctx.receive("right")).payload;
   },
 
   async violation(ctx) {

@@ -70,6 +70,8 @@ async fn play(ctx: Context, job: Job) -> Result<Vec<String>> {
         match word.split_once(':').unwrap_or((word, "")) {
             ("crash", name) => job.crash_point(name)?,
             ("fail", _) => return Err(Error::terminal(results.join(" ")).into()),
+            ("wait", _) => ctx.signal("go").receive::<()>().await?,
+            ("sleep", seconds) => ctx.sleep(Duration::from_secs(seconds.parse()?)).await?,
             ("mail", body) => results.push(step("mail", body).varies(&["item"]).await?.item),
             ("load", "renamed") => load::<Renamed>(&ctx).await?,
             ("load", "extended") => load::<Extended>(&ctx).await?,

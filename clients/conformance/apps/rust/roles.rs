@@ -45,6 +45,7 @@ async fn play(ctx: Context, job: Job) -> Result<Payload> {
         "saga" => scenarios::saga(ctx, job).await?.encode(),
         "stuck" => scenarios::stuck(ctx, job).await?.encode(),
         "broken" => scenarios::broken(ctx, job).await?.encode(),
+        "skipped_receive" => scenarios::skipped_receive(ctx, job).await?.encode(),
         "violation" => ctx.send("left", "shout", &()).await?.encode(),
         "mistakes" => rust_only::mistakes(ctx).await?.encode(),
         "long_saga" => rust_only::long_saga(ctx, job).await?.encode(),
@@ -63,6 +64,8 @@ async fn left(ctx: Context, job: Job) -> Result {
         }
         if job.scenario == "messages" {
             job.crash_point("left")?;
+        } else if job.scenario == "skipped_receive" {
+            ctx.signal("go").receive::<()>().await?;
         }
         ctx.send("right", "pass", &message.payload).await?;
     }

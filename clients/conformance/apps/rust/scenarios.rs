@@ -219,3 +219,12 @@ pub(crate) async fn broken(ctx: &Context, job: &Job) -> Result<&'static str> {
     job.effect(ctx, "effect", "once").await?;
     if job.directory.join("repaired").exists() { Ok("repaired") } else { Err("a bug".into()) }
 }
+
+pub(crate) async fn skipped_receive(ctx: &Context, job: &Job) -> Result<Value> {
+    job.effect(ctx, "effect", "first").await?;
+    ctx.send("left", "ping", &1).await?;
+    if !job.first_time("started") {
+        job.effect(ctx, "stray", "stray").await?;
+    }
+    Ok(ctx.receive("right").await?.decode()?)
+}
