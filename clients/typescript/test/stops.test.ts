@@ -145,11 +145,25 @@ test("a cleanup whose failure `Promise.all` swallows is listed under its step", 
   assert.deepEqual([omissions(frames), only(frames, "done").error], [["unlock failed"], undefined]);
 });
 
+test("the calls that a role's own error leaves behind have lost no race", async () => {
+  const refuse = (): Promise<never> => Promise.reject(new TerminalError("refused"));
+  const agent = await started((ctx) => Promise.all([act(ctx, "book"), act(ctx, "check").then(refuse)]));
+  const { key, interrupted } = only(await agent.step(2), "abandon");
+  assert.deepEqual([key, interrupted], ["0/step/book/1", true]);
+});
+
+test("a retry around a race makes a new call, and does not wait for the hung one", async () => {
+  const pay = (ctx: Context): Promise<unknown> => ctx.step("pay", () => 7, { args: [1], idempotent: true });
+  const agent = await started((ctx) => Promise.race([pay(ctx), ctx.sleep(1)]).then(() => pay(ctx)));
+  const frames = await agent.send({ type: "fired", request: 2, now: 1 });
+  assert.deepEqual([types(frames), only(frames, "step").key], [["step"], "0/step/pay/2/1"]);
+});
+
 for (const [edition, graceMs] of [[2, undefined], [3, 60_000]] as const) {
   test(`in edition ${edition}, the loser of a race is abandoned when its role returns`, async () => {
     const agent = await started((ctx) => Promise.race([act(ctx, "book"), ctx.sleep(1)]), edition);
-    const { key, attempt, grace_ms } = only(await agent.send({ type: "fired", request: 2, now: 1 }), "abandon");
-    assert.deepEqual([key, attempt, grace_ms], ["0/step/book/1", 1, graceMs]);
+    const { key, attempt, grace_ms, interrupted } = only(await agent.send({ type: "fired", request: 2, now: 1 }), "abandon");
+    assert.deepEqual([key, attempt, grace_ms, interrupted], ["0/step/book/1", 1, graceMs, undefined]);
     assert.deepEqual(types(await agent.step(1)), ["done"]);
   });
 

@@ -56,14 +56,16 @@ export class Abandonment {
    * @param sparesCleanups Some cleanups still run.
    */
   end(isStopping: boolean, sparesCleanups: boolean): void {
-    const { waits, edition } = this.instance;
+    const { waits, edition, gate } = this.instance;
     if (!edition.isSupported) return;
     const graceMs = this.#graceMs;
+    // The journal does not show the role's own exception, so the agent would take the last success for the winner of a race.
+    const interrupted = (isStopping && gate.cancellation === undefined) || undefined;
     const isLeft = ({ start, end }: RunningChild): boolean => !(start ?? end).done || (isStopping && graceMs !== undefined);
-    waits.children.abandon((child) => isLeft(child) && !(sparesCleanups && child.end.isProtected), graceMs);
+    waits.children.abandon((child) => isLeft(child) && !(sparesCleanups && child.end.isProtected), graceMs, interrupted);
     for (const step of [...this.steps.values()]) {
       if (sparesCleanups && step.answer.isProtected) continue;
-      step.loseCaller(graceMs);
+      step.loseCaller(graceMs, interrupted);
       if (isStopping) step.noteStopping();
     }
   }

@@ -48,12 +48,12 @@ export class Offspring {
   }
 
   /** Tells the agent that no caller waits for some children. With `graceMs`, it cancels them. */
-  abandon(selects: (child: RunningChild) => boolean, graceMs: number | undefined): void {
+  abandon(selects: (child: RunningChild) => boolean, graceMs: number | undefined, interrupted?: true): void {
     for (const [request, child] of this.#wanted) {
       if (!selects(child)) continue;
       this.#wanted.delete(request);
       if (graceMs !== undefined) this.#cancelled.add(request);
-      this.recorder.link.write({ type: "abandon", key: child.key, attempt: 0, grace_ms: graceMs });
+      this.recorder.link.write({ type: "abandon", key: child.key, attempt: 0, grace_ms: graceMs, interrupted });
     }
   }
 

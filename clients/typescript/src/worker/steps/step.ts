@@ -102,13 +102,13 @@ export class Step {
   }
 
   /** Abandons it, and tells the agent. With `graceMs`, the current attempt gets that long, and a read is interrupted at once. */
-  loseCaller(graceMs: number | undefined): void {
+  loseCaller(graceMs: number | undefined, interrupted?: true): void {
     if (!this.#hasCaller) return;
     this.#hasCaller = false;
     this.abandon();
     const isRead = this.plan.ledger?.readonly === true;
     if (isRead && graceMs === undefined) return;
-    this.instance.link.write({ type: "abandon", key: this.#requestedKey, attempt: this.#attempt, grace_ms: graceMs });
+    this.instance.link.write({ type: "abandon", key: this.#requestedKey, attempt: this.#attempt, grace_ms: graceMs, interrupted });
     if (graceMs !== undefined) this.interruptAfter(isRead ? 0 : graceMs);
   }
 

@@ -285,7 +285,7 @@ export type FromWorker =
   | { type: "done"; compensations: boolean; error?: string }
   | { type: "failed"; error: string; traceback: string; diverged?: boolean }
   | { type: "checkpoint"; stopped?: boolean }
-  | { type: "abandon"; key: string; attempt: number; grace_ms: number | undefined }
+  | { type: "abandon"; key: string; attempt: number; grace_ms: number | undefined; interrupted: true | undefined }
   | { type: "rejoin"; key: string; attempt: number }
   | { type: "omitted"; name: string; error: string | undefined }
   | { type: "output" | "stopped" | "cancelled" | "aborted" };
