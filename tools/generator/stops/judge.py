@@ -167,5 +167,5 @@ class _Judge:
             stages = [*(gate for _, gate in self._reference.gates), marks]
             lacking = (sorted(set(stage) - reached) for stage in stages)
             yield "stuck", f"the run stood still without {', '.join(next(filter(None, lacking), ['its end']))}"
-        elif extra := [mark for mark in self._first if mark.startswith(COURSE) and mark not in marks]:
+        elif extra := [mark for mark in self._first if mark.startswith(COURSE) and mark not in marks | self._reference.late_marks]:
             yield "course", f"asyncio has no {extra[0]}"

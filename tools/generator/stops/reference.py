@@ -37,11 +37,13 @@ class Reference:
     """What a program did. Steps and roles are given by the ids of their operations.
 
     Attributes:
+        late_marks: Those that refused promises note as their role ends. JavaScript's order of microtasks decides which come first.
         gates: In the order of their opening, with their marks.
         effects: The steps whose success a caller received.
         abandoned: The steps whose caller gave up, with the mark that shows it.
         undos: The compensations of each role, in order.
-        lost: The steps that succeeded while a call was open, which was then abandoned with a block that held both.
+        lost: The steps that succeeded while a call was open, which was then abandoned with a block that held both. A stop
+            loses no step that begins after it.
         listed: The steps that a stop refused, or whose failure ended a cleanup.
         watchers: The roles that must note their stop themselves.
         cleanups: The steps that began after their role's stop, or after it had abandoned a call.
@@ -52,6 +54,7 @@ class Reference:
     """
 
     marks: set[str] = field(default_factory=set)
+    late_marks: set[str] = field(default_factory=set)
     gates: list[tuple[int, list[str]]] = field(default_factory=list)
     effects: set[int] = field(default_factory=set)
     abandoned: dict[int, str] = field(default_factory=dict)
@@ -117,7 +120,7 @@ class _Role:
         self.stopped: int | None = None
         self.has_ended = self.is_stop_unseen = self._is_wound_up = False
         self._reversible: list[int] = []
-        self._refusals = 0
+        self._refused: list[_Call] = []
         self._shielded: list[asyncio.Future[None]] = []
         self._tasks: list[asyncio.Task[Any]] = []
         self._earlier_cancellations: dict[asyncio.Task[Any], int] = {}
@@ -130,6 +133,8 @@ class _Role:
         if not (self.run.is_lasting and self._is_wound_up):
             self.is_stop_unseen &= f"{event} {id}" in self.run.reference.marks
             self.run.mark(f"{event} {id}")
+        elif self._refused:
+            self.run.reference.late_marks.add(f"{event} {id}")
 
     def call(self, op: Op, is_protected: bool) -> Awaitable[object]:
         call, run = _Call(self, op, is_protected), self.run
@@ -139,8 +144,8 @@ class _Role:
             if self.stopped is not None or any(it.abandoned is not None for it in self.calls):
                 run.reference.cleanups.add(call.id)
         if run.is_lasting and self.stopped is not None and not is_protected:
-            self._refusals += 1
-            run.require(self._refusals <= _MAX_REFUSALS, "the role keeps asking")
+            self._refused.append(call)
+            run.require(len(self._refused) <= _MAX_REFUSALS, "the role keeps asking")
             run.reference.listed |= {call.id} if call.kind == "step" else set()
             run.free.append(partial(call.end, _Stopped()))
         else:
@@ -235,7 +240,8 @@ class _Role:
         if call.kind == "step" and not call.op.get("declines"):
             self.run.reference.effects.add(call.id)
             for other in self.pending():
-                other.successes += [] if call.is_free else [call.id]
+                follows_stop = self.stopped is not None and other.begun < self.stopped < call.begun
+                other.successes += [] if call.is_free or follows_stop else [call.id]
             self.run.reference.abandoned.pop(call.id, None)
             self.known.add(f"effect {call.id}")
             self._reversible += [call.id] if call.op.get("reversible") else []
@@ -253,8 +259,12 @@ class _Role:
         if spared := {task for task in self._shielded if not task.done()} | set(filter(self._is_cleaning_up, remaining)):
             self.run.require(set(remaining) == spared, "other tasks remain beside a spared one")
             return False
-        self._shielded += remaining
         self._is_wound_up = True
+        if refused := [call for call in self._refused if not call.done()]:
+            for call in refused:
+                call.end(_Stopped())
+            return True
+        self._shielded += remaining
         for task in remaining:
             task.cancel()
         return True

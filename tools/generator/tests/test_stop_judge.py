@@ -149,3 +149,17 @@ def test_a_program_without_a_reference_is_judged_by_its_own_marks():
     assert rules(case, [1, "return 1"]) == ["uncompensated"]
     assert rules(case, ["undo 1"]) == ["undone"]
     assert rules(case, [], statuses={ROOT: "running"}) == ["status"]
+
+
+def test_the_cleanup_that_follows_a_stop_is_not_lost_with_a_call_from_before_it():
+    race = Op("race", 9, [[step(1, errors=1, long=True)], [step(2), Op("sleep", 3, long=True)]])
+    case = case_of(guarded([race], [step(4)]))
+    assert rules(case, ["begin 1", 2, 4, "cancel 1"], {2: "unreceived"}) == []
+    assert rules(case, ["begin 1", 2, 4, "cancel 1"]) == ["lost"]
+
+
+def test_a_refusal_may_reach_its_promise_before_the_role_ends():
+    race = Op("race", 9, [[Op("sleep", 2)], [Op("sleep", 3), step(4)]])
+    case = case_of(guarded([Op("signal", 1)], [race]), stop_at=0, language="typescript")
+    assert rules(case, ["cancel 2"]) == rules(case, ["cancel 2", "cancel 3"]) == []
+    assert rules(case, ["cancel 2", "return 3"]) == ["course"]
