@@ -172,12 +172,16 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
     let details = || client.get_app_session(id);
     let refuse = |flags: &[(&str, bool)]| refuse_flags(flags, &format!("{id} is a session of app {app}"));
     match command {
-        Session::Show { steps: true, .. } => timeline::show(client, &details().await?, output).await?,
+        Session::Show { steps: true, .. } => {
+            timeline::show(client, &details().await?, output).await?;
+            feeds::replay_warnings(client, id, output).await?;
+        }
         Session::Show { .. } => {
             let session = details().await?;
             let generation = Some(found.generation).filter(|generation| *generation > 0);
             let keyed = Keyed { generation, ..Keyed::new(&session, views::Session::of(&session)) };
             output.value(&keyed, |_| text::session(&session, output))?;
+            feeds::replay_warnings(client, id, output).await?;
         }
         Session::Watch { .. } => return await_result(client, id, true, output).await,
         Session::Output(args) => feeds::outputs(client, &details().await?, args, output).await?,

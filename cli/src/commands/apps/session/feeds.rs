@@ -1,6 +1,7 @@
 //! `session output`, `logs` and `stream` for app sessions.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::stream::{SelectAll, StreamExt, TryStreamExt};
@@ -12,6 +13,26 @@ use rekindle_rpc::Client;
 
 use crate::args::{SessionLogs, SessionOutput};
 use crate::commands::apps::text;
+
+/// An SDK ends a warning with this if a replay may have changed the role's result.
+const REPLAY_TAG: &str = " [replay]";
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Prints the warnings about a session's replays, for `session show`. That command also works for a caller who cannot read the log.
+pub(crate) async fn replay_warnings(client: &Client, id: &str, output: &Output) -> Result<()> {
+    if !output.is_text() {
+        return Ok(());
+    }
+    let request = v1::AppLogsRequest { id: id.to_owned(), after: 0, follow: false };
+    let read = async { client.app_logs(request).await?.try_collect::<Vec<_>>().await };
+    let Ok(Ok(lines)) = tokio::time::timeout(WARNINGS_TIMEOUT, read).await else { return Ok(()) };
+    for line in lines {
+        if let Some(text) = line.text.strip_suffix(REPLAY_TAG) {
+            output.line(format!("warning: role {}: {}", shown(&line.role), shown(text)))?;
+        }
+    }
+    Ok(())
+}
 
 pub(crate) async fn outputs(
     client: &Client,

@@ -104,7 +104,7 @@ def test_a_record_of_release_0_7_restores_the_data_beside_a_lock(monkeypatch):
     assert replay(body, fresh := Counter()) and fresh._cents == 100
 
 
-def test_the_session_logs_a_skipped_change_that_its_first_run_did_not(cluster, monkeypatch):
+def test_the_session_shows_a_skipped_change_that_its_first_run_did_not(cluster, monkeypatch):
     app = rekindle.App("skipped-change", edition=2, evict_after=0.01)
 
     @app.workflow
@@ -124,6 +124,7 @@ def test_the_session_logs_a_skipped_change_that_its_first_run_did_not(cluster, m
         handle.send("second")
         handle.result(TIMEOUT)
         assert sum("does not repeat that change" in line.text for line in handle.logs()) == 1
+    assert "step `book` changed an object that holds a connection" in cluster.cli("session", "show", handle.id).stdout
 
 
 @pytest.mark.parametrize("is_whole", [False, True])
