@@ -13,12 +13,13 @@ const FILES: [&str; 6] = [
 ];
 
 /// Fields for log entries, snapshots and worker messages. They are generated as `Bytes`, so sending them does not copy them.
-const SHARED_BYTES: [&str; 9] = [
+const SHARED_BYTES: [&str; 10] = [
     ".rekindle.v1.BatchPiece",
     ".rekindle.v1.Payload",
     ".rekindle.v1.DeployRequest",
     ".rekindle.v1.RaftMessage",
     ".rekindle.v1.SnapshotChunk",
+    ".rekindle.v1.StoredRecord",
     ".rekindle.v1.Envelope.payload",
     ".rekindle.v1.SavedPiece",
     ".rekindle.v1.WorkerInput",

@@ -31,6 +31,7 @@ pub use self::survivor::Survivor;
 use crate::error::StartError;
 use crate::membership::participation::{self, ClusterIdentity};
 use crate::raft::history::pages::References;
+use crate::raft::store::replay::apply_offline;
 use crate::raft::store::restore;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, on_disk};
 use crate::storage::{Disk, Durability, Op, data_dir};
@@ -287,7 +288,7 @@ fn apply_all(
 ) -> io::Result<u64> {
     while let Some(entry) = next(state) {
         index += 1;
-        buffer.push_effects(index, state.apply(index, &entry).app_effects);
+        apply_offline(disk, (state, &buffer), index, &entry)?;
         if buffer.bytes() >= BATCH_BYTES {
             disk.write(&std::mem::take(&mut buffer).pending().ops(), Durability::Buffered)?;
         }

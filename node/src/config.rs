@@ -61,6 +61,8 @@ pub struct NodeConfig {
     pub history_budget: Option<u64>,
     /// How long after its end this node, as the leader, moves an app session to the blob store. `None` leaves it on the nodes.
     pub archive_after: Option<Duration>,
+    /// How long an app session waits before this node, as the leader, offloads it.
+    pub offload_after: Duration,
     /// Attached workers run on this host and hold no lease, so that a breakpoint does not end one.
     pub embedded_workers: bool,
     /// Where callbacks reach the HTTP API, such as `https://rekindle.example.org`; empty if it is not known.
@@ -150,6 +152,7 @@ impl NodeConfig {
             token_rate: Self::TOKEN_RATE,
             history_budget: None,
             archive_after: None,
+            offload_after: Duration::from_secs(30),
             embedded_workers: false,
             public_url: String::new(),
             connections: ConnectionLimits::default(),

@@ -418,6 +418,7 @@ fn services(
         history_budget: observed.history_budget,
         embedded_workers: config.embedded_workers,
         archive_after: config.archive_after,
+        offload_after: config.offload_after,
         public_url: config.public_url.clone(),
         stop: stop.clone(),
     };

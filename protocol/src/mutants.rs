@@ -210,6 +210,12 @@ pub enum Mutant {
     ResumeKeepsAnswers,
     /// A repair keeps the URL of a changed question without an operator's decision.
     RepairKeepsUrls,
+    /// The record of an offloaded session is deleted before a snapshot is past the entry that wrote it.
+    RecordDeletedEarly,
+    /// A change to the past of an offloaded session is lost.
+    DeferredChangeDropped,
+    /// A record is not compared with its digest.
+    RecordTrusted,
 }
 
 impl Mutant {

@@ -10,6 +10,7 @@
 //! * an entry changes at most one session, apart from its parent and children, the receivers of its signals, its successors in queues, and
 //!   expiring history;
 //! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
+//! * a session that an agent runs is never [offloaded](rules::offloading);
 //! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
 
 pub mod history;
@@ -21,18 +22,19 @@ pub(crate) mod views;
 pub use self::model::interactions::{expectations, grants, inbox, outgoing_signals, resolutions};
 pub use self::model::provenance::RESTORED_LABEL;
 pub use self::model::revision::{self, resources, roles, workflows};
+pub use self::model::session::retries::Retrying;
 pub use self::model::session::{timeline, trace};
 pub use self::model::{blobs, limits, payload, provenance};
 pub use self::rules::lifecycle::{moves, reshaping, transfers};
+pub use self::state::Apps;
+pub use self::state::handles::{HeadRef, SessionRef};
 pub use self::state::index::AppIndex;
-pub use self::state::{Apps, SessionRef};
 pub use self::views::attachment;
 pub use self::views::cursors::cursors;
 pub use self::views::directive;
 pub use self::views::forks;
 pub use self::views::quarantine::Quarantine;
 pub use self::views::reach::Reach;
-pub use self::views::retries::Retrying;
 pub use self::views::runs;
 pub use self::views::successors;
 pub use self::views::waiting;
@@ -73,6 +75,12 @@ pub mod measurements {
     pub use crate::apps::model::Measurement;
 }
 
+pub mod offloading {
+    pub use crate::apps::history::is_record_key;
+    pub use crate::apps::model::{OffloadedPast, RecordId, SessionRecord};
+    pub use crate::apps::rules::offloading::lost_record;
+}
+
 pub mod relocation {
     pub use crate::apps::model::{RelocationRequest, Relocations};
 }
@@ -105,7 +113,9 @@ pub mod schedules {
 pub mod session {
     pub use crate::apps::model::session::rule_set::Rules;
     pub use crate::apps::model::session::with_suffix;
-    pub use crate::apps::model::{AppSession, Binding, Deaths, Log, Outputs, Phase, Pin, Reshape};
+    pub use crate::apps::model::{
+        AnyPast, AppSession, Binding, Deaths, Log, Outputs, Phase, Pin, Reshape, SessionHead,
+    };
 }
 
 pub mod spread {

@@ -14,6 +14,7 @@ mod deployment;
 mod extension;
 mod ledger;
 mod notices;
+mod offloaded;
 mod old_entries;
 mod v1;
 mod v2;
@@ -24,6 +25,7 @@ use serde::de::DeserializeOwned;
 use serde::ser::{Serialize, SerializeTuple, Serializer};
 
 use self::extension::Head;
+use self::offloaded::OffloadedSessions;
 use crate::apps::history::StoredIndex;
 use crate::apps::model::FlowState;
 use crate::apps::state::Apps;
@@ -93,10 +95,14 @@ impl Serialize for FullState<'_> {
             let released = (state.level, state, &state.credentials, deployment::extensions(state), &state.apps);
             let extension = Head::of("", &state.apps.flow);
             let index = state.apps.history.stored.as_ref().filter(|index| **index != StoredIndex::default());
-            if state.apps.rollouts.len() > 0 {
+            if state.apps.rollouts.len() > 0 || state.apps.offloaded() > 0 {
                 let clock = Head::of("", &state.apps.clock);
-                return (released, extension, Head("", index), clock, Head::of("", &state.apps.rollouts))
-                    .serialize(serializer);
+                let parts = (released, extension, Head("", index), clock, Head::of("", &state.apps.rollouts));
+                return if state.apps.offloaded() > 0 {
+                    (parts, &state.apps.offloaded).serialize(serializer)
+                } else {
+                    parts.serialize(serializer)
+                };
             }
             if state.apps.clock.offset_ms().is_some() {
                 return (released, extension, Head("", index), Head::of("", &state.apps.clock)).serialize(serializer);
@@ -160,6 +166,9 @@ fn extended(body: &[u8]) -> Result<State, DecodeError> {
     }
     if level.has(Feature::Bindings) {
         apps.rollouts = optional_part(&mut end)?;
+    }
+    if level.has(Feature::Offloading) && !end.is_empty() {
+        (OffloadedSessions(apps.offloaded), end) = bytes::decode_first(end)?;
     }
     bytes::decode::<()>(end)?;
     deployment::attach(State { credentials, level, apps, ..state }, roles)

@@ -21,7 +21,8 @@ mod tests {
     mod costs;
 }
 
-use crate::apps::model::AppEffect;
+use crate::apps::model::{AppEffect, SessionRecord};
+use crate::apps::rules::offloading;
 use crate::apps::state::index::AppIndex;
 use crate::cluster::agents::Agent;
 use crate::cluster::features::{Feature, Level};
@@ -67,8 +68,14 @@ pub struct Applied {
 }
 
 impl StateMachine {
-    /// Applies the next entry of the log, which is the one at `index`.
+    /// Applies the next entry of the log, which is the one at `index`. It must need no record, as is the case while no session is offloaded.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Applied {
+        self.apply_with(index, entry, Vec::new())
+    }
+
+    /// Applies the next entry, after loading the sessions that it needs whole. `records` are those of [`StateMachine::records_for`].
+    pub fn apply_with(&mut self, index: u64, entry: &Entry, records: Vec<SessionRecord>) -> Applied {
+        debug_assert!(records.iter().map(|record| record.id).eq(self.records_for(&entry.command)), "{entry:?}");
         self.state.time = self.state.time.max(entry.time);
         let meta = self.meta(entry.proposer);
         self.state.clients.expire(meta.time);
@@ -78,7 +85,9 @@ impl StateMachine {
         }
         let mut effects = Vec::new();
         self.state.apps.history.begin_entry(entry.lookups.as_ref());
+        let loaded = offloading::load(&mut self.state.apps, &mut self.app_index, records);
         let reply = self.execute(meta, index, &entry.command, &mut effects).unwrap_or_else(Reply::Rejected);
+        offloading::offload_again(&mut self.state.apps, &mut self.app_index, (&loaded, index), &mut self.app_effects);
         self.state.apps.history.end_entry();
         // An app's refusal changes nothing and may be transient, so it is not cached: a retry with the same idempotency key is evaluated
         // again.

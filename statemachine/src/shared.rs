@@ -30,6 +30,10 @@ impl<T: Clone> Shared<T> {
     pub(crate) fn to_mut(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }
+
+    pub(crate) fn into_inner(self) -> T {
+        Arc::unwrap_or_clone(self.0)
+    }
 }
 
 impl<T> Clone for Shared<T> {

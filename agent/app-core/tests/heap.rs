@@ -18,7 +18,7 @@ use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
 use rekindle_statemachine::command::{Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, NodeId, SessionId, StoreId};
+use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, NodeId, SessionId, StoreId};
 use rekindle_statemachine::shared::Shared;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use serde_json::{Value, json};
@@ -91,7 +91,7 @@ impl World {
             world.poll();
             world.now.0 += EVICT_AFTER_MS;
         }
-        let all = world.machine.apps().sessions_from(Generation(u64::MAX));
+        let all = world.machine.apps().loaded_sessions();
         assert_eq!(all.filter(|it| it.lifecycle.phase == Phase::Waiting).count() as u64, sessions);
         world
     }
@@ -109,7 +109,7 @@ impl World {
         for effect in applied.app_effects {
             let AppEffect::Direct { session: generation, .. } = effect else { continue };
             let apps = self.machine.apps();
-            if let Some(session) = apps.session(generation).filter(|session| session.host().is_some()) {
+            if let Some(session) = apps.loaded(generation).filter(|session| session.host().is_some()) {
                 let spec = Arc::clone(&apps.revision(session.revision).expect("its revision").spec);
                 self.engine.handle_directive(ToAgent::Revision(session.revision, spec), self.now);
                 self.engine.handle_directive(ToAgent::Assign(Box::new(session.into())), self.now);
@@ -140,7 +140,7 @@ impl World {
     fn report(&mut self, report: Report) {
         let Report { session, epoch, sequence, .. } = report;
         let allocations = self.commit(Command::App(AppCommand::Report(report)));
-        if self.machine.apps().session(session).is_some_and(|it| it.host().is_some()) {
+        if self.machine.apps().loaded(session).is_some_and(|it| it.host().is_some()) {
             self.reports.push(allocations);
         }
         self.engine.handle_directive(ToAgent::Acknowledge { session, epoch, sequence }, self.now);
@@ -218,7 +218,7 @@ fn neither_a_restart_nor_a_listing_enlarges_waiting_sessions() {
     let restored = StateMachine::restore(&World::run(Level::HIGHEST, SESSIONS, STEPS).machine.snapshot());
     let machine = restored.expect("its own snapshot");
     let apps = machine.apps();
-    for session in apps.sessions_from(Generation(u64::MAX)) {
+    for session in apps.loaded_sessions() {
         let revision = apps.revision(session.revision).and_then(|it| it.seen_by(session)).expect("its revision");
         drop((Summary::of(session, &revision), Details::of(session, &revision), Assignment::from(session)));
     }

@@ -108,6 +108,9 @@ pub(crate) struct NodeStart {
     /// Move the details of app sessions to the agents' blob store this long after they finish; by default they stay on the nodes
     #[arg(long, value_name = "DURATION", value_parser = rekindle_files::parse_duration)]
     pub(crate) archive_after: Option<Duration>,
+    /// Move the journals of an app session from memory to disk once it has waited this long, or sooner when memory is short
+    #[arg(long, value_name = "DURATION", value_parser = rekindle_files::parse_duration, default_value = "30s")]
+    pub(crate) offload_after: Duration,
     /// Address for the web UI, which shows the cluster and its sessions in a browser
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) web: Option<SocketAddr>,

@@ -186,7 +186,10 @@ impl Cluster {
         let endpoint = |number: usize| format!("10.77.0.{number}:{NODE_PORT}");
         let peers: Vec<_> = (1..=layout.nodes).map(|id| format!("{id}={}", endpoint(id))).collect();
         let endpoints: Vec<_> = (1..=layout.nodes).map(endpoint).collect();
-        let under_test = || Build { name: "new", program: layout.rekindle.clone(), node_args: Vec::new() };
+        // Every wait is offloaded, unless `--node-arg` sets a delay.
+        let has_delay = layout.node_args.iter().any(|it| it.starts_with("--offload-after"));
+        let node_args = (!has_delay).then(|| "--offload-after=0s".to_owned()).into_iter().collect();
+        let under_test = || Build { name: "new", program: layout.rekindle.clone(), node_args };
         let build = layout.upgrade.as_ref().map_or_else(under_test, |upgrade| upgrade.from.clone());
         let (secret_file, secret) = secret(&layout.rekindle, mounts)?;
         let mut nodes = Vec::new();

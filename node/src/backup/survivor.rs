@@ -12,7 +12,7 @@ use super::{BackupError, Header, Restoration, Restored, contents};
 use crate::error::StartError;
 use crate::membership::participation;
 use crate::raft::store::replay::replay;
-use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
+use crate::state::history_buffer::{PREFIX, RECORD_LIST, TABLE, on_disk};
 use crate::storage::free_space::Limits;
 use crate::storage::{Disk, copy, data_dir};
 
@@ -70,11 +70,12 @@ impl Survivor {
     /// would give the old cluster a quorum again.
     pub fn rebuild(self, endpoint: &str) -> Result<Restored, BackupError> {
         let into = self.restoration.folder.clone();
-        let end = on_disk(&[u8::MAX]);
+        let (end, list) = (on_disk(&[u8::MAX]), on_disk(&RECORD_LIST));
+        let ranges = [(PREFIX, &end[..]), (&list[..], &[&list[..], &[u8::MAX]].concat())];
         let restored = self.restoration.write_after(
             endpoint,
             |_| None,
-            |disk| copy(self.disk.as_ref(), disk, TABLE, (PREFIX, &end[..])),
+            |disk| ranges.into_iter().try_for_each(|range| copy(self.disk.as_ref(), disk, TABLE, range)),
         )?;
         data_dir::retire(&self.directory, &into)
             .map_err(|source| StartError::DataDir { path: self.directory, source })?;

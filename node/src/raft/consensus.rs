@@ -7,6 +7,7 @@ mod group_commit;
 pub(crate) mod inspection;
 pub(crate) mod membership;
 mod reads;
+mod records;
 mod settings;
 mod status;
 pub(crate) mod submission;
@@ -37,6 +38,7 @@ use super::history::lookups::Hold;
 use super::log_command::LogCommand;
 use super::peers::unknown_peers::PeerReports;
 use super::peers::validation::MessageValidator;
+use super::records::Records;
 use super::store::log_store::LogStore;
 use super::types::{Raft, Vote, endpoints};
 use crate::admission::fair_queue::FairQueue;
@@ -56,6 +58,7 @@ pub(crate) struct Consensus {
     raft: Raft,
     log: LogStore,
     history: HistoryStore,
+    records: Records,
     encoder: EntryEncoder,
     /// The peers that this node was started with.
     peers: Arc<BTreeMap<NodeId, String>>,
@@ -274,6 +277,7 @@ impl Consensus {
         self.takes_work()?;
         if commands.iter().any(|(_, command)| matches!(command, Command::App(_))) {
             self.await_clock().await?;
+            self.check_records(&commands).await?;
         }
         self.encoder.encode(commands)
     }

@@ -1,4 +1,4 @@
-//! The records of finished sessions on this node's disk.
+//! The records of finished and of offloaded sessions on this node's disk.
 //!
 //! Invariants
 //! * before a snapshot becomes current, the disk has the history's changes up to its last entry. A node flushes its own before it takes a
@@ -7,11 +7,12 @@
 //!
 //! Keys that begin with 255 are derived by each node, and are never sent or saved: `255, 0` has the [`Marks`], `255, 1` the list of
 //! [`changes`], and `255, 2` the [`search_index`]. `255, 3` exists once that has the term for orphaned steps, which earlier releases lack.
-//! `255, 4` exists once its terms are hashed with the secret of an encrypted disk.
+//! `255, 4` exists once its terms are hashed with the secret of an encrypted disk. `255, 5` lists the [`offloaded`] sessions' records.
 
 pub(crate) mod catch_up;
 mod changes;
 pub(super) mod lookups;
+pub(crate) mod offloaded;
 pub(crate) mod pages;
 pub(crate) mod search_index;
 #[cfg(test)]
@@ -59,6 +60,7 @@ pub(crate) struct HistoryStore {
     /// Whether the search index has every summary on disk.
     is_indexed: Arc<AtomicBool>,
     terms: Terms,
+    sweeps: Arc<offloaded::Sweeps>,
 }
 
 #[derive(Default)]
@@ -105,7 +107,7 @@ impl HistoryStore {
         }
         let is_indexed = Arc::new(AtomicBool::new(marks.as_ref().is_some_and(|it| it.unindexed_from.is_none())));
         let progress = Arc::new(Mutex::new(Progress { marks, ..Progress::default() }));
-        Ok(HistoryStore { disk, writer, replica, progress, is_indexed, terms: Terms(hash_key) })
+        Ok(HistoryStore { disk, writer, replica, progress, is_indexed, terms: Terms(hash_key), sweeps: Arc::default() })
     }
 
     fn buffer(&self) -> &HistoryBuffer {
@@ -124,7 +126,12 @@ impl HistoryStore {
     async fn flush_locked(&self, progress: &mut Progress) -> io::Result<()> {
         let (writes, index, is_in_store, sessions) = self.replica.with_state(|state, index| {
             let history = state.apps().history();
-            (self.buffer().pending(), index, history.is_indexed_in_store(), history.count())
+            (
+                self.buffer().pending(),
+                index,
+                history.is_indexed_in_store(),
+                history.count() + state.apps().offloaded() as u64,
+            )
         });
         let mut ops = Vec::new();
         if is_in_store && progress.marks.is_none() {

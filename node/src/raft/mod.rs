@@ -16,6 +16,7 @@ mod lag;
 mod log_command;
 mod network;
 mod peers;
+mod records;
 pub(crate) mod runtime;
 mod service;
 pub(crate) mod store;

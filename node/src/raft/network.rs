@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
@@ -53,6 +54,7 @@ use crate::config::Timings;
 type Error = RPCError<TypeConfig>;
 
 /// Creates openraft's clients.
+#[derive(Clone)]
 pub(crate) struct Network {
     pub(super) id: u64,
     pub(super) cluster: String,
@@ -98,8 +100,18 @@ impl Interceptor for TargetStamp {
 }
 
 impl Network {
-    fn peer(&mut self, target: u64, node: &BasicNode, purpose: Purpose) -> Peer {
+    /// A node's copy of an offloaded session's record, which is empty if it has none. `None` if the node does not answer.
+    pub(super) async fn fetch_record(&self, target: u64, request: RaftMessage) -> Option<Bytes> {
+        let mut client = self.known_peer(target, Purpose::Snapshot).client().ok()?;
+        Some(client.fetch_record(request).await.ok()?.into_inner().data)
+    }
+
+    fn peer(&self, target: u64, node: &BasicNode, purpose: Purpose) -> Peer {
         self.directory.enter(target, &node.addr);
+        self.known_peer(target, purpose)
+    }
+
+    fn known_peer(&self, target: u64, purpose: Purpose) -> Peer {
         let stamp = target_name(&self.cluster, target)
             .map(|to| TargetStamp { to, credential: self.credential.clone() })
             .map_err(|error| error.to_string());

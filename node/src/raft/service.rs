@@ -11,7 +11,7 @@ use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderReque
 use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::Guard;
 use rekindle_proto::v1::raft_server::{self, RaftServer};
-use rekindle_proto::v1::{HistoryStored, RaftMessage, SnapshotChunk, SnapshotFound};
+use rekindle_proto::v1::{HistoryStored, RaftMessage, SnapshotChunk, SnapshotFound, StoredRecord};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -24,6 +24,7 @@ use super::encoding::{Encoded, decode, encode};
 use super::history::HistoryStore;
 use super::peers::reachability::Reachability;
 use super::peers::validation::MessageValidator;
+use super::records::RECORD_REQUEST;
 use super::store::snapshot_receiver::{Header, SnapshotReceiver};
 use super::store::snapshots::Data;
 use super::types::{Raft, Snapshot, TypeConfig};
@@ -143,6 +144,13 @@ impl raft_server::Raft for RaftService {
         let stored = tokio::spawn(self.history.clone().receive(page)).await.map_err(io::Error::other).flatten();
         let position = stored.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(HistoryStored { position: position.encode().into() }))
+    }
+
+    async fn fetch_record(&self, request: Request<RaftMessage>) -> Result<Response<StoredRecord>, Status> {
+        let id = RECORD_REQUEST.decode(&request.get_ref().payload);
+        let (id, history) = (id.map_err(|error| Status::invalid_argument(error.to_string()))?, self.history.clone());
+        let stored = offload(move || history.record(&id)).await.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(StoredRecord { data: stored.unwrap_or_default() }))
     }
 
     async fn transfer_leader(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {

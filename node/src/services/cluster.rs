@@ -80,6 +80,8 @@ pub(crate) struct ClusterService {
     pub(crate) history_budget: HistoryBudget,
     /// The age at which finished sessions move to the blob store.
     pub(crate) archive_after: Option<Duration>,
+    /// How long a session waits before it is offloaded.
+    pub(crate) offload_after: Duration,
     pub(crate) embedded_workers: bool,
     /// The base of callback URLs; empty if it is not known.
     pub(crate) public_url: String,

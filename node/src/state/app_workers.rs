@@ -8,7 +8,7 @@ use std::time::Duration;
 use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, RunId, Service};
 use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::apps::session::{AppSession, Binding};
+use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::ids::{Epoch, Generation, SessionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -145,7 +145,7 @@ impl Rollouts {
     /// When the same trial of this session has last failed, and the delay until it is repeated.
     pub(crate) fn last_failure(
         &self,
-        session: &AppSession,
+        session: &SessionHead,
         target: &(RevisionId, Binding),
     ) -> Option<(Instant, Duration)> {
         let (stranded, tried_at) = (self.stranded(), (session.placement.epoch, session.revision));

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
+use rekindle_statemachine::apps::offloading::is_record_key;
 
 use crate::runtime::lock;
 use crate::storage::{Op, Table};
@@ -14,6 +15,8 @@ use crate::storage::{Op, Table};
 /// which would prevent rolling an upgrade back.
 pub(crate) const TABLE: Table = Table::Meta;
 pub(crate) const PREFIX: &[u8] = b"history/";
+/// Precedes the key of each offloaded session's record in a list of empty values, which a node can scan without reading the records.
+pub(crate) const RECORD_LIST: [u8; 2] = [u8::MAX, 5];
 
 pub(crate) fn on_disk(key: &[u8]) -> Bytes {
     [PREFIX, key].concat().into()
@@ -38,7 +41,7 @@ impl Writes {
 
     pub(crate) fn ops(&self) -> Vec<Op> {
         let range = |(from, to): &KeyRange| Op::DeleteRange { table: TABLE, from: on_disk(from), to: on_disk(to) };
-        let records = self.records.iter().map(|(key, value)| op(key, value.clone()));
+        let records = self.records.iter().flat_map(|(key, value)| listed_op(key, value.clone()));
         self.ranges.iter().map(range).chain(records).collect()
     }
 }
@@ -49,6 +52,12 @@ pub(crate) fn op(key: &[u8], value: Option<Bytes>) -> Op {
         Some(value) => Op::Put { table: TABLE, key: on_disk(key), value },
         None => Op::Delete { table: TABLE, key: on_disk(key) },
     }
+}
+
+/// Like [`op`], and keeps the [`RECORD_LIST`] in step.
+pub(crate) fn listed_op(key: &[u8], value: Option<Bytes>) -> impl Iterator<Item = Op> + use<> {
+    let listed = || op(&[&RECORD_LIST[..], key].concat(), value.as_ref().map(|_| Bytes::new()));
+    is_record_key(key).then(listed).into_iter().chain([op(key, value)])
 }
 
 pub(crate) fn covers(ranges: &[KeyRange], key: &[u8]) -> bool {
@@ -73,10 +82,13 @@ impl HistoryBuffer {
     /// Buffers a write of the entry at `index`, unless the disk already has that entry's effects or later ones.
     pub(crate) fn push(&self, index: u64, write: HistoryWrite) {
         let mut buffered = lock(&self.0);
-        if index <= buffered.imported_through {
-            return;
+        // The record of an offloaded session is immutable, so it undoes nothing. The leader may have deleted its own copy already.
+        if !matches!(&write, HistoryWrite::Put { key, .. } if is_record_key(key)) {
+            if index <= buffered.imported_through {
+                return;
+            }
+            buffered.last_written = index;
         }
-        buffered.last_written = index;
         buffered.bytes += size_of::<Op>();
         match write {
             HistoryWrite::Put { key, value } => {

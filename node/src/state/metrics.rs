@@ -83,6 +83,7 @@ struct Gauges {
     sessions: Gauge,
     app_sessions: Family<Labels, Gauge>,
     unfinished_bytes: Gauge,
+    offloaded_sessions: Gauge,
     history_sessions: Gauge,
     history_bytes: Gauge,
     history_budget_bytes: Gauge,
@@ -115,6 +116,7 @@ pub(crate) struct GaugeValues {
 pub(crate) struct AppFigures {
     by_status: [(&'static str, u64); 4],
     unfinished_bytes: u64,
+    offloaded_sessions: u64,
     history_sessions: u64,
     history_bytes: u64,
     history_budget_bytes: u64,
@@ -131,7 +133,15 @@ impl AppFigures {
             [("running", running as u64), ("queued", queued as u64), ("paused", index.paused()), ("waiting", waiting)];
         let (history_sessions, history_bytes) = (history.count(), history.bytes());
         let history_budget_bytes = budget.bytes(history);
-        AppFigures { by_status, unfinished_bytes: index.bytes(), history_sessions, history_bytes, history_budget_bytes }
+        let (unfinished_bytes, offloaded_sessions) = (index.bytes(), state.apps().offloaded() as u64);
+        AppFigures {
+            by_status,
+            unfinished_bytes,
+            offloaded_sessions,
+            history_sessions,
+            history_bytes,
+            history_budget_bytes,
+        }
     }
 }
 
@@ -180,10 +190,12 @@ impl Metrics {
         r.register("learners", "Nodes that have no vote yet", gauges.learners.clone());
         r.register("sessions", "Sessions in the replicated state", gauges.sessions.clone());
         r.register("app_sessions", "Unfinished application sessions, by status", gauges.app_sessions.clone());
-        let help = "Size of the unfinished application sessions, with their inputs and journals";
+        let help = "Estimated memory of the unfinished application sessions, without the offloaded journals";
         r.register("unfinished_bytes", help, gauges.unfinished_bytes.clone());
         let help = "Size of the unfinished sessions at which the cluster rejects new ones";
         r.register("unfinished_limit_bytes", help, ConstGauge::new(gauge(LIVE_BYTES)));
+        let help = "Unfinished application sessions whose journals are on disk";
+        r.register("offloaded_sessions", help, gauges.offloaded_sessions.clone());
         r.register("history_sessions", "Finished sessions on disk", gauges.history_sessions.clone());
         r.register("history_bytes", "Size of the finished sessions on disk", gauges.history_bytes.clone());
         let help = "Size of the history at which this node, as the leader, rejects new sessions";
@@ -325,6 +337,7 @@ impl Metrics {
             gauges.app_sessions.get_or_create(&[("status", status.to_owned())]).set(gauge(count));
         }
         gauges.unfinished_bytes.set(gauge(values.apps.unfinished_bytes));
+        gauges.offloaded_sessions.set(gauge(values.apps.offloaded_sessions));
         gauges.history_sessions.set(gauge(values.apps.history_sessions));
         gauges.history_bytes.set(gauge(values.apps.history_bytes));
         gauges.history_budget_bytes.set(gauge(values.apps.history_budget_bytes));

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use rekindle_statemachine::apps::command::{AppCommand, AppEffect};
 use rekindle_statemachine::apps::model::AppClock;
+use rekindle_statemachine::apps::offloading::SessionRecord;
 use rekindle_statemachine::command::{AgentReport, Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{EntryTime, NodeId, RecoveryNumber, SessionId};
@@ -166,12 +167,12 @@ impl Replica {
     }
 
     /// Applies an entry and hands its effects to the agents that are attached here: on a follower, none.
-    pub(crate) fn apply(&self, index: u64, entry: &Entry) -> Reply {
+    pub(crate) fn apply(&self, index: u64, entry: &Entry, records: Vec<SessionRecord>) -> Reply {
         let mut state = self.exclusive();
         let start = Instant::now();
         let recovery = open_recovery(&state, entry).filter(|_| self.metrics.counts_recoveries());
         let due = state.app_index().next_due();
-        let applied = state.apply(index, entry);
+        let applied = state.apply_with(index, entry, records);
         self.metrics.applied(start);
         if let Some((session, number)) = recovery
             && let Some(session) = state.session(session)

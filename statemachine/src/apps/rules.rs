@@ -7,6 +7,7 @@ pub(crate) mod grants;
 mod invariants;
 pub(crate) mod lifecycle;
 mod observations;
+pub(crate) mod offloading;
 pub(crate) mod operations;
 mod outgoing_signals;
 mod placement;
@@ -26,7 +27,7 @@ use crate::reply::{AppReply, Refusal};
 
 impl ApplyContext<'_> {
     pub(crate) fn apply(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
-        let outcome = self.dispatch(command);
+        let outcome = offloading::check_subject(self, command).and_then(|()| self.dispatch(command));
         self.index.buckets.refresh(self.state, self.effects.contains(&AppEffect::RevisionsChanged));
         self.pack_waiting();
         outcome
@@ -69,6 +70,8 @@ impl ApplyContext<'_> {
             AppCommand::Place(place) => placement::place(self, place),
             AppCommand::Delegation(id, stage) => placement::advance(self, id, *stage),
             AppCommand::Vacated(session, host) => scheduling::vacate(self, *session, host),
+            AppCommand::Offload(sessions) => Ok(offloading::offload(self, sessions)),
+            AppCommand::MarkRecord { record, is_lost } => offloading::mark(self, *record, *is_lost),
             AppCommand::Archive(archive) => {
                 self.state.history.archive(archive, self.effects);
                 Ok(AppReply::Done)

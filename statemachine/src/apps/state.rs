@@ -3,6 +3,7 @@
 pub(crate) mod admissions;
 pub(crate) mod buckets;
 pub(crate) mod fair_queue;
+pub(crate) mod handles;
 pub(crate) mod index;
 pub(crate) mod keys;
 pub(crate) mod networks;
@@ -13,10 +14,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use self::handles::HeadRef;
 use crate::apps::history::{History, delete_details};
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::{
-    App, AppClock, AppSession, FlowState, HistoryWrite, Pin, Revision, RevisionId, RevisionSpec, Rollout, limits,
+    App, AppClock, AppSession, FlowState, HistoryWrite, OffloadedPast, Past, Pin, Revision, RevisionId, RevisionSpec,
+    Rollout, SessionHead, limits,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{Generation, SessionId};
@@ -24,14 +27,20 @@ use crate::printable::excerpt;
 use crate::reply::Refusal;
 use crate::shared::{Shared, SharedMap};
 
+/// Newest first.
+pub(crate) type Sessions<P> = SharedMap<Reverse<Generation>, Shared<AppSession<P>>>;
+
 /// The replicated state of applications. A clone shares it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Apps {
     pub(super) apps: SharedMap<String, App>,
     pub(super) revisions: SharedMap<RevisionId, Revision>,
-    /// Unfinished sessions, newest first.
+    /// The unfinished sessions whose pasts are in memory.
     #[serde(deserialize_with = "networks::read_sessions")]
-    pub(super) sessions: SharedMap<Reverse<Generation>, Shared<AppSession>>,
+    pub(super) sessions: Sessions<Past>,
+    /// The other unfinished sessions. A snapshot has them at its end.
+    #[serde(skip)]
+    pub(crate) offloaded: Sessions<OffloadedPast>,
     pub(super) ids: SharedMap<SessionId, Generation>,
     pub(crate) history: History,
     #[serde(skip)]
@@ -88,34 +97,88 @@ impl Apps {
     }
 
     /// An unfinished session.
-    pub fn session(&self, generation: Generation) -> Option<&AppSession> {
-        self.sessions.get(&Reverse(generation)).map(|session| &**session)
+    pub fn session(&self, generation: Generation) -> Option<&SessionHead> {
+        match self.loaded(generation) {
+            Some(session) => Some(session),
+            None => Some(&**self.offloaded.get(&Reverse(generation))?),
+        }
     }
 
     /// An unfinished session.
-    pub fn find(&self, id: &SessionId) -> Option<&AppSession> {
+    pub fn find(&self, id: &SessionId) -> Option<&SessionHead> {
         self.session(*self.ids.get(id)?)
     }
 
+    /// An unfinished session, unless it is offloaded. A session that an agent runs never is.
+    pub fn loaded(&self, generation: Generation) -> Option<&AppSession> {
+        self.sessions.get(&Reverse(generation)).map(|session| &**session)
+    }
+
+    /// Like [`Apps::loaded`].
+    pub fn find_loaded(&self, id: &SessionId) -> Option<&AppSession> {
+        self.loaded(*self.ids.get(id)?)
+    }
+
     /// An unfinished session. Unlike a clone of the state, the reference makes later entries copy no other session.
-    pub fn session_ref(&self, generation: Generation) -> Option<SessionRef> {
-        self.sessions.get(&Reverse(generation)).cloned().map(SessionRef)
+    pub fn session_ref(&self, generation: Generation) -> Option<HeadRef> {
+        let key = Reverse(generation);
+        let loaded = self.sessions.get(&key).cloned().map(HeadRef::from);
+        loaded.or_else(|| self.offloaded.get(&key).cloned().map(HeadRef::from))
     }
 
     /// An unfinished session with its revision, as [`Revision::seen_by`] returns it.
-    pub fn share(&self, id: &SessionId) -> Option<(SessionRef, Revision)> {
-        let session = self.session_ref(*self.ids.get(id)?)?;
+    pub fn share(&self, id: &SessionId) -> Option<(HeadRef, Revision)> {
+        self.share_at(*self.ids.get(id)?)
+    }
+
+    /// Like [`Apps::share`].
+    pub fn share_at(&self, generation: Generation) -> Option<(HeadRef, Revision)> {
+        let session = self.session_ref(generation)?;
         let revision = self.revision(session.revision)?.seen_by(&session)?;
         Some((session, revision))
     }
 
     /// The unfinished sessions whose generation is at most `newest`, newest first.
-    pub fn sessions_from(&self, newest: Generation) -> impl Iterator<Item = &AppSession> {
-        self.sessions.iter_from(&Reverse(newest)).map(|(_, session)| &**session)
+    pub fn sessions_from(&self, newest: Generation) -> impl Iterator<Item = &SessionHead> {
+        let mut loaded = self.sessions.iter_from(&Reverse(newest)).peekable();
+        let mut offloaded = self.offloaded.iter_from(&Reverse(newest)).peekable();
+        std::iter::from_fn(move || -> Option<&SessionHead> {
+            match loaded.next_if(|(key, _)| offloaded.peek().is_none_or(|(other, _)| key < other)) {
+                Some((_, session)) => Some(&**session),
+                None => Some(&**offloaded.next()?.1),
+            }
+        })
+    }
+
+    /// Every unfinished session, newest first.
+    pub fn sessions(&self) -> impl Iterator<Item = &SessionHead> {
+        self.sessions_from(Generation(u64::MAX))
+    }
+
+    /// The unfinished sessions that are not offloaded, newest first.
+    pub fn loaded_sessions(&self) -> impl Iterator<Item = &AppSession> {
+        self.sessions.values().map(|session| &**session)
     }
 
     pub fn unfinished(&self) -> usize {
-        self.sessions.len()
+        self.ids.len()
+    }
+
+    /// How many of the unfinished sessions are offloaded.
+    pub fn offloaded(&self) -> usize {
+        self.offloaded.len()
+    }
+
+    /// Changes every unfinished session that `is_wanted` selects. The caller has to rebuild the index.
+    pub(crate) fn change_all(&mut self, is_wanted: fn(&SessionHead) -> bool, mut change: impl FnMut(&mut SessionHead)) {
+        let wanted: Vec<_> = self.sessions().filter(|it| is_wanted(it)).map(|it| Reverse(it.generation)).collect();
+        for key in &wanted {
+            if let Some(session) = self.sessions.get_mut(key) {
+                change(session.to_mut());
+            } else if let Some(session) = self.offloaded.get_mut(key) {
+                change(session.to_mut());
+            }
+        }
     }
 
     pub fn clock(&self) -> AppClock {
@@ -130,7 +193,7 @@ impl Apps {
     ///
     /// # Panics
     /// If the session is not of this state.
-    pub fn spec_of(&self, session: &AppSession) -> &Arc<RevisionSpec> {
+    pub fn spec_of(&self, session: &SessionHead) -> &Arc<RevisionSpec> {
         // Invariant: a revision outlives its sessions; `check` verifies it for a snapshot.
         let revision = self.revision(session.revision).expect("a session's revision exists");
         revision.spec.workflow(&session.workflow).expect("a session's revision has its workflow")
@@ -153,16 +216,17 @@ impl Apps {
 
     /// Verifies a state that was read from a snapshot.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let invariants_hold = |(Reverse(generation), session): (&Reverse<Generation>, &Shared<AppSession>)| {
+        let invariants_hold = |Reverse(generation): &Reverse<Generation>, session: &SessionHead| {
             let spec = self.revision(session.revision).and_then(|it| it.spec.workflow(&session.workflow));
             *generation == session.generation
                 && self.ids.get(&session.id) == Some(generation)
-                && spec.is_some_and(|spec| session.network(spec).roles.len() == session.roles.len())
+                && spec.is_some_and(|spec| session.network(spec).roles.len() == session.past.role_count())
                 && session.revisions().into_iter().flatten().all(|id| self.revision(id).is_some())
         };
         let has_app = |revision: &Revision| self.apps.contains_key(&revision.spec.app);
-        if self.ids.len() == self.sessions.len()
-            && self.sessions.iter().all(invariants_hold)
+        if self.ids.len() == self.sessions.len() + self.offloaded.len()
+            && self.sessions.iter().all(|(key, session)| invariants_hold(key, &**session))
+            && self.offloaded.iter().all(|(key, session)| invariants_hold(key, &**session))
             && self.revisions.values().all(has_app)
         {
             Ok(())
@@ -214,21 +278,9 @@ impl Apps {
     }
 }
 
-/// An unfinished session as it was at one entry. It stays readable while later entries are applied.
-#[derive(Debug)]
-pub struct SessionRef(Shared<AppSession>);
-
-impl std::ops::Deref for SessionRef {
-    type Target = AppSession;
-
-    fn deref(&self) -> &AppSession {
-        &self.0
-    }
-}
-
 impl RevisionSpec {
     /// The spec to which a session moves when it is upgraded to this revision.
-    pub fn successor<'a>(self: &'a Arc<Self>, session: &AppSession) -> Result<&'a Arc<Self>, Refusal> {
+    pub fn successor<'a>(self: &'a Arc<Self>, session: &SessionHead) -> Result<&'a Arc<Self>, Refusal> {
         let name = &session.workflow;
         self.workflow(name).ok_or_else(|| {
             let lacks = if name.is_empty() { "protocol of its own".to_owned() } else { format!("workflow `{name}`") };
@@ -242,13 +294,13 @@ impl RevisionSpec {
 
 impl Revision {
     /// This revision with the spec of a session's workflow.
-    pub fn seen_by(&self, session: &AppSession) -> Option<Revision> {
+    pub fn seen_by(&self, session: &SessionHead) -> Option<Revision> {
         let spec = Arc::clone(self.spec.workflow(&session.workflow)?);
         Some(Revision { spec, ..self.clone() })
     }
 }
 
-pub(crate) fn unfinished_in<'a>(apps: &'a Apps, id: &SessionId) -> Result<&'a AppSession, Refusal> {
+pub(crate) fn unfinished_in<'a>(apps: &'a Apps, id: &SessionId) -> Result<&'a SessionHead, Refusal> {
     apps.find(id).ok_or_else(|| match apps.history.in_state(id) {
         Some(_) => Refusal::Finished(id.clone()),
         None => Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))),

@@ -142,6 +142,8 @@ pub enum Feature {
     GuardedRepairs,
     /// A rollout moves a session in one entry, and does not wake it if its waits stay the same.
     Transfers,
+    /// The past of a waiting session can be on disk.
+    Offloading,
 }
 
 impl Feature {
@@ -196,6 +198,7 @@ impl Feature {
             | Feature::SkippedWaits
             | Feature::Priorities
             | Feature::GuardedRepairs
+            | Feature::Offloading
             | Feature::Transfers => Level(11),
         }
     }

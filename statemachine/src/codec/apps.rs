@@ -10,7 +10,7 @@ use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
     Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
-    LastTick, Lifecycle, Move, Note, Placement, Record, Recovery, ReplayNote, RevisionSpec, Rewind, RoleSettings,
+    LastTick, Lifecycle, Move, Note, Past, Placement, Record, Recovery, ReplayNote, RevisionSpec, Rewind, RoleSettings,
     Saved, Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
@@ -90,14 +90,17 @@ layout! {
         deaths if is_set, grants if is_set, posts if is_set, provenance if is_set, has_unchecked_past if is_set;
     unstored: dropped_children;
     shape: {
-        id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, provenance, apps, roles,
-        steps, rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes, binding,
+        id, generation, revision, workflow, network, reshape, seed, stable_keys, labels, provenance, apps, steps,
+        timers, flow, traces, version, bytes, spilled_bytes, binding,
         outgoing_signals: posts, has_unchecked_past,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
         children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
-        activity: Activity { past_steps, reruns, branches, recoveries, recovered, deaths, log, timeline },
+        past: Past {
+            input, roles, rollbacks, earlier,
+            activity: Activity { past_steps, reruns, branches, recoveries, recovered, deaths, log, timeline },
+        },
     }
 }
 
@@ -153,6 +156,7 @@ type Uses = fn(&AppCommand) -> bool;
 
 /// The features of level 11 that a command can need. They are tested before those of lower levels.
 const LEVEL_11: &[(Feature, Uses)] = &[
+    (Feature::Offloading, |command| matches!(command, AppCommand::Offload(_) | AppCommand::MarkRecord { .. })),
     (Feature::Transfers, |command| matches!(command, AppCommand::Transfer(_))),
     (Feature::GuardedRepairs, AppCommand::uses_guarded_repairs),
     (Feature::SkippedWaits, AppCommand::uses_skipped_waits),

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::apps::history::{Kind, Query};
-use crate::apps::model::AppCommand;
+use crate::apps::model::{AppCommand, RecordId};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::lifecycle::postponement;
+use crate::apps::rules::offloading;
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
 use crate::apps::views::audit::Audit;
@@ -45,6 +46,22 @@ impl StateMachine {
             self.state.apps.query(command.named_session(), of_apps, &mut wakes)
         };
         commands.into_iter().map(query).collect()
+    }
+
+    /// The records that every node must read before it applies this command to this state.
+    pub fn records_for(&self, command: &Command) -> Vec<RecordId> {
+        self.needed_records(command, false)
+    }
+
+    /// The records that the command would need too, if they were not marked as lost.
+    pub fn lost_records_for(&self, command: &Command) -> Vec<RecordId> {
+        self.needed_records(command, true)
+    }
+
+    fn needed_records(&self, command: &Command, are_lost: bool) -> Vec<RecordId> {
+        let Command::App(command) = command else { return Vec::new() };
+        let needed = offloading::needed_by(&self.state.apps, command).into_iter();
+        needed.filter(|session| session.past.is_lost() == are_lost).map(|session| session.past.record).collect()
     }
 
     /// Begins an audit of a history store against this state, whose last entry is at `index`.

@@ -10,7 +10,7 @@ use crate::apps::model::{Action, AppCommand, AppEffect, ScheduleAction, Schedule
 use crate::apps::rules::lifecycle::postponement;
 use crate::apps::rules::operations;
 use crate::command::Command;
-use crate::ids::{AgentId, Generation, NodeId, SessionSecret};
+use crate::ids::{AgentId, NodeId, SessionSecret};
 use crate::machine::StateMachine;
 use crate::reply::Rejection;
 
@@ -33,7 +33,7 @@ impl StateMachine {
         for command in &commands {
             self.execute(self.meta(by), 0, command, &mut Vec::new())?;
         }
-        for session in apps.sessions_from(Generation(u64::MAX)) {
+        for session in apps.sessions() {
             let (id, reason) = (session.id.clone(), PAUSE_REASON.to_owned());
             self.apply_to_apps(0, &AppCommand::Control { id, action: Action::Pause, reason })?;
         }

@@ -13,12 +13,15 @@ use rekindle_statemachine::recovery::FailedRole;
 use rekindle_statemachine::session::{Phase, Session};
 use rekindle_statemachine::{Applied, StateMachine};
 
+use crate::twin::Twin;
+
 /// Applies entries and checks the invariants after each.
 pub(crate) struct Fixture {
     pub(crate) machine: StateMachine,
     pub(crate) time: u64,
     pub(crate) node: u64,
     pub(crate) log: Vec<Entry>,
+    twin: Twin,
     /// The last directive sent to each agent, by session.
     sent: BTreeMap<(AgentId, SessionId), Order>,
     /// Every decision made.
@@ -29,7 +32,8 @@ pub(crate) struct Fixture {
 impl Default for Fixture {
     fn default() -> Self {
         let machine = machine_at(Level::HIGHEST);
-        Fixture { machine, time: 0, node: 0, log: Vec::new(), sent: BTreeMap::new(), decided: BTreeMap::new() }
+        let twin = Twin::of(&machine);
+        Fixture { machine, time: 0, node: 0, log: Vec::new(), twin, sent: BTreeMap::new(), decided: BTreeMap::new() }
     }
 }
 
@@ -51,6 +55,7 @@ impl Fixture {
         assert_eq!(decode_entry(&encode_entry(&entry)).as_ref(), Ok(&entry));
         let before = self.machine.snapshot();
         let applied = self.machine.apply(self.next_index(), &entry);
+        self.twin.follow((self.next_index(), &entry), &self.machine, &applied);
         self.log.push(entry);
         if matches!(applied.reply, Reply::Rejected(_)) {
             assert!(applied.effects.is_empty(), "a refused command has no effects");
@@ -65,6 +70,7 @@ impl Fixture {
     /// Turns the state into that of a new cluster, as restoring a backup does.
     pub(crate) fn restore_into_new_cluster(&mut self, by: u64) {
         self.machine.restore_into_new_cluster(NodeId(by), &[7; 32]);
+        self.twin = Twin::of(&self.machine);
         self.sent.clear();
         self.check_snapshot();
         self.check_outstanding(&[]);

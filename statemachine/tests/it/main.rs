@@ -6,3 +6,4 @@ mod compatibility;
 mod deployment;
 mod fixture;
 mod trace;
+mod twin;

@@ -9,6 +9,7 @@ use crate::history::BenchHistory;
 use crate::load::Kind;
 use crate::messages::args::BenchMessages;
 use crate::strategies::args::BenchStrategies;
+use crate::waiting::BenchWaiting;
 
 /// `bench`
 #[derive(Subcommand, Debug)]
@@ -26,6 +27,9 @@ pub enum Bench {
     /// Create a data directory with many finished sessions, for `scale.py history`
     #[command(hide = true)]
     History(BenchHistory),
+    /// Create a data directory with many waiting sessions, for `scale.py offloading`
+    #[command(hide = true)]
+    Waiting(BenchWaiting),
     /// Run a worker for `bench strategies`
     #[command(hide = true)]
     Part {

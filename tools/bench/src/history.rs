@@ -79,7 +79,7 @@ fn start_and_terminate(app: &str, number: u64) -> [AppCommand; 2] {
     [AppCommand::Start(Box::new(start)), AppCommand::Control { id, action: Action::Terminate, reason: String::new() }]
 }
 
-fn entry(state: &StateMachine, command: Command) -> Entry {
+pub(crate) fn entry(state: &StateMachine, command: Command) -> Entry {
     let (time, query) = (state.time(), state.queries([&command]).pop().flatten());
     let lookups = query.map(|query| {
         let release = query.sequence();

@@ -14,6 +14,7 @@ mod plot;
 mod recovery;
 mod scratch;
 mod strategies;
+mod waiting;
 mod worker;
 
 use std::process::ExitCode;
@@ -40,6 +41,7 @@ pub fn run(bench: Bench, global: &Global, output: &Output) -> Result<ExitCode> {
         Bench::Messages(args) => Scratch::with(|scratch| messages::run(&args, scratch, global, output)),
         Bench::Strategies(args) => Scratch::with(|scratch| strategies::run(&args, scratch, global, output)),
         Bench::History(args) => history::run(&args),
+        Bench::Waiting(args) => waiting::run(&args),
         Bench::Part { plan } => strategies::play_part(&plan),
         Bench::Roles { roles, steps } => strategies::host_roles(&roles, steps),
         Bench::Player { rounds, bytes, crash_every, under_way, times } => {

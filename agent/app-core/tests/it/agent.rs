@@ -81,7 +81,7 @@ impl<W: Workers> Agent<W> {
 
     fn direct(&mut self, cluster: &Cluster, generation: Generation) {
         let apps = cluster.machine.apps();
-        match apps.session(generation).filter(|session| session.host() == Some(&self.host)) {
+        match apps.loaded(generation).filter(|session| session.host() == Some(&self.host)) {
             Some(session) => {
                 self.from_leader.push_back(ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))));
                 self.from_leader.push_back(ToAgent::Assign(Box::new(session.into())));
@@ -103,7 +103,7 @@ impl<W: Workers> Agent<W> {
     pub(crate) fn report(&mut self, cluster: &mut Cluster) -> Option<Report> {
         let report = self.to_leader.pop_front()?;
         let Report { session, epoch, sequence, .. } = report;
-        let is_new = cluster.machine.apps().session(session).is_some_and(|it| Assignment::from(it).sequence < sequence);
+        let is_new = cluster.machine.apps().loaded(session).is_some_and(|it| Assignment::from(it).sequence < sequence);
         let applied = cluster.apply(AppCommand::Report(report.clone())).is_ok();
         self.from_leader.push_back(if applied {
             ToAgent::Acknowledge { session, epoch, sequence }

@@ -88,7 +88,7 @@ impl Fleet {
 
     /// The leader takes the session from its agent if that is lost, and the leases of its workers have ended.
     pub(crate) fn vacate(&self, cluster: &mut Cluster, session: Generation) {
-        let host = cluster.machine.apps().session(session).and_then(|it| it.host().cloned());
+        let host = cluster.machine.apps().loaded(session).and_then(|it| it.host().cloned());
         if let Some(host) = host.filter(|host| !self.quarantine.covers(host)) {
             drop(cluster.apply(AppCommand::Vacated(session, host)));
         }

@@ -12,7 +12,7 @@ use rekindle_app_core::ProcessId;
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Share, Stage};
-use rekindle_statemachine::ids::{Generation, SessionSecret};
+use rekindle_statemachine::ids::SessionSecret;
 
 use crate::agent::Agent;
 use crate::simulation::{Process, Processes};
@@ -105,7 +105,7 @@ impl Delegates {
 }
 
 fn sessions(cluster: &Cluster) -> impl Iterator<Item = &AppSession> {
-    cluster.machine.apps().sessions_from(Generation(u64::MAX))
+    cluster.machine.apps().loaded_sessions()
 }
 
 pub(crate) fn delegations(cluster: &Cluster, host: &Host) -> Vec<(DelegationId, Stage)> {

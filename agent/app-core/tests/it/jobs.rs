@@ -71,7 +71,7 @@ fn resizing_loses_no_step_and_repeats_no_key() {
     let (networks, mut resized) = ([1, 2, 3, 5].map(|size| sized(size).network), 0);
     for_seeds(&sized(2), train, &json!(40), |run| {
         run.finish(|run| {
-            let session = run.cluster.machine.apps().find(&id(SESSION));
+            let session = run.cluster.machine.apps().find_loaded(&id(SESSION));
             if let Some(revision) = session.map(|it| it.revision).filter(|_| run.random.random_bool(0.15)) {
                 let network = networks[run.random.random_range(0..networks.len())].clone();
                 run.cluster.apply(AppCommand::Reshape { id: id(SESSION), revision, network }).expect("accepted");
@@ -183,7 +183,7 @@ fn a_pool_handles_each_item_once_and_only_poison_is_a_dead_letter() {
 
 /// Occasionally requests a resize, unless a change is pending. Returns whether it did.
 fn resize_pool(run: &mut Run, protocol: &str) -> bool {
-    let session = run.cluster.machine.apps().find(&id(SESSION)).filter(|it| it.reshape.is_none());
+    let session = run.cluster.machine.apps().find_loaded(&id(SESSION)).filter(|it| it.reshape.is_none());
     let Some(revision) = session.map(|it| it.revision).filter(|_| run.random.random_bool(0.3)) else { return false };
     let network = spec_of(protocol, &[("worker", run.random.random_range(1..=6))], &[]).network;
     run.cluster.apply(AppCommand::Reshape { id: id(SESSION), revision, network }).expect("accepted");

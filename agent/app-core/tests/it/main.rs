@@ -8,6 +8,7 @@ mod delegates;
 mod edits;
 mod jobs;
 mod ledger;
+mod offloading;
 mod races;
 mod receiver;
 mod remnants;
@@ -20,5 +21,7 @@ mod simulation;
 mod spread;
 mod takeovers;
 mod transparency;
+#[path = "../../../../statemachine/tests/it/twin.rs"]
+mod twin;
 mod worker;
 mod world;

@@ -15,7 +15,6 @@ use rekindle_statemachine::apps::flow::permits::Limit;
 use rekindle_statemachine::apps::inbox::Delivery;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::Generation;
 use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use serde_json::{Value, json};
@@ -146,8 +145,7 @@ impl World {
     fn step(&mut self) {
         let World { random, cluster, agent, race, .. } = self;
         let process = agent.workers.0.iter_mut().choose(random);
-        let session =
-            cluster.machine.apps().sessions_from(Generation(u64::MAX)).map(|it| (it.generation, it.id.0.clone()));
+        let session = cluster.machine.apps().loaded_sessions().map(|it| (it.generation, it.id.0.clone()));
         let thread_ends = if matches!(race, Race::Return { .. }) { 900 } else { 803 };
         match (random.random_range(0..1_000), process, session.choose(random)) {
             (0..150, Some((_, process)), _) => process.read(&mut self.handled),

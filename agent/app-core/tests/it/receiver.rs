@@ -28,7 +28,7 @@ impl Receiver {
 
     /// The numbers and the payloads of the signals that have arrived since the last call.
     pub(crate) fn arrivals(&mut self, cluster: &Cluster) -> Vec<(u64, usize)> {
-        let buffered = Notices::from(cluster.machine.apps().session(self.generation).expect("it never runs")).signals;
+        let buffered = Notices::from(cluster.machine.apps().loaded(self.generation).expect("it never runs")).signals;
         let new = &buffered[std::mem::replace(&mut self.seen, buffered.len())..];
         new.iter().map(|it| (it.number, serde_json::from_slice(&it.payload.data).expect("a number"))).collect()
     }

@@ -27,7 +27,7 @@ impl Overdue {
         let (host, now) = (cluster.register("east", 1), cluster.now);
         let [session, _] = ["terminated", "neighbour"].map(|name| {
             cluster.start(Start { host: Some(host.clone()), ..start(name) }).expect("started");
-            let session = cluster.machine.apps().find(&id(name)).expect("unfinished");
+            let session = cluster.machine.apps().find_loaded(&id(name)).expect("unfinished");
             engine.handle_directive(ToAgent::Revision(session.revision, Arc::new(spec.clone())), now);
             engine.handle_directive(ToAgent::Assign(Box::new(session.into())), now);
             session.generation

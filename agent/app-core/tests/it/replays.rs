@@ -119,7 +119,7 @@ impl Session {
     /// Resumes the session, and assigns it to the agent as the leader would.
     fn resume(&mut self, action: Action) {
         self.cluster.control(SESSION, action).expect("resumed");
-        let session = self.cluster.machine.apps().find(&world::id(SESSION)).expect("unfinished").generation;
+        let session = self.cluster.machine.apps().find_loaded(&world::id(SESSION)).expect("unfinished").generation;
         self.cluster.apply(AppCommand::Wake { session, host: Some(self.agent.host.clone()) }).expect("assigned");
         self.settle();
     }
@@ -167,7 +167,7 @@ fn a_marker_precedes_a_message_that_arrives_right_after_it() {
     let mut session = Session::start();
     session.send(&[("b", json!({"type": "receive", "request": 2}))]);
     session.send(&[("b", step(&json!({"marker": true, "idempotent": true}))), ("a", go())]);
-    let stored = session.cluster.machine.apps().find(&world::id(SESSION)).expect("unfinished");
+    let stored = session.cluster.machine.apps().find_loaded(&world::id(SESSION)).expect("unfinished");
     let events = &Assignment::from(stored).journals[1].events;
     assert!(matches!(events[..], [Event::Step(_), Event::Received { .. }]), "{events:?}");
 }

@@ -194,8 +194,10 @@ impl World {
     }
 
     fn upgrade(&mut self) {
-        let session = self.cluster.machine.apps().find(&world::id(SESSION));
-        if session.and_then(|it| it.rollbacks.as_ref()?.leftovers().next()).is_some() && self.random.random_bool(0.02) {
+        let session = self.cluster.machine.apps().find_loaded(&world::id(SESSION));
+        if session.and_then(|it| it.past.rollbacks.as_ref()?.leftovers().next()).is_some()
+            && self.random.random_bool(0.02)
+        {
             self.awaits_upgrade = false;
             self.cluster.commit(Command::RaiseLevel { to: Level::HIGHEST });
             // A session keeps its level until its next assignment.
@@ -205,7 +207,7 @@ impl World {
     }
 
     fn step(&mut self, faults: Option<Faults>) {
-        let session = self.cluster.machine.apps().find(&world::id(SESSION));
+        let session = self.cluster.machine.apps().find_loaded(&world::id(SESSION));
         let (generation, host) = session.map(|it| (it.generation, it.host().cloned())).unzip();
         let host = self.agents.iter().position(|agent| Some(&agent.host) == host.as_ref().and_then(Option::as_ref));
         let at = host
@@ -292,7 +294,7 @@ impl World {
     }
 
     fn search(&mut self) {
-        let Some(session) = self.cluster.machine.apps().find(&world::id(SESSION)) else { return };
+        let Some(session) = self.cluster.machine.apps().find_loaded(&world::id(SESSION)) else { return };
         let journals = Assignment::from(session).journals;
         let trace = Trace::of(&self.spec, &self.spec.network, &journals.iter().collect::<Vec<_>>());
         match exhaustive::compare(&trace, &mut self.random) {

@@ -16,13 +16,13 @@ fn status(cluster: &Cluster, name: &str) -> Option<Status> {
 }
 
 fn wake(cluster: &mut Cluster, name: &str, host: &Host) {
-    let session = cluster.machine.apps().find(&id(name)).expect("unfinished").generation;
+    let session = cluster.machine.apps().find_loaded(&id(name)).expect("unfinished").generation;
     cluster.apply(AppCommand::Wake { session, host: Some(host.clone()) }).expect("woken");
 }
 
 /// The first report of the session's current assignment.
 fn report(cluster: &mut Cluster, name: &str, records: Vec<Record>) -> AppCommand {
-    let session = cluster.machine.apps().find(&id(name)).expect("unfinished");
+    let session = cluster.machine.apps().find_loaded(&id(name)).expect("unfinished");
     let report = AppCommand::Report(Report {
         session: session.generation,
         epoch: session.placement.epoch,

@@ -196,7 +196,7 @@ impl World {
 
     /// The state machine has to tolerate a wake of any session at any time.
     fn wake(&mut self, at: usize) {
-        let sessions = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
+        let sessions = self.cluster.machine.apps().loaded_sessions();
         if let Some(session) = sessions.map(|session| session.generation).choose(&mut self.random) {
             if let Some(fleet) = &self.fleet {
                 fleet.vacate(&mut self.cluster, session);
@@ -291,7 +291,9 @@ pub(crate) fn simulate(seed: u64, spec: &RevisionSpec) -> Result<(Vec<Status>, V
             let statuses = SESSIONS.iter().map(|name| audit::check(&world.cluster, &world.outside, name));
             let recoveries =
                 SESSIONS.iter().filter_map(|name| world.cluster.get(name)).flat_map(|(_, it)| it.recoveries);
-            return Ok((statuses.collect::<Result<_, _>>()?, recoveries.map(|recovery| recovery.cause).collect()));
+            let outcome = (statuses.collect::<Result<_, _>>()?, recoveries.map(|recovery| recovery.cause).collect());
+            world.cluster.erase(&SESSIONS);
+            return Ok(outcome);
         }
     }
     Err(format!(

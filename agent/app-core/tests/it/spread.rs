@@ -64,7 +64,7 @@ impl World {
     }
 
     fn session(&self) -> &AppSession {
-        self.cluster.machine.apps().find(&id("s")).expect("unfinished")
+        self.cluster.machine.apps().find_loaded(&id("s")).expect("unfinished")
     }
 
     fn delegation(&self) -> DelegationId {
@@ -223,7 +223,7 @@ fn the_last_frames_of_a_failed_inherited_instance_are_processed() {
     world.say(json!({"type": "output"}));
     world.say(json!({"type": "failed", "error": "boom"}));
     world.settle();
-    assert_eq!(world.session().roles[1].outputs.count, 1);
+    assert_eq!(world.session().past.roles[1].outputs.count, 1);
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn a_step_whose_late_success_was_compensated_gets_a_new_idempotency_key_across_a
         world.say(json!({"type": "complete", "request": 1, "outcome": "error", "error": "timed out"}));
         world.settle();
         let call = |world: &World| {
-            let effects = world.session().rollbacks.as_ref().and_then(|it| it.effects_of(world.seats[1].role));
+            let effects = world.session().past.rollbacks.as_ref().and_then(|it| it.effects_of(world.seats[1].role));
             let (key, call) = effects.and_then(|it| it.calls.first_key_value()).expect("a recorded call");
             (key.clone(), call.execution.clone())
         };
@@ -274,9 +274,9 @@ fn a_terminated_session_keeps_its_key_until_each_of_its_agents_has_stopped_it() 
         world.cluster.control("s", Action::Terminate).expect("terminated");
         world.cluster.start(keyed("next")).expect("started");
         let phase = |cluster: &mut Cluster| {
-            let session = cluster.machine.apps().find(&id("next")).expect("unfinished").generation;
+            let session = cluster.machine.apps().find_loaded(&id("next")).expect("unfinished").generation;
             cluster.apply(AppCommand::Wake { session, host: None }).expect("woken");
-            cluster.machine.apps().session(session).expect("unfinished").lifecycle.phase.clone()
+            cluster.machine.apps().loaded(session).expect("unfinished").lifecycle.phase.clone()
         };
         for host in hosts {
             assert_eq!(phase(&mut world.cluster), Phase::Queued);

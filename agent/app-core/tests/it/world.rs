@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::command::{
     Action, AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal, SignalRequest, Start,
 };
 use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::model::Erasure;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::relocation::RelocationRequest;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
@@ -22,6 +23,7 @@ use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, 
 use rekindle_statemachine::shared::Shared;
 
 use crate::ledger::Watch;
+use crate::twin::Twin;
 
 pub(crate) const APP: &str = "orders";
 
@@ -96,6 +98,7 @@ pub(crate) struct Cluster {
     /// The sessions for which a directive has to be sent, each with its agent.
     pub(crate) directives: Vec<(Host, Generation)>,
     pub(crate) ledgers: BTreeMap<Generation, Watch>,
+    twin: Twin,
 }
 
 impl Cluster {
@@ -104,7 +107,12 @@ impl Cluster {
     }
 
     pub(crate) fn at(level: Level) -> Self {
-        let mut cluster = Cluster { now: EntryTime(1_000_000), entries: 1, ..Cluster::default() };
+        let mut cluster = Cluster {
+            now: EntryTime(1_000_000),
+            entries: 1,
+            twin: Twin::of(&StateMachine::default()),
+            ..Cluster::default()
+        };
         cluster.commit(Command::RaiseLevel { to: level });
         cluster
     }
@@ -119,6 +127,7 @@ impl Cluster {
         self.entries += 1;
         let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None };
         let applied = self.machine.apply(self.entries, &entry);
+        self.twin.follow((self.entries, &entry), &self.machine, &applied);
         for effect in applied.app_effects {
             match effect {
                 AppEffect::Direct { host, session } => self.directives.push((host, session)),
@@ -130,8 +139,17 @@ impl Cluster {
         applied.reply
     }
 
+    /// Erases finished sessions, after which no record of theirs may be left.
+    pub(crate) fn erase(&mut self, names: &[&str]) {
+        let tombstone =
+            |name: &&str| Some(self.get(name)?.0.tombstone(&self.machine.apps().history().in_state(&id(name))?));
+        let erasure = Erasure { sessions: names.iter().filter_map(tombstone).collect(), others: None };
+        self.apply(AppCommand::Erase(Box::new(erasure))).expect("finished sessions");
+        self.twin.take_snapshot(self.entries, &self.machine);
+    }
+
     fn check_ledger(&mut self, session: Generation) {
-        if let Some(ledger) = self.machine.apps().session(session).and_then(|it| it.rollbacks.as_ref()) {
+        if let Some(ledger) = self.machine.apps().loaded(session).and_then(|it| it.past.rollbacks.as_ref()) {
             assert_eq!(self.ledgers.entry(session).or_default().broken_by(ledger), None, "{ledger:?}");
         }
     }
@@ -170,7 +188,7 @@ impl Cluster {
 
     /// Asks to restart one of the session's roles, or to move it. The request may be refused.
     pub(crate) fn relocate(&mut self, name: &str, to: Option<Host>, random: &mut StdRng) {
-        let Some(session) = self.machine.apps().find(&id(name)) else { return };
+        let Some(session) = self.machine.apps().find_loaded(&id(name)) else { return };
         let roles = &session.network(self.machine.apps().spec_of(session)).roles;
         let role = roles[random.random_range(0..roles.len())].name.clone();
         let request = RelocationRequest { id: id(name), generation: session.generation, role, to };
@@ -194,7 +212,8 @@ impl Cluster {
     pub(crate) fn get(&self, name: &str) -> Option<(Summary, Details)> {
         let apps = self.machine.apps();
         if let Some((session, revision)) = apps.share(&id(name)) {
-            return Some((Summary::of(&session, &revision), Details::of(&session, &revision)));
+            let session = session.loaded().expect("only the twin offloads");
+            return Some((Summary::of(&*session, &revision), Details::of(&session, &revision)));
         }
         let generation = apps.history().in_state(&id(name))?.generation;
         let summary = history::decode(&self.store[&history::summary_key(generation)]).expect("a summary");

@@ -98,6 +98,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         config.token_rate = start.token_rate;
         config.history_budget = start.history_budget;
         config.archive_after = start.archive_after;
+        config.offload_after = start.offload_after;
         config.vote_after = start.vote_after;
         config.raise_after = start.raise_after;
         config.highest_level = start.highest_level.map_or(Level::HIGHEST, Level);

@@ -30,6 +30,8 @@ pub struct Coverage {
     pub app_sessions: u64,
     /// Recoveries of those app sessions.
     pub app_recoveries: u64,
+    /// Offloaded sessions that an entry has loaded.
+    pub loads: u64,
     /// Runs whose history could not be checked within the checker's limits.
     pub undecided: u64,
     /// The longest time, in milliseconds, that a healed majority took to acknowledge a write.
@@ -64,6 +66,7 @@ impl AddAssign<&Coverage> for Coverage {
         self.damaged += other.damaged;
         self.app_sessions += other.app_sessions;
         self.app_recoveries += other.app_recoveries;
+        self.loads += other.loads;
         self.undecided += other.undecided;
         self.longest_wait_ms = self.longest_wait_ms.max(other.longest_wait_ms);
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use rekindle_node::{Disk as NodeDisk, Durability, FreeSpace, Op, Table, Visit, Volume};
+use rekindle_statemachine::apps::offloading::is_record_key;
 
 use super::machine::Time;
 use super::network::Net;
@@ -246,7 +247,13 @@ impl NodeDisk for Disk {
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let mut state = self.state();
         let Some(value) = state.pairs.get(&(table, Bytes::copy_from_slice(key))).cloned() else { return Ok(None) };
-        state.damage.read(table, key, &value).map(|()| Some(value.to_vec()))
+        let was_shown = state.damage.shown;
+        let read = state.damage.read(table, key, &value);
+        // A node does not stop for the record of an offloaded session, but fetches it from a peer.
+        if key.strip_prefix(b"history/").is_some_and(is_record_key) {
+            state.damage.shown = was_shown;
+        }
+        read.map(|()| Some(value.to_vec()))
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {

@@ -129,6 +129,7 @@ impl Checks {
         coverage.leaders += leaders;
         coverage.not_first += leaders.saturating_sub(terms.len() as u64);
         coverage.entries += self.decided.count();
+        coverage.loads += self.decided.loads;
         coverage.repeated += self.decided.requests.repeated;
     }
 }

@@ -95,6 +95,7 @@ impl Node {
             transport: transport.clone(),
             compaction: setting.compaction,
             vote_after: VOTE_AFTER,
+            offload_after: Duration::ZERO,
             ..NodeConfig::new(id(at), "simulated", PathBuf::from("/nonexistent"), peers)
         };
         let (door, life) = (net.listen(at), Arc::clone(&self.life));

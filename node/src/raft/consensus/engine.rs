@@ -33,6 +33,7 @@ use crate::raft::peers::directory::Directory;
 use crate::raft::peers::reachability::Reachability;
 use crate::raft::peers::unknown_peers::PeerReports;
 use crate::raft::peers::validation::MessageValidator;
+use crate::raft::records::Records;
 use crate::raft::service::{RaftService, TargetCheck};
 use crate::raft::store::compaction::{Compactor, purge};
 use crate::raft::store::level_check::SupportedLevel;
@@ -92,14 +93,9 @@ pub(crate) async fn start(
     let supported = SupportedLevel(config.highest_level);
     let compactor = compactor(&config, own_directory.clone(), log.space());
     let purgeable = compactor.purgeable();
-    let state = StateStore::new(
-        Arc::clone(&replica),
-        snapshots.clone(),
-        history.clone(),
-        received.clone(),
-        supported,
-        compactor,
-    );
+    let records = Records { network: network.clone(), replica: Arc::clone(&replica), stop: stop.clone() };
+    let state =
+        StateStore::new(snapshots.clone(), history.clone(), records.clone(), received.clone(), supported, compactor);
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state).await?;
     let own = target_name(&config.cluster, config.id.0)?;
     let validator = validator(&config, peer_reports.clone(), log.clone(), raft.clone());
@@ -135,6 +131,7 @@ pub(crate) async fn start(
         writer: writer.clone(),
         snapshots,
         erased: replica.erased(),
+        swept: history.swept_erasures(),
         scrubbed: scrubbed_tx,
     };
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));
@@ -152,6 +149,7 @@ pub(crate) async fn start(
         log,
         encoder: EntryEncoder::new(config.id, Arc::clone(&replica), history.clone()),
         history,
+        records,
         peers: Arc::new(config.peers),
         peer_reports,
         validator,

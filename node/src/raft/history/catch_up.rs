@@ -6,12 +6,14 @@
 //!
 //! Invariants
 //! * a page holds only committed changes, so the follower's disk is never behind its own state, whenever the transfer stops;
-//! * the follower accepts a page only if it continues from its position, and is newer than its own writes.
+//! * the follower accepts a page only if it continues from its position, and is newer than its own writes;
+//! * a page deletes no record of an offloaded session, because the follower may yet apply an entry that loads it.
 
 use std::io;
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
+use rekindle_statemachine::apps::offloading::is_record_key;
 use serde::{Deserialize, Serialize};
 
 use super::{END_KEY, HistoryStore, Progress, key_after};
@@ -132,7 +134,8 @@ impl HistoryStore {
     /// Stores a page if it fits this node's position.
     async fn store_page(&self, page: &[u8]) -> io::Result<()> {
         let Page { through, scope, records } = PAGE.decode(page).map_err(corrupt)?;
-        let records = records.into_iter().map(|(key, value)| (key, value.map(|it| it.0))).collect();
+        let records = records.into_iter().filter(|(key, value)| value.is_some() || !is_record_key(key));
+        let records = records.map(|(key, value)| (key, value.map(|it| it.0))).collect();
         let mut progress = self.progress.lock().await;
         let position = self.position_locked(&progress);
         match scope {
@@ -179,7 +182,7 @@ impl HistoryStore {
         while let Some(from) = next {
             let own = run_blocking(|| self.scan_under(&Writes::default(), &from, &to, usize::MAX))?;
             next = key_after(&own).filter(|next| *next < to);
-            let gone = own.into_iter().filter(|(key, _)| !writes.records.contains_key(key));
+            let gone = own.into_iter().filter(|(key, _)| !writes.records.contains_key(key) && !is_record_key(key));
             let deletions = Writes { ranges: Vec::new(), records: gone.map(|(key, _)| (key, None)).collect() };
             if !deletions.is_empty() {
                 self.writer.write(self.ops(progress, &deletions)?, Durability::Buffered).await?;

@@ -10,10 +10,11 @@ use rekindle_statemachine::apps::blobs::{Name, Reference};
 use rekindle_statemachine::apps::{Apps, history};
 use rekindle_statemachine::ids::Generation;
 
+use super::offloaded::Census;
 use super::{END_KEY, HistoryStore, key_after, merge};
 use crate::raft::store::log_store::corrupt;
 use crate::raft::types::EntryBytes;
-use crate::state::history_buffer::{PREFIX, TABLE, on_disk, op};
+use crate::state::history_buffer::{PREFIX, TABLE, listed_op, on_disk};
 use crate::storage::Op;
 
 const RECORDS: Format = Format::wire("history records", 1);
@@ -31,17 +32,19 @@ impl HistoryStore {
         if progress.marks.is_some() { Ok(()) } else { self.writer.commit(puts).await }
     }
 
-    /// The pages of the history as it is now, whatever is applied later. The caller holds the state's lock. Reading a page blocks.
-    pub(crate) fn frozen_pages(&self) -> io::Result<impl Iterator<Item = io::Result<Bytes>> + use<>> {
+    /// The pages of the history as it is now, whatever is applied later. The caller holds the lock of the state, which has `apps`.
+    /// Reading a page blocks. The last one is followed by an error if this node lacks the record of an offloaded session.
+    pub(crate) fn frozen_pages(&self, apps: Apps) -> io::Result<impl Iterator<Item = io::Result<Bytes>> + use<>> {
         let (overlay, damage) = (self.buffer().range(&[], END_KEY), self.writer.damage.clone());
         let table = damage.note(Arc::clone(&self.disk).freeze(TABLE))?;
-        let mut from = Vec::new();
+        let (mut from, mut census) = (Vec::new(), Census::of(apps));
         let mut next = move || -> io::Result<Option<Bytes>> {
             let read =
                 merge(&overlay, &from, usize::MAX, |visit| table.scan(&on_disk(&from), &on_disk(END_KEY), visit));
-            let records = damage.note(read)?;
-            let Some(next) = key_after(&records) else { return Ok(None) };
+            let mut records = damage.note(read)?;
+            let Some(next) = key_after(&records) else { return census.check().map(|()| None) };
             from = next;
+            records.retain(|(key, value)| census.keeps(key, value));
             Ok(Some(page(records)))
         };
         Ok(std::iter::from_fn(move || next().transpose()))
@@ -87,5 +90,5 @@ pub(crate) fn page(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Bytes
 /// The writes that store a page.
 pub(crate) fn puts(records: &[u8]) -> io::Result<Vec<Op>> {
     let pairs: Vec<(Vec<u8>, EntryBytes)> = RECORDS.decode(records).map_err(corrupt)?;
-    Ok(pairs.into_iter().map(|(key, EntryBytes(value))| op(&key, Some(value))).collect())
+    Ok(pairs.into_iter().flat_map(|(key, EntryBytes(value))| listed_op(&key, Some(value))).collect())
 }

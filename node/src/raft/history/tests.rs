@@ -174,7 +174,7 @@ async fn frozen_pages_ignore_later_writes() {
     (0..2).for_each(|_| apply_next(&store, &log));
     store.flush().await.expect("written");
     (0..2).for_each(|_| apply_next(&store, &log));
-    let frozen = store.frozen_pages().expect("a view");
+    let frozen = store.frozen_pages(Apps::default()).expect("a view");
     (0..2).for_each(|_| apply_next(&store, &log));
     store.flush().await.expect("written");
     let puts = frozen.flat_map(|page| pages::puts(&page.expect("readable")).expect("a valid page"));

@@ -53,6 +53,10 @@ impl Directory {
         lock(&self.state).endpoints.insert(id, endpoint.to_owned());
     }
 
+    pub(crate) fn members(&self) -> Vec<u64> {
+        lock(&self.state).endpoints.keys().copied().collect()
+    }
+
     /// The connection for `purpose` to the node's current endpoint.
     pub(crate) fn channel(&self, id: u64, purpose: Purpose) -> Result<Channel, String> {
         let mut state = lock(&self.state);

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use bytes::Bytes;
 use openraft::EntryPayload;
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::command::Entry;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 
@@ -13,7 +15,7 @@ use super::log_store::{self, corrupt};
 use super::snapshots;
 use crate::raft::types::Membership;
 use crate::raft::types::endpoints;
-use crate::state::history_buffer::HistoryBuffer;
+use crate::state::history_buffer::{HistoryBuffer, TABLE, on_disk};
 use crate::storage::{Disk, Op};
 
 pub(crate) struct Replayed {
@@ -26,6 +28,24 @@ pub(crate) struct Replayed {
     pub(crate) voters: BTreeSet<NodeId>,
     /// The history writes of the entries after the snapshot.
     pub(crate) history: Vec<Op>,
+}
+
+/// Applies an entry without a running node. `history` has the writes that the disk lacks, and gets the entry's.
+pub(crate) fn apply_offline(
+    disk: &dyn Disk,
+    (state, history): (&mut StateMachine, &HistoryBuffer),
+    index: u64,
+    entry: &Entry,
+) -> io::Result<()> {
+    let mut records = Vec::new();
+    for id in state.records_for(&entry.command) {
+        let stored =
+            history.get_or(&id.key(), || disk.get(TABLE, &on_disk(&id.key())).map(|it| it.map(Bytes::from)))?;
+        let damaged = || corrupt(format!("the record of offloaded session {} is damaged", id.session));
+        records.push(stored.and_then(|stored| id.open(&stored)).ok_or_else(damaged)?);
+    }
+    history.push_effects(index, state.apply_with(index, entry, records).app_effects);
+    Ok(())
 }
 
 /// Applies the whole log. An entry that this node did not know to be committed may still have been acknowledged to a
@@ -46,7 +66,7 @@ pub(crate) fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
             EntryPayload::Blank => {}
             EntryPayload::Normal(command) => {
                 let entry = supported.entry(&command.bytes).map_err(corrupt)?;
-                history.push_effects(next, state.apply(next, &entry).app_effects);
+                apply_offline(disk, (&mut state, &history), next, &entry)?;
             }
             EntryPayload::Membership(members) => {
                 membership = Membership::new(Some(entry.log_id), members);

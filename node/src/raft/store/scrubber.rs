@@ -32,6 +32,8 @@ pub(crate) struct Scrubber {
     pub(crate) snapshots: Snapshots,
     /// The index of the last erasure that was applied.
     pub(crate) erased: watch::Receiver<u64>,
+    /// The index of the last erasure after which the obsolete records of offloaded sessions were deleted.
+    pub(crate) swept: watch::Receiver<u64>,
     /// The index of the last erasure of which this node's files hold nothing.
     pub(crate) scrubbed: watch::Sender<u64>,
 }
@@ -63,6 +65,7 @@ impl Scrubber {
             self.raft.trigger().snapshot().await.map_err(|fatal| io::Error::other(fatal.to_string()))?;
             sleep(POLL_INTERVAL).await;
         }
+        self.swept.clone().wait_for(|swept| *swept >= index).await.map_err(io::Error::other)?;
         while log_store::purged(self.disk.as_ref())?.is_none_or(|last| last.index < index) {
             self.raft.trigger().purge_log(index).await.map_err(|fatal| io::Error::other(fatal.to_string()))?;
             sleep(POLL_INTERVAL).await;

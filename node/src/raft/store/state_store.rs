@@ -26,6 +26,7 @@ use super::snapshot_receiver::Received;
 use super::snapshots::{Data, Snapshots};
 use crate::raft::history::HistoryStore;
 use crate::raft::log_command::LogCommand;
+use crate::raft::records::Records;
 use crate::raft::types::endpoints;
 use crate::raft::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
 use crate::runtime::threads::{TimeSlice, run_blocking, run_blocking_if_large};
@@ -36,6 +37,7 @@ pub(crate) struct StateStore {
     replica: Arc<Replica>,
     snapshots: Snapshots,
     history: HistoryStore,
+    records: Records,
     received: Received,
     last_applied: Option<LogId>,
     membership: Membership,
@@ -46,22 +48,33 @@ pub(crate) struct StateStore {
 /// A snapshot that has been taken but not yet serialized or stored; entries are applied meanwhile.
 pub(crate) struct PendingSnapshot {
     snapshots: Snapshots,
+    history: HistoryStore,
     meta: SnapshotMeta,
     /// `None` once the snapshot is built.
     view: Option<View>,
 }
 
 impl StateStore {
-    pub(crate) fn new(
-        replica: Arc<Replica>,
+    pub(in crate::raft) fn new(
         snapshots: Snapshots,
         history: HistoryStore,
+        records: Records,
         received: Received,
         supported: SupportedLevel,
         compactor: Compactor,
     ) -> Self {
-        let membership = Membership::default();
-        StateStore { replica, snapshots, history, received, last_applied: None, membership, supported, compactor }
+        let (replica, membership) = (Arc::clone(&records.replica), Membership::default());
+        StateStore {
+            replica,
+            snapshots,
+            history,
+            records,
+            received,
+            last_applied: None,
+            membership,
+            supported,
+            compactor,
+        }
     }
 
     fn unreadable(&self, error: DecodeError) -> io::Error {
@@ -91,7 +104,7 @@ impl StateStore {
         self.supported.entry(&command.bytes).map_err(|error| self.unreadable(error))
     }
 
-    fn apply_one(&mut self, entry: LogEntry) -> io::Result<Reply> {
+    async fn apply_one(&mut self, entry: LogEntry) -> io::Result<Reply> {
         let index = entry.log_id.index;
         self.compactor.count(if let EntryPayload::Normal(it) = &entry.payload { it.bytes.len() } else { 0 });
         match entry.payload {
@@ -99,9 +112,14 @@ impl StateStore {
                 self.replica.pass(index);
                 Ok(Reply::Done)
             }
-            EntryPayload::Normal(command) => run_blocking_if_large(command.bytes.len(), || {
-                self.decoded(&command).map(|entry| self.replica.apply(index, &entry))
-            }),
+            EntryPayload::Normal(command) => {
+                let entry = run_blocking_if_large(command.bytes.len(), || self.decoded(&command))?;
+                let (needed, mut records) = (self.replica.state().records_for(&entry.command), Vec::new());
+                for record in needed {
+                    records.push(self.records.require(record).await?);
+                }
+                Ok(run_blocking_if_large(command.bytes.len(), || self.replica.apply(index, &entry, records)))
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = Membership::new(Some(entry.log_id), membership);
                 self.replica.name_nodes(index, endpoints(&self.membership));
@@ -127,7 +145,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let log_id = entry.log_id();
-            let reply = self.apply_one(entry)?;
+            let reply = self.apply_one(entry).await?;
             self.last_applied = Some(log_id);
             if let Some(responder) = responder {
                 responder.send(reply);
@@ -152,7 +170,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX), Instant::now());
         let view = self.replica.state().view();
         let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
-        PendingSnapshot { snapshots: self.snapshots.clone(), meta, view: Some(view) }
+        PendingSnapshot { snapshots: self.snapshots.clone(), history: self.history.clone(), meta, view: Some(view) }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Data) -> io::Result<()> {
@@ -171,8 +189,11 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let named_at = self.membership.log_id().as_ref().map_or(0, |log_id| log_id.index);
         let index = meta.last_log_id.map_or(0, |last| last.index);
         self.compactor.start_at(index, Instant::now());
+        // Only an erasure justifies delaying the node's start. Otherwise its next snapshot sweeps the records.
+        let erased = (state.apps().history().last_erasure() > 0).then(|| state.apps().clone());
         self.replica.install(index, state, named_at, endpoints(&self.membership));
-        self.history.flush().await
+        self.history.flush().await?;
+        if let Some(apps) = erased { self.history.sweep(apps, index).await } else { Ok(()) }
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -185,8 +206,10 @@ impl RaftSnapshotBuilder<TypeConfig> for PendingSnapshot {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let view = self.view.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+        let apps = view.apps().clone();
         // Drop the view on that thread too: it retains the old copy of everything changed since, which grows with load.
         self.snapshots.store(&self.meta, move |take| view.snapshot_in_chunks(take)).await?;
+        self.history.sweep(apps, self.meta.last_log_id.map_or(0, |last| last.index)).await?;
         Ok(self.snapshots.stored(self.meta.clone()))
     }
 }

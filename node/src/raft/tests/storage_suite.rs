@@ -8,13 +8,17 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::testing::{blank_ent, log_id};
 use openraft::{RaftLogReader, StorageError};
+use rekindle_net::secret::Credential;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::config::Compaction;
+use crate::config::{Compaction, Environment, Timings};
 use crate::raft::history::HistoryStore;
+use crate::raft::network::Network;
+use crate::raft::peers::directory::Directory;
+use crate::raft::records::Records;
 use crate::raft::store::compaction::Compactor;
 use crate::raft::store::level_check::SupportedLevel;
 use crate::raft::store::log_store::LogStore;
@@ -50,7 +54,19 @@ fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore, WriterThread)
     let (snapshots, supported) = (Snapshots::new(disk, writer), SupportedLevel(Level::HIGHEST));
     let always = Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() };
     let compactor = Compactor::new(always, Box::new(|_| true));
-    (log, StateStore::new(replica, snapshots, history, Received::default(), supported, compactor), thread)
+    let network = Network {
+        id: 1,
+        cluster: "suite".to_owned(),
+        credential: Credential::new(None),
+        timings: Timings::default(),
+        directory: Directory::new(Environment::default().connector, Duration::ZERO),
+        reachability: <_>::default(),
+        log: log.clone(),
+        history: history.clone(),
+        peer_reports: <_>::default(),
+    };
+    let records = Records { network, replica, stop: <_>::default() };
+    (log, StateStore::new(snapshots, history, records, Received::default(), supported, compactor), thread)
 }
 
 fn passes(mode: WriterMode) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, relocation_directive};
 use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::apps::session::SessionHead;
 use rekindle_statemachine::apps::{Apps, SessionRef};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
@@ -57,8 +57,8 @@ impl Directives {
         let mut drafts = Vec::new();
         for &generation in sessions {
             self.delegate(apps, generation, &mut drafts);
-            let Some(session) = apps.session_ref(generation).filter(|session| session.host() == Some(&self.host))
-            else {
+            let session = apps.session_ref(generation).filter(|session| session.host() == Some(&self.host));
+            let Some(session) = session.and_then(|session| session.loaded().ok()) else {
                 self.assigned.remove(&generation);
                 drafts.push(Draft::Complete(ToAgent::Revoke { session: generation, epoch: None }));
                 if apps.has_remnant(generation, &self.host) {
@@ -66,7 +66,7 @@ impl Directives {
                 }
                 continue;
             };
-            drafts.extend(self.revision_of(apps, &session).map(Draft::Complete));
+            drafts.extend(self.revision_of(apps, &*session).map(Draft::Complete));
             let epoch = session.placement.epoch;
             let earlier = self.assigned.insert(generation, (epoch, 0)).filter(|(its, _)| *its == epoch);
             let (is_known, sent) = (earlier.is_some(), earlier.map_or(0, |(_, sent)| sent));
@@ -74,12 +74,12 @@ impl Directives {
             let following = relocation_directive(&session).into_iter().chain(pin);
             // `Notify` cannot carry a rewind, so resend the assignment. An agent that already runs the session reads
             // only the notices and the rewind from it.
-            drafts.push(if is_known && session.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
+            drafts.push(if is_known && session.past.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
                 let notices = Notices::after_signal(&session, sent);
                 self.assigned.insert(generation, (epoch, notices.signals.last().map_or(sent, |signal| signal.number)));
                 Draft::Complete(ToAgent::Notify { session: generation, epoch, notices })
             } else {
-                let deadline = apps.deadline(&session);
+                let deadline = apps.deadline(&*session);
                 Draft::Assign(session, deadline)
             });
             drafts.extend(following.map(Draft::Complete));
@@ -103,7 +103,7 @@ impl Directives {
     }
 
     /// The directive with the session's revision; `None` if it was already sent.
-    fn revision_of(&mut self, apps: &Apps, session: &AppSession) -> Option<ToAgent> {
+    fn revision_of(&mut self, apps: &Apps, session: &SessionHead) -> Option<ToAgent> {
         let revision = apps.revision(session.revision).filter(|_| self.revisions.insert(session.revision))?;
         Some(ToAgent::Revision(session.revision, Arc::clone(&revision.spec)))
     }

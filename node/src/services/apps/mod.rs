@@ -6,6 +6,7 @@ pub(crate) mod directives;
 pub(crate) mod erasure;
 pub(crate) mod hosts;
 mod inheritance;
+pub(crate) mod offloading;
 pub(crate) mod revisions;
 mod schedule_control;
 pub(crate) mod scheduler;

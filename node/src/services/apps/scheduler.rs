@@ -1,6 +1,6 @@
 //! The leader's scheduler for applications. It proposes the commands for timers, timeouts, admission from queues,
 //! assignment to agents, schedules and history expiry, and sleeps until the next one is due or the state changes.
-//! It also runs the [`archive`], and the [`promotion`] and [`rollout`] for attached workers.
+//! It also runs the [`archive`], [offloading](super::offloading), and the [`promotion`] and [`rollout`] for attached workers.
 //!
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
@@ -78,6 +78,7 @@ impl Scheduler {
                 () = self.lead() => {}
                 () = archive::run(&cluster) => {}
                 () = super::inheritance::run(&cluster) => {}
+                () = super::offloading::run(&cluster) => {}
                 () = promotion::run(&cluster) => {}
                 () = rollout::run(&cluster) => {}
                 () = runs::run(&cluster) => {}

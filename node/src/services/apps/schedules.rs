@@ -10,7 +10,7 @@ use chrono::{DateTime, SecondsFormat};
 use croner::Cron;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::revision::{App, Schedule};
-use rekindle_statemachine::apps::session::{AppSession, Phase};
+use rekindle_statemachine::apps::session::{Phase, SessionHead};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use self::zones::Zone;
@@ -107,7 +107,7 @@ pub(super) fn warning(schedule: &Schedule) -> Option<String> {
 }
 
 /// The unfinished session because of which a schedule skips its ticks, unless it may well finish before the next one.
-pub(super) fn blocker<'a>(apps: &'a Apps, app: &App, schedule: &Schedule) -> Option<&'a AppSession> {
+pub(super) fn blocker<'a>(apps: &'a Apps, app: &App, schedule: &Schedule) -> Option<&'a SessionHead> {
     let last = app.ticks.get(&schedule.name).filter(|last| !last.is_paused() && !schedule.overlap)?;
     let session = apps.session(last.session?)?;
     (session.lifecycle.phase == Phase::Paused || session.lifecycle.started < last.at).then_some(session)

@@ -1,5 +1,7 @@
 //! `SaveCluster`: streams a backup of the whole state.
 
+use std::io;
+
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -40,14 +42,18 @@ fn pieces(
     lookahead_bytes: usize,
 ) -> Result<impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<>, Status> {
     let history = service.consensus.history();
-    let (view, pages, index) = service.replica.with_state(|state, index| (state.view(), history.frozen_pages(), index));
+    let (view, pages, index) =
+        service.replica.with_state(|state, index| (state.view(), history.frozen_pages(state.apps().clone()), index));
     let header = Header::new(service.cluster.clone(), service.members.participation.affiliation().identity(), index);
     let pages = pages.map_err(unreadable)?;
-    let start = (FileWriter::new(header, view, pages, lookahead_bytes), service.saving.clone());
-    let parts = stream::try_unfold(start, |(mut writer, limiter)| async move {
-        let (parts, writer) = limiter.work(move || (writer.next_parts(), writer)).await.ok_or_else(stopping)?;
+    let start = (FileWriter::new(header, view, pages, lookahead_bytes), service.clone());
+    let parts = stream::try_unfold(start, |(mut writer, service)| async move {
+        let (parts, writer) = service.saving.work(move || (writer.next_parts(), writer)).await.ok_or_else(stopping)?;
+        if parts.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            service.consensus.check_all_records().await?;
+        }
         let parts = parts.map_err(unreadable)?;
-        Ok::<_, Status>((!parts.is_empty()).then_some((parts, (writer, limiter))))
+        Ok::<_, Status>((!parts.is_empty()).then_some((parts, (writer, service))))
     });
     Ok(parts.map_ok(|parts| stream::iter(parts.into_iter().flat_map(cut).map(Ok).collect::<Vec<_>>())).try_flatten())
 }

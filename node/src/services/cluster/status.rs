@@ -6,7 +6,7 @@ use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::agents::Agent;
 use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::apps::session::SessionHead;
 use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::ids::{AgentId, Generation, NodeId, SessionId};
 use rekindle_statemachine::{StateMachine, View};
@@ -103,7 +103,7 @@ fn app_roles<'a>(
     service: &ClusterService,
     state: &'a View,
     agent: &'a Agent,
-) -> impl Iterator<Item = (&'a AppSession, &'a str)> + use<'a> {
+) -> impl Iterator<Item = (&'a SessionHead, &'a str)> + use<'a> {
     let (host, apps) = (Host { agent: agent.id.clone(), instance: agent.instance }, state.apps());
     let involved = |state: &StateMachine, _| state.app_index().involving(&host).collect::<Vec<Generation>>();
     let sessions = service.replica.with_state(involved).into_iter().filter_map(|session| apps.session(session));

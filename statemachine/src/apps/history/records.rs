@@ -10,6 +10,9 @@
 //! * `1, generation, 255`: the journals since the last checkpoints;
 //! * `3, hash of the id`: the [`Finished`] record;
 //! * `4, second, hash of the id`: empty, and lists the sessions in the order in which they expire.
+//!
+//! From level 11 on:
+//! * `5, generation, index of the entry`: the record of an offloaded session. No entry deletes it; each node does, after a snapshot.
 
 use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;
@@ -17,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::summary::Details;
 use crate::apps::model::blobs::{id_hash, prefix};
-use crate::apps::model::{AppEffect, HistoryWrite, IdHash, Outputs, Payload, Reference, Saved};
+use crate::apps::model::{AppEffect, HistoryWrite, IdHash, Outputs, Payload, RecordId, Reference, Saved};
 use crate::encoding::bytes::{self, DecodeError};
 use crate::ids::{Generation, SessionId};
 
@@ -30,6 +33,7 @@ const DETAILS: u8 = 1;
 const SNAPSHOTS: u8 = 2;
 const IDS: u8 = 3;
 const EXPIRIES: u8 = 4;
+const OFFLOADED: u8 = 5;
 const JOURNALS: [u8; 1] = [u8::MAX];
 pub(crate) const DETAILS_END: [u8; 1] = [DETAILS + 1];
 pub(crate) const EXPIRIES_END: [u8; 1] = [EXPIRIES + 1];
@@ -116,7 +120,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    /// `None` for the record of a deployment file's session.
+    /// `None` for the record of an offloaded session, or of a deployment file's session.
     pub(crate) fn parse(key: &[u8]) -> Option<Self> {
         let (&kind, rest) = key.split_first()?;
         let (number, rest) = rest.split_first_chunk().map(|(number, rest)| (u64::from_be_bytes(*number), rest))?;
@@ -165,6 +169,23 @@ pub fn journals_key(generation: Generation) -> Vec<u8> {
 /// The key of a chunk of outputs. It ends with the chunk's last number, so a scan from any output's number finds that output's chunk first.
 pub fn outputs_key(generation: Generation, role: RoleId, last: u64) -> Vec<u8> {
     [&details_key(generation)[..], &role.0.to_be_bytes(), &last.to_be_bytes()].concat()
+}
+
+impl RecordId {
+    pub fn key(&self) -> Vec<u8> {
+        [&[OFFLOADED][..], &self.session.0.to_be_bytes(), &self.entry.to_be_bytes()].concat()
+    }
+}
+
+/// The session and the entry, if this is the key of an offloaded session's record.
+pub(crate) fn split_record_key(key: &[u8]) -> Option<(Generation, u64)> {
+    let (session, entry) = key.strip_prefix(&[OFFLOADED])?.split_first_chunk()?;
+    Some((Generation(u64::from_be_bytes(*session)), u64::from_be_bytes(entry.try_into().ok()?)))
+}
+
+/// Whether this is the key of an offloaded session's record.
+pub fn is_record_key(key: &[u8]) -> bool {
+    split_record_key(key).is_some()
 }
 
 pub fn snapshot_key(id: &SessionId) -> Vec<u8> {

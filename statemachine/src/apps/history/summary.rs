@@ -12,8 +12,8 @@ use crate::apps::model::revision::resources::demand;
 use crate::apps::model::session::placement::seats;
 use crate::apps::model::{
     AffectedStep, AppSession, BACKOFF_KEY, BranchSummary, DEADLINE_KEY, Event, Exchange, Flow, Log, LogLine, Outputs,
-    Payload, Phase, Question, Recovery, RequestKey, Resolution, Revision, RevisionSpec, Rollback, Status, StepOutcome,
-    StepSummary, Timeline, Verdict, Wait,
+    Payload, Phase, Question, Recovery, RequestKey, Resolution, Revision, RevisionSpec, Rollback, SessionHead, Status,
+    StepOutcome, StepSummary, Timeline, Verdict, Wait,
 };
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
@@ -45,7 +45,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub fn of(session: &AppSession, revision: &Revision) -> Self {
+    pub fn of(session: &SessionHead, revision: &Revision) -> Self {
         let reason = match (&session.lifecycle.pause, &session.lifecycle.stop, &session.lifecycle.phase) {
             (Some(pause), Some(_), _) => {
                 let remedy = "fix the cause and resume it, which retries a failed compensation, or terminate it";
@@ -81,7 +81,6 @@ impl Summary {
                 session.flow.awaited_limit().map(|name| format!("a step waits for limit `{name}`")).unwrap_or_default()
             }
         };
-        let ledger = session.rollbacks.as_ref().and_then(|it| it.with_listed_steps());
         Summary {
             id: session.id.clone(),
             generation: session.generation,
@@ -95,8 +94,8 @@ impl Summary {
             agent: session.host().map(|host| host.agent.clone()),
             workflow: session.workflow.clone(),
             flow: session.flow.options(),
-            orphans: session.open_step_count(),
-            resolutions: ledger.map(|it| it.resolutions.clone()).unwrap_or_default(),
+            orphans: session.past.open_step_count(),
+            resolutions: session.past.resolutions().to_vec(),
             provenance: session.provenance.clone(),
             erased_blobs: Vec::new(),
             erased_at: 0,
@@ -137,7 +136,7 @@ impl Details {
     pub fn of(session: &AppSession, revision: &Revision) -> Self {
         let spec = &revision.spec;
         let network = session.network(spec);
-        let roles = || network.role_ids().zip(&session.roles);
+        let roles = || network.role_ids().zip(&session.past.roles);
         let mut outcomes: Vec<(RoleId, &StepOutcome)> = Vec::new();
         for (id, role) in roles() {
             outcomes.extend(role.journal.events.iter().filter_map(|event| match event {
@@ -146,16 +145,19 @@ impl Details {
             }));
         }
         outcomes.sort_by_key(|(_, outcome)| outcome.order);
-        let mut steps = session.activity.past_steps.clone();
+        let mut steps = session.past.activity.past_steps.clone();
         let retried = retried(session);
         for (role, outcome) in outcomes {
-            session.activity.reruns.fold(&mut steps, role, &outcome.attempt, Some(outcome));
+            session.past.activity.reruns.fold(&mut steps, role, &outcome.attempt, Some(outcome));
             if let Some(step) = steps.last_mut() {
                 step.retrying = outcome.verdict != Verdict::Ok && retried.contains(&(role, &outcome.attempt.key));
             }
         }
         for (id, role) in roles() {
-            role.journal.begun.iter().for_each(|attempt| session.activity.reruns.fold(&mut steps, id, attempt, None));
+            role.journal
+                .begun
+                .iter()
+                .for_each(|attempt| session.past.activity.reruns.fold(&mut steps, id, attempt, None));
         }
         let mut agents = vec![Vec::new(); network.roles.len()];
         for (seat, _) in spec.spread.iter().flat_map(|_| seats(spec, network)) {
@@ -173,14 +175,14 @@ impl Details {
         });
         let ledger = session.peek_rollbacks();
         Details {
-            input: session.input.clone(),
+            input: session.past.input.clone(),
             result: None,
             result_role: spec.result_role_in(network),
             roles: details.collect(),
             steps,
-            branches: session.activity.branches.clone(),
-            recoveries: session.activity.recoveries.clone(),
-            log: session.activity.log.clone(),
+            branches: session.past.activity.branches.clone(),
+            recoveries: session.past.activity.recoveries.clone(),
+            log: session.past.activity.log.clone(),
             rollbacks: ledger.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
             orphaned: ledger.iter().flat_map(|it| it.orphaned()).collect(),
             published: session.signals.inbox().map(|inbox| inbox.published.clone()).unwrap_or_default(),
@@ -232,7 +234,7 @@ pub struct RoleDetails {
 /// The failed attempts, by role and key, whose backoff is running or has passed.
 fn retried(session: &AppSession) -> BTreeSet<(RoleId, &str)> {
     let mut timers: Vec<_> = session.timers.iter().map(|timer| (timer.role, timer.key.as_str())).collect();
-    for (id, role) in (0..).map(RoleId).zip(&session.roles) {
+    for (id, role) in (0..).map(RoleId).zip(&session.past.roles) {
         // A cancellation or a runtime-taken branch abandons the steps before it.
         let events = role.journal.events.iter().rev();
         for event in events.take_while(|event| !matches!(event, Event::Cancelled | Event::Taken(_))) {
@@ -245,7 +247,7 @@ fn retried(session: &AppSession) -> BTreeSet<(RoleId, &str)> {
 }
 
 /// Why it is in [`Phase::Queued`].
-fn queued_reason(session: &AppSession, spec: &RevisionSpec) -> String {
+fn queued_reason(session: &SessionHead, spec: &RevisionSpec) -> String {
     if session.flow.max_concurrent_per_key().is_some() {
         format!("key `{}` waits for its turn under `max_concurrent_per_key` or `max_concurrent`", session.flow.key())
     } else if !session.workflow.is_empty() && spec.max_concurrent.is_some() {

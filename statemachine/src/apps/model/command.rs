@@ -11,8 +11,8 @@ use super::interactions::ledger::Choices;
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
 use super::{
-    AffectedStep, Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Record, Reference, Report,
-    RevisionId, RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext,
+    AffectedStep, Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Record, RecordId, Reference,
+    Report, RevisionId, RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId, StoreId};
@@ -105,6 +105,13 @@ pub enum AppCommand {
     Transfer(Box<Transfer>),
     /// From the leader: adds or updates the record of a blob store, or with `None` deletes it.
     RecordStore(StoreId, Option<UsedStore>),
+    /// From the leader: writes the pasts of these sessions to the history store, if they still wait.
+    Offload(Vec<Generation>),
+    /// From the leader: no node has this record intact, or one has it again.
+    MarkRecord {
+        record: RecordId,
+        is_lost: bool,
+    },
 }
 
 impl AppCommand {
@@ -141,6 +148,8 @@ impl AppCommand {
             | AppCommand::Promote(_)
             | AppCommand::Adopt(_)
             | AppCommand::Transfer(_)
+            | AppCommand::Offload(_)
+            | AppCommand::MarkRecord { .. }
             | AppCommand::Rebind(_)
             | AppCommand::Rollout(..)
             | AppCommand::Report(_)

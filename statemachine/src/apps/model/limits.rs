@@ -42,7 +42,9 @@ pub const KEY_BYTES: usize = 1_024;
 pub const TEXT_BYTES: usize = 4 << 10;
 /// Unfinished sessions.
 pub const SESSIONS: usize = 4_000_000;
-/// Bytes of the journals and inputs of all unfinished sessions, above which new sessions are rejected. A snapshot has at most 4 GiB.
+/// The estimated size of a session above which it is not offloaded. Its record has to fit into one message between nodes.
+pub const OFFLOADED_BYTES: u64 = 12 << 20;
+/// The estimated memory of all unfinished sessions, above which new sessions are rejected. A snapshot has at most 4 GiB.
 pub const LIVE_BYTES: u64 = 3 << 30;
 /// Sessions that one agent hosts at a time.
 pub const SESSIONS_PER_AGENT: usize = 4_096;

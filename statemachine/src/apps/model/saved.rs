@@ -79,14 +79,14 @@ impl Saved {
             app: spec.app.clone(),
             network: session.network(spec).clone(),
             seed: session.seed,
-            input: session.input.clone(),
+            input: session.past.input.clone(),
             started: session.lifecycle.not_before,
-            roles: session.roles.iter().map(|role| (role.journal.clone(), role.question.clone())).collect(),
+            roles: session.past.roles.iter().map(|role| (role.journal.clone(), role.question.clone())).collect(),
             timers: session.timers.clone(),
             signals: session.signals.buffered.clone(),
             signalled: session.signals.count,
             steps: session.steps,
-            past_steps: session.activity.past_steps.clone(),
+            past_steps: session.past.activity.past_steps.clone(),
             version: session.version,
             external: spec.external_roles(),
             workflow: session.workflow.clone(),
@@ -111,7 +111,7 @@ impl Saved {
     /// Copies a session with the checkpoints that its app keeps for forks, and that its code can replay.
     pub fn for_forks(session: &AppSession, spec: &RevisionSpec) -> Self {
         let is_kept = |copy: &&EarlierCopy| spec.kept_checkpoints > 0 && copy.revision == session.revision;
-        let earlier = session.earlier.iter().filter(is_kept).cloned().collect();
+        let earlier = session.past.earlier.iter().filter(is_kept).cloned().collect();
         Saved { earlier, keeps_blobs: true, ..Saved::copy(session, spec) }
     }
 

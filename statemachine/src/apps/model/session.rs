@@ -1,11 +1,17 @@
-//! An unfinished session of an application.
+//! An unfinished session of an application: its [`Past`], and the rest, which is its *head*.
+//!
+//! The past of a waiting session may be [`offloaded`] to disk. Code that takes an [`AppSession`] has the past. Code that takes a
+//! [`SessionHead`] works for every session, and cannot name the past's fields.
 
 pub(crate) mod activity;
 pub(crate) mod binding;
 pub(crate) mod flow;
 pub(crate) mod lifecycle;
+pub(crate) mod offloaded;
 mod packing;
+pub(crate) mod past;
 pub(crate) mod placement;
+pub(crate) mod retries;
 pub(crate) mod rule_set;
 pub(crate) mod steps;
 pub mod timeline;
@@ -19,12 +25,13 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use self::packing::PackedRollbacks;
+use self::past::{AnyPast, Past, PastChange};
 use self::placement::seats;
 use super::provenance::Provenance;
 use super::{
-    Activity, AppEffect, Binding, ChildRequest, Children, EarlierCopy, Event, Inbox, Journal, Lifecycle, LogLine,
-    OutgoingSignals, Payload, Phase, Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow,
-    Signals, Timers, Traces, Wait, limits,
+    AppEffect, Binding, ChildRequest, Children, Event, Exchange, Journal, Lifecycle, LogLine, OutgoingSignals, Payload,
+    Phase, Placement, Question, RequestKey, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers,
+    Traces, Wait, limits,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
@@ -37,9 +44,12 @@ const ROLE_BYTES: usize = 136;
 /// The estimated memory of one role of a network.
 const PARTICIPANT_BYTES: usize = 1 << 10;
 
+/// A session whose past may be in memory or on disk.
+pub type SessionHead = AppSession<dyn AnyPast>;
+
 /// Each part owns its fields. A change that spans parts is a rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppSession {
+pub struct AppSession<P: ?Sized = Past> {
     pub id: SessionId,
     pub generation: Generation,
     pub revision: RevisionId,
@@ -55,7 +65,6 @@ pub struct AppSession {
     pub stable_keys: bool,
     /// It has moved to a protocol that may differ in the messages before its checkpoints.
     pub has_unchecked_past: bool,
-    pub(crate) input: Payload,
     pub labels: BTreeMap<String, String>,
     pub provenance: Option<Box<Provenance>>,
     /// The prefix of the apps that it and its descendants may start as children.
@@ -63,28 +72,59 @@ pub struct AppSession {
     pub lifecycle: Lifecycle,
     pub placement: Placement,
     pub binding: Binding,
-    pub roles: Vec<RoleState>,
     /// The number of step outcomes so far.
     pub(crate) steps: u64,
-    pub rollbacks: Option<PackedRollbacks>,
-    /// See [`RevisionSpec::kept_checkpoints`]. Oldest first.
-    pub(crate) earlier: Vec<EarlierCopy>,
     pub(crate) timers: Timers,
     pub signals: Signals,
     pub children: Children,
     pub(crate) outgoing_signals: Option<Box<OutgoingSignals>>,
     pub flow: SessionFlow,
     pub(crate) traces: Traces,
-    pub activity: Activity,
     /// The version of its [`Notices`](crate::apps::views::directive::Notices).
     pub(crate) version: u64,
-    /// An estimate of its memory.
+    /// An estimate of its memory, with its past.
     pub(crate) bytes: u64,
     /// The size of its outputs in the history store.
     pub(crate) spilled_bytes: u64,
+    pub past: P,
 }
 
-impl AppSession {
+impl<P> AppSession<P> {
+    /// The same head with another past, and the past that it had.
+    fn replace_past<Q>(self, new: Q) -> (AppSession<Q>, P) {
+        let session = AppSession {
+            id: self.id,
+            generation: self.generation,
+            revision: self.revision,
+            workflow: self.workflow,
+            network: self.network,
+            reshape: self.reshape,
+            seed: self.seed,
+            stable_keys: self.stable_keys,
+            has_unchecked_past: self.has_unchecked_past,
+            labels: self.labels,
+            provenance: self.provenance,
+            apps: self.apps,
+            lifecycle: self.lifecycle,
+            placement: self.placement,
+            binding: self.binding,
+            steps: self.steps,
+            timers: self.timers,
+            signals: self.signals,
+            children: self.children,
+            outgoing_signals: self.outgoing_signals,
+            flow: self.flow,
+            traces: self.traces,
+            version: self.version,
+            bytes: self.bytes,
+            spilled_bytes: self.spilled_bytes,
+            past: new,
+        };
+        (session, self.past)
+    }
+}
+
+impl<P: AnyPast + ?Sized> AppSession<P> {
     /// The session's protocol, at its sizes. `spec` is that of its revision.
     pub fn network<'a>(&'a self, spec: &'a RevisionSpec) -> &'a Shared<Network> {
         self.network.as_ref().unwrap_or(&spec.network)
@@ -98,12 +138,6 @@ impl AppSession {
     /// See [`Start::sessions`](super::Start::sessions).
     pub(crate) fn session_prefix(&self) -> &str {
         self.outgoing_signals.as_ref().map_or("", |posts| posts.sessions.as_str())
-    }
-
-    /// A copy for a trial in other workers.
-    #[must_use]
-    pub fn with_binding(&self, binding: Binding) -> AppSession {
-        AppSession { binding, ..self.clone() }
     }
 
     pub fn host(&self) -> Option<&Host> {
@@ -136,28 +170,26 @@ impl AppSession {
     }
 
     pub(crate) fn log_line(&mut self, role: RoleId, level: &str, text: String, time: EntryTime) {
-        self.bytes += self.activity.log.push(LogLine { time, role, level: level.to_owned(), text });
+        self.change_past(PastChange::Log(LogLine { time, role, level: level.to_owned(), text }));
     }
 
-    /// Recomputes [`AppSession::bytes`]. Between calls it only grows.
-    pub(crate) fn measure(&mut self) {
-        let roles = self.roles.iter().map(|role| ROLE_BYTES + role.journal.bytes());
-        let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
+    /// Changes its past now, or when that is loaded.
+    pub(crate) fn change_past(&mut self, change: PastChange) {
+        self.bytes = self.bytes.saturating_add_signed(self.past.change(change));
+    }
+
+    /// An estimate of its memory without its past.
+    fn head_bytes(&self) -> usize {
         // Only moves turn patches off, and the sessions of a rollout share their protocol.
         let network = self.network.as_ref().filter(|network| network.patches.values().all(|is_on| *is_on));
         let network = network.map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
-        let own = SESSION_BYTES + self.input.size() + network + self.interaction_bytes();
-        let own = own + self.signals.successor.as_ref().map_or(0, |successor| successor.bytes());
-        let own = own + self.activity.timeline.bytes();
-        let own = own + self.earlier.iter().map(|copy| copy.encoded.len() + copy.overwritten.bytes()).sum::<usize>();
-        self.bytes = (own + roles.chain(outputs).sum::<usize>()) as u64 + self.activity.log.bytes;
+        let successor = self.signals.successor.as_ref().map_or(0, |successor| successor.bytes());
+        SESSION_BYTES + network + self.signals.bytes() + successor
     }
 
-    /// The estimated memory of its ledger, its inbox and its buffered signals.
-    pub(crate) fn interaction_bytes(&self) -> usize {
-        let signals: usize = self.signals.buffered.iter().map(|signal| signal.payload.size()).sum();
-        let ledger = self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
-        signals + ledger + self.signals.inbox().map_or(0, Inbox::bytes)
+    /// An estimate of the memory that it takes now.
+    pub fn memory(&self) -> u64 {
+        self.bytes.saturating_sub(self.past.offloaded().map_or(0, |past| past.bytes))
     }
 
     /// The id that a child gets, and the one that it gets if an earlier session holds the first.
@@ -177,24 +209,8 @@ impl AppSession {
 
     /// Whether a role waits for a signal, a callback or an external role.
     pub fn awaits_answer(&self) -> bool {
-        !self.open_waits().is_empty() || self.roles.iter().any(|role| role.question.is_some())
-    }
-
-    /// The time of a buffered signal, if it came after its role's last timer or wait had run out, and the role has begun nothing else since.
-    /// With `skips_sends`, the messages and outputs that it has sent since do not count.
-    pub fn late_since(&self, number: u64, skips_sends: bool) -> Option<EntryTime> {
-        let signal = self.signals.buffered.iter().find(|signal| signal.number == number)?;
-        let journal = &self.roles[signal.role.index()].journal;
-        let timers = || self.timers.iter().filter(|timer| timer.role == signal.role);
-        let is_skipped = |event: &&Event| skips_sends && matches!(event, Event::Sent { .. } | Event::Output);
-        let last = journal.events.iter().rev().find(|event| !is_skipped(event));
-        let has_timed_out = timers().next().is_some() || matches!(last, Some(Event::Fired(_) | Event::Withdrawn(_)));
-        let may_return = has_timed_out
-            && timers().all(|timer| timer.due <= signal.time)
-            && journal.begun.is_empty()
-            && self.children.unfinished.is_empty()
-            && self.lifecycle.pause.is_none();
-        may_return.then_some(signal.time)
+        !self.open_waits().is_empty()
+            || (0..).map(RoleId).take(self.past.role_count()).any(|role| self.past.question(role).is_some())
     }
 
     pub(crate) fn is_debouncing(&self) -> bool {
@@ -206,9 +222,9 @@ impl AppSession {
         self.host_of(Seat { role, copy: 0 })
     }
 
-    /// The rollback state for an assignment or a saved copy. Omits staged checkpoints, which are void once their assignment has ended.
-    pub fn rollbacks(&self) -> Option<Box<Rollbacks>> {
-        let mut rollbacks = self.peek_rollbacks().map(|rollbacks| Box::new(rollbacks.into_owned()));
+    /// The rollback state for an assignment or a saved copy. `None` also if the past is offloaded.
+    fn assignable_rollbacks(&self) -> Option<Box<Rollbacks>> {
+        let mut rollbacks = self.past.loaded()?.rollbacks.as_ref().map(|it| Box::new(it.peek().into_owned()));
         if let Some(rollbacks) = &mut rollbacks {
             (rollbacks.staged, rollbacks.is_staging) = (Vec::new(), false);
         }
@@ -218,21 +234,12 @@ impl AppSession {
         rollbacks
     }
 
-    /// See [`PackedRollbacks::peek`].
-    pub fn peek_rollbacks(&self) -> Option<Cow<'_, Rollbacks>> {
-        self.rollbacks.as_ref().map(PackedRollbacks::peek)
-    }
-
-    /// The number of its listed steps that no operator has resolved.
-    pub fn open_step_count(&self) -> u64 {
-        self.rollbacks
-            .as_ref()
-            .and_then(PackedRollbacks::with_listed_steps)
-            .map_or(0, |it| it.open_steps().len() as u64)
-    }
-
-    pub(crate) fn rollbacks_mut(&mut self) -> &mut Rollbacks {
-        self.rollbacks.get_or_insert_default()
+    /// Prepares the ledger for a new assignment.
+    pub(crate) fn unstage_rollbacks(&mut self) {
+        let rollbacks = self.assignable_rollbacks();
+        if let Some(past) = self.past.loaded_mut() {
+            past.rollbacks = rollbacks.map(Into::into);
+        }
     }
 
     pub fn host_of(&self, seat: Seat) -> Option<&Host> {
@@ -248,6 +255,67 @@ impl AppSession {
         let here =
             seats(spec, network).filter(move |(seat, _)| self.host_of(*seat).is_some_and(|it| it.agent == *agent));
         here.map(|(seat, _)| network.role_name(seat.role))
+    }
+}
+
+impl AppSession {
+    /// A copy for a trial in other workers.
+    #[must_use]
+    pub fn with_binding(&self, binding: Binding) -> AppSession {
+        AppSession { binding, ..self.clone() }
+    }
+
+    /// Recomputes [`AppSession::bytes`]. Between calls it only grows.
+    pub(crate) fn measure(&mut self) {
+        let roles = self.past.roles.iter().map(|role| ROLE_BYTES + role.journal.bytes());
+        let outputs = self.past.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
+        let ledger = self.past.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
+        let own = self.head_bytes() + self.past.input.size() + ledger;
+        let own = own + self.past.activity.timeline.bytes();
+        let own =
+            own + self.past.earlier.iter().map(|copy| copy.encoded.len() + copy.overwritten.bytes()).sum::<usize>();
+        self.bytes = (own + roles.chain(outputs).sum::<usize>()) as u64 + self.past.activity.log.bytes;
+    }
+
+    /// The estimated memory of its ledger, its inbox and its buffered signals.
+    pub(crate) fn interaction_bytes(&self) -> usize {
+        self.signals.bytes() + self.past.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes())
+    }
+
+    /// The time of a buffered signal, if it came after its role's last timer or wait had run out, and the role has begun nothing else since.
+    /// With `skips_sends`, the messages and outputs that it has sent since do not count.
+    pub fn late_since(&self, number: u64, skips_sends: bool) -> Option<EntryTime> {
+        let signal = self.signals.buffered.iter().find(|signal| signal.number == number)?;
+        let journal = &self.past.roles[signal.role.index()].journal;
+        let timers = || self.timers.iter().filter(|timer| timer.role == signal.role);
+        let is_skipped = |event: &&Event| skips_sends && matches!(event, Event::Sent { .. } | Event::Output);
+        let last = journal.events.iter().rev().find(|event| !is_skipped(event));
+        let has_timed_out = timers().next().is_some() || matches!(last, Some(Event::Fired(_) | Event::Withdrawn(_)));
+        let may_return = has_timed_out
+            && timers().all(|timer| timer.due <= signal.time)
+            && journal.begun.is_empty()
+            && self.children.unfinished.is_empty()
+            && self.lifecycle.pause.is_none();
+        may_return.then_some(signal.time)
+    }
+
+    /// The rollback state for an assignment or a saved copy. Omits staged checkpoints, which are void once their assignment has ended.
+    pub fn rollbacks(&self) -> Option<Box<Rollbacks>> {
+        self.assignable_rollbacks()
+    }
+
+    /// See [`PackedRollbacks::peek`].
+    pub fn peek_rollbacks(&self) -> Option<Cow<'_, Rollbacks>> {
+        self.past.rollbacks.as_ref().map(PackedRollbacks::peek)
+    }
+
+    pub(crate) fn rollbacks_mut(&mut self) -> &mut Rollbacks {
+        self.past.rollbacks.get_or_insert_default()
+    }
+
+    /// A request that the session has accepted, with its reply if it has one.
+    pub fn exchange(&self, key: &RequestKey) -> Option<&Exchange> {
+        self.signals.inbox()?.exchanges.iter().find(|it| it.key == *key)
     }
 }
 

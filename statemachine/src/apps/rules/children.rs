@@ -19,7 +19,7 @@ use crate::apps::model::provenance::{Ancestor, PARENT_LABEL, Provenance, Starter
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{
     AppEffect, AppSession, Change, Child, ChildOutcome, ChildRequest, Decision, FiredTimer, Parent, Payload, Record,
-    Report, RevisionId, Start, StartChild, Status, StopNote, limits, truncated,
+    Report, RevisionId, SessionHead, Start, StartChild, Status, StopNote, limits, truncated,
 };
 use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
@@ -73,7 +73,7 @@ pub(crate) fn transfer_child(
     }
 }
 
-fn tell_parent(session: &mut AppSession, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {
+fn tell_parent(session: &mut SessionHead, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {
     session.bytes += outcome.result.size() as u64;
     if let Some(key) = key {
         session.timers.add_fired(role, FiredTimer { key, time: now, outcome: Some(Box::new(outcome)) });
@@ -84,7 +84,7 @@ fn tell_parent(session: &mut AppSession, role: RoleId, key: Option<String>, outc
 pub(crate) fn start_next(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
     let retry_time = context.state.session(generation).and_then(|parent| parent.children.retry_time());
     if retry_time.is_some_and(|at| at <= context.now) {
-        context.change(generation, |parent, _, _| parent.children.retry())?;
+        context.change_head(generation, |parent, _, _| parent.children.retry())?;
     }
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
     let next = parent.children.at(ChildStage::AwaitsWake).next().map(|(at, _)| at);
@@ -108,7 +108,7 @@ fn start_child(
     at: Place,
     network: Result<Option<(RevisionId, Shared<Network>)>, Refusal>,
 ) -> Result<(), Refusal> {
-    let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let parent = context.loaded(generation).ok_or(Refusal::Stale)?;
     let request = &parent.children.unfinished[at].request;
     if !parent.possible_child_ids(&request.id).iter().all(|id| context.state.history.knows(id)) {
         // The leader expected another child to be next. This one stays requested, so the leader proposes its start again.
@@ -122,7 +122,7 @@ fn start_child(
         _ => request.id.clone(),
     };
     // A fork has its original's seed, and may have the id of a deleted fork.
-    let fork = parent.rollbacks.as_ref().and_then(|it| it.originals.last()).map_or("", |it| &it.next_execution);
+    let fork = parent.past.rollbacks.as_ref().and_then(|it| it.originals.last()).map_or("", |it| &it.next_execution);
     let seed =
         blake3::Hasher::new().update(&parent.seed).update(request.id.0.as_bytes()).update(fork.as_bytes()).finalize();
     let mut start = Start {
@@ -175,7 +175,7 @@ fn start_child(
         let mut child = parent.children.unfinished.get_mut(at);
         (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
         let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);
-        let ledger = parent.rollbacks.as_mut().filter(|_| start.id != child.request.id);
+        let ledger = parent.past.rollbacks.as_mut().filter(|_| start.id != child.request.id);
         if let Some(calls) = ledger.and_then(|it| it.effects.get_mut(&role)) {
             calls.rename_child(&child.request.id.0, &start.id.0);
         }
@@ -200,7 +200,7 @@ fn start_child(
 /// Handles a finished session: passes its outcome to its parent, and cancels its children.
 pub(crate) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, outcome: ChildOutcome) {
     let now = context.now;
-    let tell = |parent: &mut AppSession, effects: &mut Vec<AppEffect>| {
+    let tell = |parent: &mut SessionHead, effects: &mut Vec<AppEffect>| {
         let Some(at) = parent.children.unfinished.find(ChildStage::Started(session.generation)) else {
             return;
         };
@@ -212,25 +212,24 @@ pub(crate) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, out
     };
     if let Some(parent) = session.children.parent {
         // The parent may have finished first.
-        drop(context.change(parent.generation, |parent, _, effects| tell(parent, effects)));
+        drop(context.change_head(parent.generation, |parent, _, effects| tell(parent, effects)));
     }
     cancel(context, &session.id, &session.children.unfinished);
 }
 
 /// Cancels the children that a session had when it began to stop. Children that its cleanup starts keep running.
 pub(crate) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation) {
-    let is_due = |session: &AppSession| session.lifecycle.stop.as_ref().is_some_and(|stop| !stop.reached_children);
+    let is_due = |session: &SessionHead| session.lifecycle.stop.as_ref().is_some_and(|stop| !stop.reached_children);
     if !context.state.session(generation).is_some_and(is_due) {
         return;
     }
-    let taken = context.change(generation, |session, _, _| {
+    let taken = context.change_head(generation, |session, _, _| {
         session.lifecycle.stop.iter_mut().for_each(|stop| stop.reached_children = true);
         let replays = session.lifecycle.stop.as_ref().is_some_and(|stop| !stop.cuts_replay);
-        let ledger = session.rollbacks.as_ref().filter(|_| replays && session.placement.rules().stops);
+        let can_await = replays && session.placement.rules().stops;
         // A role's cleanup waits for the ends of its children.
-        let is_awaited = |it: &Child| {
-            it.request.on_finish.is_some() && ledger.is_some_and(|all| all.edition_rules(it.role).settles_calls)
-        };
+        let is_awaited =
+            |it: &Child| it.request.on_finish.is_some() && can_await && session.past.settles_calls(it.role);
         let dropped: Listing<Child> = session.children.unfinished.extract(|it| !is_awaited(it)).into_iter().collect();
         let awaited = session.children.unfinished.iter().filter(|it| !it.request.is_protected);
         let awaited: Vec<SessionId> = awaited.map(|it| it.request.id.clone()).collect();
@@ -267,7 +266,7 @@ fn cancel_awaited(context: &mut ApplyContext<'_>, parent: Generation, id: &Sessi
         return;
     }
     let now = context.now;
-    drop(context.change(parent, |parent, _, effects| {
+    drop(context.change_head(parent, |parent, _, effects| {
         let Child { role, request, .. } = parent.children.unfinished.remove(at);
         parent.traces.forget_child(&request.id);
         let outcome = ChildOutcome { id: request.id, status: Status::Cancelled, reason, result: Payload::default() };

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 
 use super::invariants::Facts;
 use super::observations::{self, Counters, EventWatch};
-use crate::apps::model::{AppEffect, AppSession, RevisionSpec};
+use super::offloading;
+use crate::apps::model::{AppEffect, AppSession, Revision, RevisionId, RevisionSpec, SessionHead};
 use crate::apps::state::buckets::Reservations;
 use crate::apps::state::index::AppIndex;
 use crate::apps::state::keys::Keys;
@@ -13,6 +14,7 @@ use crate::cluster::features::Level;
 use crate::cluster::leases::Leases;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::reply::Refusal;
+use crate::shared::SharedMap;
 
 /// The state that applying one `AppCommand` may read and change.
 pub(crate) struct ApplyContext<'a> {
@@ -29,43 +31,66 @@ pub(crate) struct ApplyContext<'a> {
 }
 
 impl ApplyContext<'_> {
-    /// Changes one session and keeps the index up to date.
+    /// An unfinished session that is in memory: an agent runs it, it has never run, or the entry has [loaded](super::offloading) it.
+    pub(crate) fn loaded(&self, generation: Generation) -> Option<&AppSession> {
+        debug_assert!(!self.state.offloaded.contains_key(&Reverse(generation)), "session {generation} is offloaded");
+        self.state.loaded(generation)
+    }
+
+    /// Changes a [loaded](ApplyContext::loaded) session, and keeps the index up to date.
     pub(crate) fn change<T>(
         &mut self,
         generation: Generation,
         rule: impl FnOnce(&mut AppSession, &RevisionSpec, &mut Vec<AppEffect>) -> T,
     ) -> Result<T, Refusal> {
+        debug_assert!(!self.state.offloaded.contains_key(&Reverse(generation)), "session {generation} is offloaded");
         let Apps { sessions, revisions, .. } = &mut *self.state;
         let session = sessions.get_mut(&Reverse(generation)).ok_or(Refusal::Stale)?.to_mut();
-        let spec = &revisions.get(&session.revision).ok_or(Refusal::Stale)?.spec;
-        let spec = spec.workflow(&session.workflow).ok_or(Refusal::Stale)?;
-        let keys = Keys::of(session).into_owned();
-        let (counters, before) = (Counters::of(session), EventWatch::of(session));
-        let facts = Facts::before_change(session);
-        let reservations = Reservations::of(session, &spec.app);
+        let spec = spec_in(revisions, session)?;
+        let before = Before::of(session, spec);
         let result = rule(session, spec, self.effects);
-        session.flow.drop_idle_permits(&session.lifecycle.phase);
-        let recoveries = counters.compare(session, &spec.app, self.now, self.effects);
-        let changes = before.changes(session, spec, recoveries);
-        self.effects.extend(changes.into_iter().map(|kind| observations::event(session, spec, self.now, kind)));
-        self.index.update(&spec.app, Some(&keys), Some(&Keys::of(session)));
-        reservations.ended_in(session).spend(self.state, &mut self.index.buckets, self.now, self.level);
+        let ended = before.compare(session, spec, self.now, (self.index, self.effects));
+        self.complete_change(generation, ended);
+        Ok(result)
+    }
+
+    /// Changes any unfinished session, and keeps the index up to date.
+    pub(crate) fn change_head<T>(
+        &mut self,
+        generation: Generation,
+        rule: impl FnOnce(&mut SessionHead, &RevisionSpec, &mut Vec<AppEffect>) -> T,
+    ) -> Result<T, Refusal> {
+        if self.state.loaded(generation).is_some() {
+            return self.change(generation, |session, spec, effects| rule(session, spec, effects));
+        }
+        let Apps { offloaded, revisions, .. } = &mut *self.state;
+        let session = offloaded.get_mut(&Reverse(generation)).ok_or(Refusal::Stale)?.to_mut();
+        let spec = spec_in(revisions, session)?;
+        let before = Before::of(session, spec);
+        let result = rule(session, spec, self.effects);
+        offloading::pause_if_lost(session);
+        let ended = before.compare(session, spec, self.now, (self.index, self.effects));
+        self.complete_change(generation, ended);
+        Ok(result)
+    }
+
+    fn complete_change(&mut self, generation: Generation, (ended, facts): (Reservations, Option<Facts>)) {
+        ended.spend(self.state, &mut self.index.buckets, self.now, self.level);
         self.effects.push(AppEffect::Changed(generation));
         if let Some(facts) = facts
             && let Some(session) = self.state.session(generation)
         {
             facts.check_change(session, self.state);
         }
-        Ok(result)
     }
 
     /// Packs the ledgers of the changed sessions that no agent runs. It follows all rules, since reading a ledger unpacks it.
     pub(super) fn pack_waiting(&mut self) {
         for effect in &*self.effects {
             if let AppEffect::Changed(generation) = effect
-                && self.state.session(*generation).is_some_and(|it| it.rollbacks.is_some() && it.host().is_none())
+                && self.state.loaded(*generation).is_some_and(|it| it.past.rollbacks.is_some() && it.host().is_none())
                 && let Some(session) = self.state.sessions.get_mut(&Reverse(*generation))
-                && let Some(rollbacks) = &mut session.to_mut().rollbacks
+                && let Some(rollbacks) = &mut session.to_mut().past.rollbacks
             {
                 rollbacks.pack();
             }
@@ -73,6 +98,52 @@ impl ApplyContext<'_> {
     }
 }
 
+fn spec_in<'a>(
+    revisions: &'a SharedMap<RevisionId, Revision>,
+    session: &SessionHead,
+) -> Result<&'a RevisionSpec, Refusal> {
+    let spec = revisions.get(&session.revision).and_then(|revision| revision.spec.workflow(&session.workflow));
+    Ok(spec.ok_or(Refusal::Stale)?)
+}
+
+/// What a session was before a rule changed it.
+struct Before {
+    keys: Keys<'static>,
+    counters: Counters,
+    events: EventWatch,
+    facts: Option<Facts>,
+    reservations: Reservations,
+}
+
+impl Before {
+    fn of(session: &SessionHead, spec: &RevisionSpec) -> Self {
+        Before {
+            keys: Keys::of(session).into_owned(),
+            counters: Counters::of(session),
+            events: EventWatch::of(session),
+            facts: Facts::before_change(session),
+            reservations: Reservations::of(session, &spec.app),
+        }
+    }
+
+    /// Emits the events of the change and updates the index. Returns the reservations that have ended, and the facts to check.
+    fn compare(
+        self,
+        session: &mut SessionHead,
+        spec: &RevisionSpec,
+        now: EntryTime,
+        (index, effects): (&mut AppIndex, &mut Vec<AppEffect>),
+    ) -> (Reservations, Option<Facts>) {
+        session.flow.drop_idle_permits(&session.lifecycle.phase);
+        let recoveries = self.counters.compare(session, &spec.app, now, effects);
+        let changes = self.events.changes(session, spec, recoveries);
+        effects.extend(changes.into_iter().map(|kind| observations::event(session, spec, now, kind)));
+        index.update(&spec.app, Some(&self.keys), Some(&Keys::of(session)));
+        (self.reservations.ended_in(session), self.facts)
+    }
+}
+
+/// The [loaded](ApplyContext::loaded) session that a command names.
 pub(crate) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> Result<&'a AppSession, Refusal> {
-    unfinished_in(context.state, id)
+    context.loaded(unfinished_in(context.state, id)?.generation).ok_or(Refusal::Stale)
 }

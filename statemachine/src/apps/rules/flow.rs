@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use super::context::ApplyContext;
 use crate::apps::model::interactions::permits::Stage;
-use crate::apps::model::{AppSession, BucketId, Debounce, REFERENCE, RevisionSpec, Start, limits};
+use crate::apps::model::{AppSession, BucketId, Debounce, REFERENCE, RevisionSpec, SessionHead, Start, limits};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
 use crate::reply::{AppReply, Refusal};
@@ -43,14 +43,14 @@ pub(crate) fn pass_turn(context: &mut ApplyContext<'_>, generation: Generation) 
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let next = context.index.admissions.successor(session, &context.state.spec_of(session).app);
     let entry = context.entry;
-    next.map_or(Ok(()), |next| context.change(next, |next, _, _| next.flow.set_turn(entry)))
+    next.map_or(Ok(()), |next| context.change_head(next, |next, _, _| next.flow.set_turn(entry)))
 }
 
 /// If a debounced session is still waiting for this id or key, gives it the input, labels, priority, timeout and trace of the new start.
 pub(crate) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<AppReply> {
     let (Debounce { quiet_ms, scope }, now) = (start.debounce.as_ref()?, context.now);
     let ((_, spec), key) = (context.state.resolve_for(&start.app, start.pin.as_deref()).ok()?, &start.flow.key);
-    let is_open = |session: &&AppSession| {
+    let is_open = |session: &&SessionHead| {
         session.is_debouncing()
             && session.lifecycle.not_before > now
             && session.id.0.starts_with(scope)
@@ -65,7 +65,7 @@ pub(crate) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<
         }
     }?;
     let replace = |session: &mut AppSession, spec: &RevisionSpec, _: &mut Vec<_>| {
-        (session.input, session.labels) = (start.input.clone(), start.labels.clone());
+        (session.past.input, session.labels) = (start.input.clone(), start.labels.clone());
         session.flow.set_priority(start.flow.priority);
         session.traces.join(start.trace.as_ref());
         // The app's name has both prefixes, so the longer one implies the other.
@@ -101,13 +101,13 @@ pub(crate) fn grant(context: &mut ApplyContext<'_>, generation: Generation) -> R
     if granted.is_empty() {
         return Ok(());
     }
-    context.change(generation, |session, _, effects| {
+    context.change_head(generation, |session, _, effects| {
         session.flow.grant_permits(&granted);
         session.notify(effects);
     })?;
     for id in served {
         if let Some((_, next, number)) = context.index.buckets.successor(&id, &lane) {
-            context.change(next, |next, _, _| next.flow.permit_mut(number).map(|permit| permit.turn = entry))?;
+            context.change_head(next, |next, _, _| next.flow.permit_mut(number).map(|permit| permit.turn = entry))?;
         }
     }
     Ok(())

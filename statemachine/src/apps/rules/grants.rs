@@ -14,7 +14,7 @@ pub(crate) fn apply(session: &mut AppSession, id: &str, change: &GrantChange) ->
         GrantChange::End => drop(grants.remove(id)),
         GrantChange::Void => {
             let grant = grants.remove(id)?;
-            session.roles.get_mut(grant.role.index())?.journal.begun.remove_key(&grant.attempt.key, |_| true);
+            session.past.roles.get_mut(grant.role.index())?.journal.begun.remove_key(&grant.attempt.key, |_| true);
         }
     }
     // An emptied map keeps its node, which every waiting session would pay for.
@@ -51,7 +51,7 @@ pub(crate) fn list_takeovers(session: &AppSession, listed: &mut Vec<AffectedStep
     for grant in lost.filter(|_| !Mutant::TakeoverNotListed.is_injected()) {
         let (role, key) = (grant.role, grant.attempt.step());
         if !listed.iter().any(|step| step.role == role && step.key == key) {
-            let call = session.rollbacks.as_ref().and_then(|it| it.effects_of(role)?.calls.get(key));
+            let call = session.past.rollbacks.as_ref().and_then(|it| it.effects_of(role)?.calls.get(key));
             let arguments = call.map(|call| call.shown.clone()).unwrap_or_default();
             let name = grant.attempt.name.clone();
             listed.push(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });

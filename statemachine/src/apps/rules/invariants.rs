@@ -9,7 +9,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
 use crate::apps::model::session::placement::Stage;
-use crate::apps::model::{AppSession, DelegationId, Seat};
+use crate::apps::model::{DelegationId, Seat, SessionHead};
 use crate::apps::state::Apps;
 use crate::cluster::leases::Host;
 
@@ -31,19 +31,20 @@ pub(crate) struct Facts {
 
 impl Facts {
     /// `None` in a release build.
-    pub(crate) fn before_change(session: &AppSession) -> Option<Self> {
+    pub(crate) fn before_change(session: &SessionHead) -> Option<Self> {
         cfg!(debug_assertions).then(|| Facts::of(session))
     }
 
-    fn of(session: &AppSession) -> Self {
+    fn of(session: &SessionHead) -> Self {
         let delegations = session.placement.delegations().iter();
         let answer = session.signals.buffered.last().and_then(|signal| Some((signal.role, signal.question?)));
+        let loaded_roles = session.past.loaded().into_iter().flat_map(|past| &past.roles);
         Facts {
             epoch: session.placement.epoch.0,
             host: session.host().cloned(),
             reports: session.placement.sequence,
-            roles: session.roles.len(),
-            released_outputs: session.roles.iter().fold(0, |sum, role| role.outputs.count.saturating_add(sum)),
+            roles: session.past.role_count(),
+            released_outputs: loaded_roles.fold(0, |sum, role| role.outputs.count.saturating_add(sum)),
             remote_seats: delegations
                 .clone()
                 .flat_map(|it| &it.share.seats)
@@ -58,7 +59,7 @@ impl Facts {
 
     /// # Panics
     /// If the change has broken an invariant.
-    pub(crate) fn check_change(&self, session: &AppSession, apps: &Apps) {
+    pub(crate) fn check_change(&self, session: &SessionHead, apps: &Apps) {
         let id = &session.id;
         let is_finished_too = apps.history.in_state(id).is_some() && !Mutant::IdRunsTwice.is_injected();
         assert!(apps.ids.get(id) == Some(&session.generation) && !is_finished_too, "the id `{id}` has two sessions");
@@ -91,9 +92,9 @@ impl Facts {
 }
 
 /// Whether the role has a question or a wait with this number, answered or not.
-fn has_question(session: &AppSession, role: RoleId, number: u64) -> bool {
+fn has_question(session: &SessionHead, role: RoleId, number: u64) -> bool {
     let mut waits = session.signals.waits();
-    let question = session.roles.get(role.index()).and_then(|role| role.question.as_ref());
+    let question = session.past.question(role);
     question.is_some_and(|it| it.number == number) || waits.any(|wait| wait.role == role && wait.number == number)
 }
 

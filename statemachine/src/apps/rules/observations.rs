@@ -7,7 +7,9 @@ use rekindle_protocol::network::Trigger;
 
 use crate::apps::model::effect::Kind;
 use crate::apps::model::session::timeline;
-use crate::apps::model::{AppEffect, AppEvent, AppSession, Event, Measurement, Note, Record, RevisionSpec, Status};
+use crate::apps::model::{
+    AppEffect, AppEvent, Event, Measurement, Note, Record, Recovery, RevisionSpec, SessionHead, Status,
+};
 use crate::ids::{EntryTime, Epoch};
 
 /// A session before a rule changes it.
@@ -18,15 +20,14 @@ pub(crate) struct EventWatch {
 }
 
 impl EventWatch {
-    pub(crate) fn of(session: &AppSession) -> Self {
+    pub(crate) fn of(session: &SessionHead) -> Self {
         EventWatch { epoch: session.placement.epoch, status: Status::of(&session.lifecycle.phase) }
     }
 
     /// The events for the changes that a rule made. `recoveries` is the number of recoveries that the rule added.
-    pub(crate) fn changes(self, session: &AppSession, spec: &RevisionSpec, recoveries: usize) -> Vec<Kind> {
+    pub(crate) fn changes(self, session: &SessionHead, spec: &RevisionSpec, recoveries: usize) -> Vec<Kind> {
         let (status, roles) = (Status::of(&session.lifecycle.phase), &session.network(spec).roles);
-        let added =
-            session.activity.recoveries.iter().skip(session.activity.recoveries.len().saturating_sub(recoveries));
+        let added = recoveries_of(session).iter().skip(recoveries_of(session).len().saturating_sub(recoveries));
         let mut kinds = Vec::new();
         for recovery in added {
             let role = recovery.role.and_then(|role| roles.get(role.index())).map(|role| role.name.clone());
@@ -60,11 +61,11 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    pub(crate) fn of(session: &AppSession) -> Self {
+    pub(crate) fn of(session: &SessionHead) -> Self {
         Counters {
             epoch: session.placement.epoch,
-            recoveries: session.activity.recoveries.len(),
-            last_recovery: session.activity.recoveries.last().map(|it| it.time),
+            recoveries: recoveries_of(session).len(),
+            last_recovery: recoveries_of(session).last().map(|it| it.time),
             discrepancies: discrepancies(session),
         }
     }
@@ -72,7 +73,7 @@ impl Counters {
     /// Emits the measurements for a rule's changes, and returns the number of new recoveries.
     pub(crate) fn compare(
         self,
-        session: &AppSession,
+        session: &SessionHead,
         app: &str,
         now: EntryTime,
         effects: &mut Vec<AppEffect>,
@@ -86,9 +87,8 @@ impl Counters {
         }
         // The session's counter is unsuitable, because it also counts the rollback within a recovery. The list of recoveries is bounded, so
         // once it is full, only the timestamps reveal new ones.
-        let later =
-            session.activity.recoveries.iter().rev().take_while(|it| Some(it.time) > self.last_recovery).count();
-        let new = later.max(session.activity.recoveries.len().saturating_sub(self.recoveries));
+        let later = recoveries_of(session).iter().rev().take_while(|it| Some(it.time) > self.last_recovery).count();
+        let new = later.max(recoveries_of(session).len().saturating_sub(self.recoveries));
         if new > 0 {
             emit(effects, app, Measurement::Recoveries(new as u64));
         }
@@ -96,11 +96,16 @@ impl Counters {
     }
 }
 
-fn discrepancies(session: &AppSession) -> u64 {
-    session.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.discrepancies)
+fn discrepancies(session: &SessionHead) -> u64 {
+    session.past.loaded().and_then(|past| past.rollbacks.as_ref()).map_or(0, |rollbacks| rollbacks.discrepancies)
 }
 
-pub(crate) fn event(session: &AppSession, spec: &RevisionSpec, now: EntryTime, kind: Kind) -> AppEffect {
+/// A change of an offloaded session adds none.
+fn recoveries_of(session: &SessionHead) -> &[Recovery] {
+    session.past.loaded().map_or(&[], |past| &past.activity.recoveries)
+}
+
+pub(crate) fn event(session: &SessionHead, spec: &RevisionSpec, now: EntryTime, kind: Kind) -> AppEffect {
     let (id, generation, at_ms) =
         (session.id.clone(), session.generation, now.0.saturating_sub(session.lifecycle.started.0));
     AppEffect::Event(Arc::new(AppEvent { id, generation, app: spec.name(), at_ms, kind }))
@@ -111,7 +116,7 @@ fn emit(effects: &mut Vec<AppEffect>, app: &str, measurement: Measurement) {
 }
 
 /// Emits the measurements for a record. Called before the record is applied to the session.
-pub(crate) fn measure_record(record: &Record, session: &AppSession, app: &str, effects: &mut Vec<AppEffect>) {
+pub(crate) fn measure_record(record: &Record, session: &SessionHead, app: &str, effects: &mut Vec<AppEffect>) {
     match record {
         Record::Timeline { entries, .. } => {
             for entry in entries {

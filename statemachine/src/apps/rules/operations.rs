@@ -7,8 +7,9 @@ use rekindle_protocol::image::RoleId;
 use super::context::ApplyContext;
 use super::timeline::note_entry;
 use crate::apps::model::provenance::RESTORED_LABEL;
+use crate::apps::model::session::offloaded::Extras;
 use crate::apps::model::session::timeline::{Kind, Operation, cut};
-use crate::apps::model::{Timeline, limits};
+use crate::apps::model::{AppEffect, SessionHead, Timeline, limits};
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
 use crate::cluster::features::{Feature, Level};
@@ -28,30 +29,46 @@ pub(super) fn record(
     let [verb, who, reason] =
         [&operation.verb, &operation.who, &operation.reason].map(|text| cut(text, limits::PREVIEW_BYTES));
     let (now, kind) = (context.now, Kind::Operated(Operation { verb, who, reason }));
+    let before = Earlier::of(context.state, generation);
     // The entry comes first, because the rule may move the session to the history.
-    let before = context.change(generation, |session, _, _| {
-        let before = session.activity.timeline.clone();
-        note_entry(session, now, RoleId(0), kind);
-        before
-    })?;
-    rule(context).inspect_err(|_| reset_timeline(context, generation, before))
+    context.change_head(generation, |session, _, _| note_entry(session, now, RoleId(0), kind))?;
+    rule(context).inspect_err(|_| before.restore(context, generation))
 }
 
-fn reset_timeline(context: &mut ApplyContext<'_>, generation: Generation, timeline: Timeline) {
-    drop(context.change(generation, |session, _, _| {
-        session.bytes =
-            (session.bytes + timeline.bytes() as u64).saturating_sub(session.activity.timeline.bytes() as u64);
-        session.activity.timeline = timeline;
-    }));
+/// What takes an entry of a session's timeline back.
+enum Earlier {
+    Timeline(Timeline),
+    Offloaded(Option<Box<Extras>>),
+}
+
+impl Earlier {
+    fn of(apps: &Apps, generation: Generation) -> Self {
+        match apps.loaded(generation) {
+            Some(session) => Earlier::Timeline(session.past.activity.timeline.clone()),
+            None => Earlier::Offloaded(apps.offloaded.get(&Reverse(generation)).and_then(|it| it.past.extras.clone())),
+        }
+    }
+
+    fn restore(self, context: &mut ApplyContext<'_>, generation: Generation) {
+        match self {
+            Earlier::Timeline(timeline) => drop(context.change(generation, |session, _, _| {
+                let noted = std::mem::replace(&mut session.past.activity.timeline, timeline).bytes() as u64;
+                session.bytes = (session.bytes + session.past.activity.timeline.bytes() as u64).saturating_sub(noted);
+            })),
+            Earlier::Offloaded(extras) => {
+                if let Some(session) = context.state.offloaded.get_mut(&Reverse(generation)) {
+                    session.to_mut().past.extras = extras;
+                    context.effects.push(AppEffect::Changed(generation));
+                }
+            }
+        }
+    }
 }
 
 /// Marks every unfinished session as continued from a state of the time `saved_at`.
 pub(crate) fn mark_restored(apps: &mut Apps, index: &mut AppIndex, (level, now): (Level, EntryTime), saved_at: &str) {
     let reason = format!("restored from a backup of {saved_at}: steps that ran after that time may run again");
-    let keys: Vec<Reverse<Generation>> = apps.sessions.keys().copied().collect();
-    for key in &keys {
-        let Some(session) = apps.sessions.get_mut(key) else { continue };
-        let session = session.to_mut();
+    let mark = |session: &mut SessionHead| {
         session.labels.insert(RESTORED_LABEL.to_owned(), saved_at.to_owned());
         if level.has(Feature::Provenance) {
             session.provenance.get_or_insert_default().restored_from = Some(saved_at.to_owned());
@@ -62,6 +79,7 @@ pub(crate) fn mark_restored(apps: &mut Apps, index: &mut AppIndex, (level, now):
                 Operation { verb: "restore".to_owned(), who: "an operator".to_owned(), reason: reason.clone() };
             note_entry(session, now, RoleId(0), Kind::Operated(operation));
         }
-    }
+    };
+    apps.change_all(|_| true, mark);
     *index = AppIndex::of(apps);
 }

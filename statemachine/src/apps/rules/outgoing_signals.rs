@@ -7,7 +7,7 @@ use super::context::ApplyContext;
 use super::lifecycle::scheduling;
 use super::signals;
 use crate::apps::model::interactions::outgoing_signals::Receipt;
-use crate::apps::model::{AppSession, OutgoingSignal, OutgoingSignals, Record, Report, limits};
+use crate::apps::model::{AppSession, OutgoingSignal, OutgoingSignals, Record, Report, SessionHead, limits};
 use crate::apps::state::Apps;
 use crate::ids::{Generation, SessionId};
 use crate::printable::excerpt;
@@ -48,7 +48,7 @@ fn forget(sender: &mut AppSession, id: &str) {
 /// Ignores the history, which the leader has not read for a report. A refusal does not reveal whether a session out of reach exists.
 fn deliver(context: &mut ApplyContext<'_>, generation: Generation, post: &OutgoingSignal) -> Receipt {
     let sender = context.state.session(generation).ok_or(Refusal::Stale)?;
-    let is_child = |session: &AppSession| session.children.parent.is_some_and(|it| it.generation == generation);
+    let is_child = |session: &SessionHead| session.children.parent.is_some_and(|it| it.generation == generation);
     let receiver = context.state.find(&post.to).filter(|it| is_child(it) || reaches(context.state, sender, it));
     let to = excerpt(&post.to.0, limits::ID_BYTES);
     // A child that has finished is known only by its id. That begins with its parent's, of which a long one is shortened.
@@ -74,7 +74,7 @@ fn deliver(context: &mut ApplyContext<'_>, generation: Generation, post: &Outgoi
 }
 
 /// Whether both the token that started the sender and the one that deployed its code cover the receiver.
-fn reaches(apps: &Apps, sender: &AppSession, receiver: &AppSession) -> bool {
+fn reaches(apps: &Apps, sender: &SessionHead, receiver: &SessionHead) -> bool {
     let Some(revision) = apps.revision(sender.revision) else { return false };
     let (deployed, spec) = (&revision.spec, apps.spec_of(receiver));
     let covers = |app: &str, session: &str| spec.name().starts_with(app) && receiver.id.0.starts_with(session);

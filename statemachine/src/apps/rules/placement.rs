@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::context::ApplyContext;
 use crate::apps::model::session::placement::{Stage, seats};
 use crate::apps::model::{
-    AppEffect, AppSession, Delegation, DelegationId, Layout, Phase, Place, RevisionSpec, Seat, limits,
+    AppEffect, Delegation, DelegationId, Layout, Phase, Place, RevisionSpec, Seat, SessionHead, limits,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::{Host, Leases};
@@ -30,18 +30,18 @@ impl Delegation {
 }
 
 /// Ends all delegations, once the home agent has stopped every role.
-pub(crate) fn end_delegations(session: &mut AppSession, effects: &mut Vec<AppEffect>) {
+pub(crate) fn end_delegations(session: &mut SessionHead, effects: &mut Vec<AppEffect>) {
     direct_delegates(session, effects);
     session.placement.layout = None;
 }
 
-pub(crate) fn direct_delegates(session: &AppSession, effects: &mut Vec<AppEffect>) {
+pub(crate) fn direct_delegates(session: &SessionHead, effects: &mut Vec<AppEffect>) {
     effects.extend(session.placement.delegations().iter().map(|delegation| delegation.direct(session.generation)));
 }
 
 /// Ends the delegations whose agents have lost their leases. If the home agent was lost, closes those that cannot outlive it.
 pub(crate) fn follow_leases(
-    session: &mut AppSession,
+    session: &mut SessionHead,
     spec: &RevisionSpec,
     leases: Leases<'_>,
     effects: &mut Vec<AppEffect>,
@@ -63,7 +63,7 @@ pub(crate) fn follow_leases(
 }
 
 /// Stops the workers that wait for a new home agent, because the session will not resume from their state.
-pub(crate) fn dismiss_survivors(session: &mut AppSession, effects: &mut Vec<AppEffect>) {
+pub(crate) fn dismiss_survivors(session: &mut SessionHead, effects: &mut Vec<AppEffect>) {
     let has_no_home = session.host().is_none();
     let delegations =
         session.placement.layout.iter_mut().filter(|_| has_no_home).flat_map(|layout| &mut layout.delegations);
@@ -114,7 +114,7 @@ pub(crate) fn advance(context: &mut ApplyContext<'_>, id: &DelegationId, stage: 
     let session = context.state.session(id.session).ok_or(Refusal::Stale)?;
     let is_behind = |delegation: &Delegation| delegation.id(id.session) == *id && delegation.stage < stage;
     let at = session.placement.delegations().iter().position(is_behind).ok_or(Refusal::Stale)?;
-    context.change(id.session, |session, _, effects| {
+    context.change_head(id.session, |session, _, effects| {
         let has_no_home = session.host().is_none();
         if let Some(delegation) = session.placement.layout.as_mut().and_then(|layout| layout.delegations.get_mut(at)) {
             delegation.stage = stage;
@@ -129,11 +129,12 @@ pub(crate) fn advance(context: &mut ApplyContext<'_>, id: &DelegationId, stage: 
 }
 
 /// Begins a new epoch on an agent.
-pub(crate) fn assign(session: &mut AppSession, host: &Host, level: Level) {
+pub(crate) fn assign(session: &mut SessionHead, host: &Host, level: Level) {
     session.placement.epoch.0 += 1;
     (session.lifecycle.phase, session.placement.sequence) = (Phase::Running(host.clone()), 0);
     session.placement.relocations = None;
     if level.has(Feature::Extensions) {
-        (session.rollbacks, session.placement.level) = (session.rollbacks().map(Into::into), level);
+        session.unstage_rollbacks();
+        session.placement.level = level;
     }
 }

@@ -35,7 +35,13 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         Record::Rollback(change) => change.roles(),
         _ => Vec::new(),
     });
-    if report.records.iter().filter_map(role_of).chain(rolled_back).any(|role| role.index() >= session.roles.len()) {
+    if report
+        .records
+        .iter()
+        .filter_map(role_of)
+        .chain(rolled_back)
+        .any(|role| role.index() >= session.past.role_count())
+    {
         return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
     }
     let (now, entry, revision) = (context.now, context.entry, session.revision);
@@ -133,8 +139,8 @@ fn apply_record(
     match record {
         Record::Event { role, event } => {
             if let Event::Taken(taken) = event {
-                let question = session.roles[role.index()].question.as_ref().map(|question| question.number);
-                session.activity.note_branch(BranchSummary {
+                let question = session.past.roles[role.index()].question.as_ref().map(|question| question.number);
+                session.past.activity.note_branch(BranchSummary {
                     time: now,
                     role: *role,
                     trigger: taken.trigger.clone(),
@@ -144,7 +150,7 @@ fn apply_record(
             append(session, *role, event);
         }
         Record::Output { role, payload } => {
-            let position = session.roles[role.index()].journal.end();
+            let position = session.past.roles[role.index()].journal.end();
             append(session, *role, &Event::Output);
             session.bytes += payload.data.len() as u64;
             if spec.has_nondeterministic_role() && !Mutant::OutputReleasedEarly.is_injected() {
@@ -154,7 +160,7 @@ fn apply_record(
             }
         }
         Record::Rollback(change) => cuts::apply(session, spec, change, effects),
-        Record::Begin { role, attempt } => session.roles[role.index()].journal.begun.push(attempt.clone()),
+        Record::Begin { role, attempt } => session.past.roles[role.index()].journal.begun.push(attempt.clone()),
         Record::SetTimer { role, key, duration_ms } => {
             session.timers.set(*role, key, EntryTime(now.0.saturating_add(*duration_ms)));
         }
@@ -166,19 +172,19 @@ fn apply_record(
         Record::Child { role, request } => request_child(session, *role, request),
         Record::Store { to, message } => {
             session.bytes += message.bytes() as u64;
-            session.roles[to.index()].journal.stored.push(message.clone());
+            session.past.roles[to.index()].journal.stored.push(message.clone());
         }
         Record::Checkpoint { role, checkpoint } => {
-            if !session.rollbacks.as_mut().is_some_and(|it| it.stage(*role, checkpoint)) {
+            if !session.past.rollbacks.as_mut().is_some_and(|it| it.stage(*role, checkpoint)) {
                 store_checkpoint(session, *role, checkpoint);
             }
         }
         Record::Question { role, question } => {
-            session.roles[role.index()].question = Some(question.clone());
+            session.past.roles[role.index()].question = Some(question.clone());
             links::repeat_answer(session, *role, now, effects);
         }
         Record::Failed { role, failures, retried } => {
-            session.roles[role.index()].journal.failures = *failures;
+            session.past.roles[role.index()].journal.failures = *failures;
             retract(session, *role, retried);
         }
         Record::Note { role, note } => apply_note(session, *role, note, now),
@@ -188,10 +194,10 @@ fn apply_record(
             let role = declared_name(session.network(spec).role_name(*role)).to_owned();
             session.binding.versions.insert(role, version.clone());
         }
-        Record::Deaths { role, deaths } => session.activity.note_deaths(*role, deaths),
+        Record::Deaths { role, deaths } => session.past.activity.note_deaths(*role, deaths),
         Record::Stop { role, note } => stops::apply(session, *role, note),
-        Record::Recovery(recovery) => session.activity.note_recovery(recovery.clone()),
-        Record::Log(line) => session.bytes += session.activity.log.push(line.clone()),
+        Record::Recovery(recovery) => session.past.activity.note_recovery(recovery.clone()),
+        Record::Log(line) => session.bytes += session.past.activity.log.push(line.clone()),
         Record::Fail { reason } => {
             session.lifecycle.stop.get_or_insert_with(|| Box::new(Stop::new(Status::Failed, reason.clone())));
         }
@@ -205,7 +211,7 @@ fn apply_record(
             {
                 reshaping::complete(session, spec, (*number, border), leaving);
             }
-            if let Some(rollbacks) = &mut session.rollbacks {
+            if let Some(rollbacks) = &mut session.past.rollbacks {
                 rollbacks.accepts_divergence = false;
                 rollbacks.all_replays().for_each(|replays| replays.may_reorder &= *release == Release::Moved);
             }
@@ -236,8 +242,8 @@ fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
     match release {
         _ if session.lifecycle.pause.is_some() => Phase::Paused,
         Release::Evicted { seen } if *seen == session.version => {
-            session.roles.iter_mut().for_each(|role| role.journal.events.shrink_to_fit());
-            session.activity.timeline.shrink_to_fit();
+            session.past.roles.iter_mut().for_each(|role| role.journal.events.shrink_to_fit());
+            session.past.activity.timeline.shrink_to_fit();
             Phase::Waiting
         }
         _ => Phase::Ready,

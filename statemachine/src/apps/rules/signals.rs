@@ -7,15 +7,16 @@ use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::{Participant, Trigger};
 
 use self::waits::change_inbox;
-use super::context::{ApplyContext, unfinished};
+use super::context::ApplyContext;
 use super::timeline::note_signal;
 use crate::apps::model::interactions::expectations::{delivered_value, delivery_key};
 use crate::apps::model::interactions::inbox::check_name;
 use crate::apps::model::revision::find_role;
 use crate::apps::model::{
-    AppEffect, AppSession, CALLBACK_PREFIX, DEADLINE_KEY, Delivery, Exchange, Payload, RequestKey, RevisionSpec,
+    AppEffect, CALLBACK_PREFIX, DEADLINE_KEY, Delivery, Exchange, Payload, RequestKey, RevisionSpec, SessionHead,
     Signal, SignalRequest, Timer, Wait, limits,
 };
+use crate::apps::state::unfinished_in;
 use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, SessionId};
 use crate::printable::excerpt;
@@ -23,7 +24,7 @@ use crate::reply::{AppReply, Refusal};
 
 impl Delivery {
     /// Verifies that a session which is about to start will accept this signal.
-    pub(crate) fn check_for(&self, session: &AppSession, spec: &RevisionSpec) -> Result<(), Refusal> {
+    pub(crate) fn check_for(&self, session: &SessionHead, spec: &RevisionSpec) -> Result<(), Refusal> {
         check_name(&self.name)?;
         if let Some(number) = self.question {
             return Err(Refusal::StaleQuestion(number));
@@ -36,7 +37,7 @@ impl Delivery {
     }
 }
 
-fn buffer(session: &mut AppSession, mut signal: Signal, request: Option<RequestKey>, effects: &mut Vec<AppEffect>) {
+fn buffer(session: &mut SessionHead, mut signal: Signal, request: Option<RequestKey>, effects: &mut Vec<AppEffect>) {
     session.bytes += signal.payload.size() as u64;
     signal.number = session.signals.next_number();
     change_inbox(session, |inbox| {
@@ -67,7 +68,7 @@ pub(crate) fn is_for_code(spec: &RevisionSpec, role: &Participant, name: &str) -
     !spec.is_external(&role.name) && !is_in_protocol(spec, role, name)
 }
 
-fn receiver(session: &AppSession, spec: &RevisionSpec, delivery: &Delivery) -> Result<RoleId, Refusal> {
+fn receiver(session: &SessionHead, spec: &RevisionSpec, delivery: &Delivery) -> Result<RoleId, Refusal> {
     let (network, name) = (session.network(spec), &delivery.name);
     if !delivery.role.is_empty() {
         return find_role(network, &delivery.role);
@@ -89,8 +90,8 @@ fn receiver(session: &AppSession, spec: &RevisionSpec, delivery: &Delivery) -> R
 
 /// Buffers a signal for a role with code, or passes it on as the message of an external role.
 pub(crate) fn send(context: &mut ApplyContext<'_>, id: &SessionId, delivery: &Delivery) -> Result<AppReply, Refusal> {
-    let session = unfinished(context, id)?;
-    if delivery.request.is_some_and(|key| session.signals.exchange(&key).is_some()) {
+    let session = unfinished_in(context.state, id)?;
+    if earlier_exchange(context, session, delivery.request)?.is_some() {
         return Ok(AppReply::Done);
     }
     let (spec, Delivery { name, payload, question, request, .. }) = (context.state.spec_of(session), delivery);
@@ -130,8 +131,18 @@ pub(crate) fn send(context: &mut ApplyContext<'_>, id: &SessionId, delivery: &De
     };
     check_buffer(session, payload)?;
     let signal = Signal { number: 0, role, label, payload: payload.clone(), time: context.now, question: *question };
-    context.change(session.generation, |session, _, effects| buffer(session, signal, *request, effects))?;
+    context.change_head(session.generation, |session, _, effects| buffer(session, signal, *request, effects))?;
     Ok(if is_awaited { AppReply::Done } else { AppReply::Buffered })
+}
+
+/// The request with this key, if the session has accepted it before.
+fn earlier_exchange<'a>(
+    context: &'a ApplyContext<'_>,
+    session: &SessionHead,
+    request: Option<RequestKey>,
+) -> Result<Option<&'a Exchange>, Refusal> {
+    let Some(key) = request else { return Ok(None) };
+    Ok(context.loaded(session.generation).ok_or(Refusal::Stale)?.exchange(&key))
 }
 
 /// Delivers a callback. The error does not reveal whether the session exists.
@@ -149,7 +160,7 @@ pub(crate) fn call_back(
     }
     let web = session.signals.expectation(name).filter(|it| it.is_web);
     let request = web.map(|_| delivery_key(name, payload));
-    if request.and_then(|key| session.signals.exchange(&key)).is_some_and(|earlier| earlier.reply.is_none()) {
+    if earlier_exchange(context, session, request)?.is_some_and(|earlier| earlier.reply.is_none()) {
         return Ok(AppReply::Done);
     }
     if web.is_some_and(|it| it.pending.len() >= limits::CALLBACK_DELIVERIES) {
@@ -159,7 +170,7 @@ pub(crate) fn call_back(
     check_buffer(session, payload)?;
     let (label, payload) = (name.to_owned(), payload.clone());
     let signal = Signal { number: 0, role, label, payload, time: context.now, question: None };
-    context.change(session.generation, |session, _, effects| {
+    context.change_head(session.generation, |session, _, effects| {
         // A refused delivery is judged again, because the role may have a new secret by now.
         change_inbox(session, |inbox| inbox.exchanges.retain(|earlier| Some(earlier.key) != request));
         buffer(session, signal, request, effects);
@@ -168,7 +179,7 @@ pub(crate) fn call_back(
 }
 
 pub(crate) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) -> Result<AppReply, Refusal> {
-    let session = unfinished(context, &request.id)?;
+    let session = unfinished_in(context.state, &request.id)?;
     let spec = context.state.spec_of(session);
     let answers_wait =
         request.question.is_some() && session.signals.inbox().is_some() && !spec.is_external(&request.role);
@@ -180,16 +191,15 @@ pub(crate) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) ->
 }
 
 fn signal_in_protocol(context: &mut ApplyContext<'_>, request: &SignalRequest) -> Result<AppReply, Refusal> {
-    let session = unfinished(context, &request.id)?;
+    let session = unfinished_in(context.state, &request.id)?;
     let role = check_signal(session, context.state.spec_of(session), request, context.now)?;
     let is_buffered = context.state.spec_of(session).is_external(&request.role) && !awaits_answer(session, role);
     // A rollback may change the question, so an answer is bound to the one that its sender could see.
     let may_change = !context.state.spec_of(session).policies.is_empty() && awaits_answer(session, role);
-    let open =
-        session.roles[role.index()].question.as_ref().filter(|it| may_change && it.answers.contains(&request.label));
+    let open = session.past.question(role).filter(|it| may_change && it.answers.contains(&request.label));
     let (question, time) = (request.question.or(open.map(|it| it.number)), context.now);
     let has_timeline = context.level.has(Feature::Extensions);
-    context.change(session.generation, |session, _, effects| {
+    context.change_head(session.generation, |session, _, effects| {
         if has_timeline {
             note_signal(session, time, role, &request.label, &request.payload);
         }
@@ -202,14 +212,14 @@ fn signal_in_protocol(context: &mut ApplyContext<'_>, request: &SignalRequest) -
 }
 
 /// Whether the role has a question that no stored signal answers.
-pub(crate) fn awaits_answer(session: &AppSession, role: RoleId) -> bool {
-    session.roles[role.index()].question.as_ref().is_some_and(|question| {
+pub(crate) fn awaits_answer(session: &SessionHead, role: RoleId) -> bool {
+    session.past.question(role).is_some_and(|question| {
         !session.signals.buffered.iter().any(|signal| signal.role == role && question.answers.contains(&signal.label))
     })
 }
 
 fn check_signal(
-    session: &AppSession,
+    session: &SessionHead,
     spec: &RevisionSpec,
     request: &SignalRequest,
     now: EntryTime,
@@ -233,14 +243,14 @@ fn check_signal(
     }
     // The log settles the race between a deadline and an answer.
     let has_expired = |timer: &Timer| timer.role == role && timer.due <= now && timer.key.starts_with(DEADLINE_KEY);
-    if let Some(question) = &session.roles[role.index()].question
+    if let Some(question) = session.past.question(role)
         && question.answers.contains(&request.label)
         && session.timers.iter().any(has_expired)
     {
         return Err(Refusal::StaleQuestion(question.number));
     }
     if let Some(number) = request.question {
-        let open = session.roles[role.index()].question.as_ref().filter(|question| question.number == number);
+        let open = session.past.question(role).filter(|question| question.number == number);
         let question = open.filter(|_| awaits_answer(session, role)).ok_or(Refusal::StaleQuestion(number))?;
         labels = question.answers.iter().map(String::as_str).collect();
     }
@@ -254,7 +264,7 @@ fn check_signal(
 }
 
 /// Verifies that the session's buffer can take another signal.
-fn check_buffer(session: &AppSession, payload: &Payload) -> Result<(), Refusal> {
+fn check_buffer(session: &SessionHead, payload: &Payload) -> Result<(), Refusal> {
     payload.check_inline("the signal")?;
     let buffered: usize = session.signals.buffered.iter().map(|signal| signal.payload.size()).sum();
     if session.signals.buffered.len() >= limits::SIGNALS || buffered + payload.size() > limits::SIGNALS_BYTES {

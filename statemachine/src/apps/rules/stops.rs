@@ -10,7 +10,7 @@ const PREEMPTED: &str = "; it arrived before step";
 pub(super) fn apply(session: &mut AppSession, role: RoleId, note: &StopNote) {
     match note {
         StopNote::Arrived(point) => {
-            let mut events = session.roles[role.index()].journal.events.iter_mut();
+            let mut events = session.past.roles[role.index()].journal.events.iter_mut();
             if let Some(event) = events.rfind(|it| matches!(it, Event::Stopped(_))) {
                 *event = Event::Stopped(*point);
             }

@@ -5,13 +5,14 @@ use rekindle_protocol::image::RoleId;
 use crate::apps::model::interactions::ledger;
 use crate::apps::model::session::timeline::{Kind, cut, preview};
 use crate::apps::model::{
-    AppSession, Change, Decision, Entry, Event, Note, Payload, Record, Rewind, Rollback, Status, limits,
+    AppSession, Change, Decision, Entry, Event, Note, PastChange, Payload, Record, Rewind, Rollback, SessionHead,
+    Status, limits,
 };
 use crate::ids::EntryTime;
 
 /// Keeps the reason why the pending rewind is dropped, which is the last line of the session's log.
 pub(crate) fn note_refusal(session: &mut AppSession) {
-    let reason = session.activity.log.after(0).last().filter(|(_, line)| line.level == "error");
+    let reason = session.past.activity.log.after(0).last().filter(|(_, line)| line.level == "error");
     let reason = reason.map(|(_, line)| line.text.clone()).unwrap_or_default();
     let rollbacks = session.rollbacks_mut();
     if let Some(request) = rollbacks.request.as_ref().and_then(Rewind::request_id) {
@@ -24,9 +25,9 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
     let has_timer = |role: &RoleId, key: &String| session.timers.get(*role, key).is_some();
     match record {
         Record::Timeline { entries, omitted } => {
-            session.activity.timeline.omit(*omitted);
+            session.past.activity.timeline.omit(*omitted);
             for entry in entries {
-                append_entry(session, entry);
+                session.change_past(PastChange::Timeline(entry.clone()));
             }
         }
         Record::SetTimer { role, key, duration_ms } if !has_timer(role, key) => {
@@ -71,7 +72,8 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
         }
         Record::Event { role, event: Event::Fired(timer) } => {
             let key = timer.key.clone();
-            let supplied = session.rollbacks.as_ref().and_then(|it| it.supplied(*role, ledger::split_id(&key).1, None));
+            let supplied =
+                session.past.rollbacks.as_ref().and_then(|it| it.supplied(*role, ledger::split_id(&key).1, None));
             if let Some(child) = timer.outcome.as_ref().filter(|_| supplied.is_some()) {
                 note_entry(session, timer.time, *role, Kind::ResultSupplied { key: child.id.0.clone() });
             }
@@ -94,7 +96,7 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
 /// A step or child that is claimed after a rollback belongs to the run again.
 fn note_claim(session: &mut AppSession, change: &Change, now: EntryTime) {
     let Change::Ledger(Decision::Claim { role, key, leftover, call, .. }) = change else { return };
-    let Some(former) = session.rollbacks.as_ref().and_then(|it| it.leftover(leftover)) else { return };
+    let Some(former) = session.past.rollbacks.as_ref().and_then(|it| it.leftover(leftover)) else { return };
     let kind = match call.kind() {
         ledger::Kind::Step => Kind::StepClaimed { key: key.clone(), from: leftover.0, former_key: former.key.clone() },
         ledger::Kind::Child => Kind::ChildClaimed { id: call.name.clone() },
@@ -103,27 +105,19 @@ fn note_claim(session: &mut AppSession, change: &Change, now: EntryTime) {
     note_entry(session, now, *role, kind);
 }
 
-pub(crate) fn note_signal(session: &mut AppSession, now: EntryTime, role: RoleId, label: &str, payload: &Payload) {
+pub(crate) fn note_signal(session: &mut SessionHead, now: EntryTime, role: RoleId, label: &str, payload: &Payload) {
     let (label, payload) = (label.to_owned(), preview(payload, limits::PREVIEW_BYTES));
     note_entry(session, now, role, Kind::Signal { label, payload });
 }
 
 pub(crate) fn note_rollback(session: &mut AppSession, rollback: &Rollback) {
     for cut in &rollback.cuts {
-        append_entry(session, &Entry { time: rollback.time, role: cut.role, position: cut.to, kind: Kind::RolledBack });
+        let entry = Entry { time: rollback.time, role: cut.role, position: cut.to, kind: Kind::RolledBack };
+        session.change_past(PastChange::Timeline(entry));
     }
 }
 
-pub(crate) fn note_entry(session: &mut AppSession, time: EntryTime, role: RoleId, kind: Kind) {
-    let Some(journal) = session.roles.get(role.index()).map(|role| &role.journal) else { return };
-    let saved = journal.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.progress.position);
-    let position = saved.saturating_add(journal.events.len() as u64);
-    append_entry(session, &Entry { time, role, position, kind });
-}
-
-fn append_entry(session: &mut AppSession, entry: &Entry) {
-    let timeline = &mut session.activity.timeline;
-    let before = timeline.bytes() as u64;
-    timeline.push(entry);
-    session.bytes = (session.bytes + timeline.bytes() as u64).saturating_sub(before);
+pub(crate) fn note_entry(session: &mut SessionHead, time: EntryTime, role: RoleId, kind: Kind) {
+    let Some(position) = session.past.position(role) else { return };
+    session.change_past(PastChange::Timeline(Entry { time, role, position, kind }));
 }

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::Apps;
 use super::fair_queue::{FairQueue, Item};
 use super::keys::Keys;
-use crate::apps::model::{AppSession, Phase, SessionFlow};
+use crate::apps::model::{Phase, SessionFlow, SessionHead};
 use crate::ids::Generation;
 
 /// The order in which the queued sessions of each app are admitted.
@@ -68,7 +68,7 @@ impl Admissions {
     }
 
     /// Whether a new, delayed or queued session may be admitted now.
-    pub(crate) fn may_admit(&self, apps: &Apps, session: &AppSession, app: &str, active: u64) -> bool {
+    pub(crate) fn may_admit(&self, apps: &Apps, session: &SessionHead, app: &str, active: u64) -> bool {
         let limit = apps.app(app).and_then(|app| app.max_concurrent);
         let allows = |(workflow, queue): (&String, &Queue)| {
             let (lane, item) = (session.flow.lane(), queue_item(session.generation, &session.flow));
@@ -86,7 +86,7 @@ impl Admissions {
     }
 
     /// The next queued session of this session's key, if other keys or workflows compete with it.
-    pub(crate) fn successor(&self, session: &AppSession, app: &str) -> Option<Generation> {
+    pub(crate) fn successor(&self, session: &SessionHead, app: &str) -> Option<Generation> {
         let queues = self.queues.get(app)?;
         let queue = queues.get(&session.workflow).filter(|queue| queue.sessions.lanes() > 1 || queues.len() > 1)?;
         queue.sessions.first_in(session.flow.key())

@@ -13,7 +13,7 @@ use super::Apps;
 use super::fair_queue::{FairQueue, Item};
 use super::keys::Keys;
 use crate::apps::model::interactions::permits::Stage;
-use crate::apps::model::{AppSession, BucketId, Deficit, Erasure, Limit, Rate, StepLimit};
+use crate::apps::model::{BucketId, Deficit, Erasure, Limit, Rate, SessionHead, StepLimit};
 use crate::cluster::features::{Feature, Level};
 use crate::ids::{EntryTime, Generation};
 
@@ -184,14 +184,14 @@ impl BucketId {
 pub(crate) struct Reservations(BTreeMap<u64, BucketId>, Generation);
 
 impl Reservations {
-    pub(crate) fn of(session: &AppSession, app: &str) -> Self {
+    pub(crate) fn of(session: &SessionHead, app: &str) -> Self {
         let granted = session.flow.permits().iter().filter(|permit| permit.stage == Stage::Granted);
         let buckets = granted.map(|it| (it.number, BucketId { app: app.to_owned(), limit: it.limit.clone() }));
         Reservations(buckets.collect(), session.generation)
     }
 
     /// Keeps only the reservations that the session no longer holds.
-    pub(crate) fn ended_in(mut self, session: &AppSession) -> Self {
+    pub(crate) fn ended_in(mut self, session: &SessionHead) -> Self {
         for permit in session.flow.permits().iter().filter(|permit| permit.stage == Stage::Granted) {
             self.0.remove(&permit.number);
         }

@@ -9,7 +9,7 @@ use super::admissions::Admissions;
 use super::buckets::Buckets;
 use super::keys::{Keys, is_same_stage};
 use super::networks::RecentNetworks;
-use crate::apps::model::{AppSession, Binding, Phase, Remnant, RevisionId, Status};
+use crate::apps::model::{Binding, Phase, Remnant, RevisionId, SessionHead, Status};
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Generation};
 
@@ -39,7 +39,7 @@ pub struct AppIndex {
 impl AppIndex {
     pub(crate) fn of(apps: &Apps) -> Self {
         let mut index = AppIndex { buckets: Buckets::of(apps), ..AppIndex::default() };
-        for session in apps.sessions.values() {
+        for session in apps.sessions() {
             index.add(session, &apps.spec_of(session).app);
         }
         apps.flow.remnants.values().for_each(|remnant| remnant.count(&mut index, true));
@@ -47,11 +47,11 @@ impl AppIndex {
         index
     }
 
-    pub(crate) fn add(&mut self, session: &AppSession, app: &str) {
+    pub(crate) fn add(&mut self, session: &SessionHead, app: &str) {
         self.update(app, None, Some(&Keys::of(session)));
     }
 
-    pub(crate) fn remove(&mut self, session: &AppSession, app: &str) {
+    pub(crate) fn remove(&mut self, session: &SessionHead, app: &str) {
         self.update(app, Some(&Keys::of(session)), None);
     }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::apps::model::{AppSession, Binding, Phase, RevisionId, SessionFlow};
+use crate::apps::model::{Binding, Phase, RevisionId, SessionFlow, SessionHead};
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Generation};
 
@@ -25,7 +25,7 @@ pub(crate) struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    pub(crate) fn of(session: &'a AppSession) -> Self {
+    pub(crate) fn of(session: &'a SessionHead) -> Self {
         Keys {
             generation: session.generation,
             workflow: Cow::Borrowed(&session.workflow),
@@ -39,7 +39,7 @@ impl<'a> Keys<'a> {
             is_admitted: session.lifecycle.admitted,
             has_unplaced_seats: session.placement.unplaced().next().is_some(),
             has_sized_children: session.children.sized().next().is_some(),
-            bytes: session.bytes,
+            bytes: session.memory(),
         }
     }
 

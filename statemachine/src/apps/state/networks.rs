@@ -1,13 +1,11 @@
 //! Lets sessions with equal protocols share one in memory. A rollout gives many sessions the same protocol of their own, which is several
 //! times as large as the rest of a session.
 
-use std::cmp::Reverse;
-
 use rekindle_protocol::network::Network;
-use serde::Deserializer;
+use serde::{Deserialize, Deserializer};
 
+use super::Sessions;
 use crate::apps::model::AppSession;
-use crate::ids::Generation;
 use crate::shared::{Shared, SharedMap};
 
 const CAPACITY: usize = 8;
@@ -18,7 +16,7 @@ pub(crate) struct RecentNetworks(Vec<Shared<Network>>);
 
 impl RecentNetworks {
     /// Replaces the session's own protocol with an equal one that other sessions have.
-    pub(crate) fn share(&mut self, session: &mut AppSession) {
+    pub(crate) fn share<P>(&mut self, session: &mut AppSession<P>) {
         let Some(network) = &mut session.network else { return };
         if let Some(at) = self.0.iter().position(|known| known == network) {
             *network = self.0.remove(at);
@@ -36,9 +34,10 @@ impl PartialEq for RecentNetworks {
 
 impl Eq for RecentNetworks {}
 
-pub(super) fn read_sessions<'de, D: Deserializer<'de>>(
-    from: D,
-) -> Result<SharedMap<Reverse<Generation>, Shared<AppSession>>, D::Error> {
+pub(crate) fn read_sessions<'de, D: Deserializer<'de>, P: Clone>(from: D) -> Result<Sessions<P>, D::Error>
+where
+    AppSession<P>: Deserialize<'de>,
+{
     let mut recent = RecentNetworks::default();
-    SharedMap::read(from, &mut |session: &mut Shared<AppSession>| recent.share(session.to_mut()))
+    SharedMap::read(from, &mut |session: &mut Shared<AppSession<P>>| recent.share(session.to_mut()))
 }

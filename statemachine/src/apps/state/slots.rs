@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::Apps;
 use super::index::AppIndex;
-use crate::apps::model::AppSession;
+use crate::apps::model::SessionHead;
 use crate::ids::Generation;
 
 /// The slots of one limit.
@@ -17,7 +17,7 @@ pub(crate) enum Slots<'a> {
 
 impl<'a> Slots<'a> {
     /// The narrowest limit of the session that unfinished sessions fill. Its holders are among those of any wider one.
-    pub(crate) fn awaited_by(session: &'a AppSession, apps: &'a Apps, index: &AppIndex) -> Option<Self> {
+    pub(crate) fn awaited_by(session: &'a SessionHead, apps: &'a Apps, index: &AppIndex) -> Option<Self> {
         let (app, workflow) = (apps.spec_of(session).app.as_str(), session.workflow.as_str());
         let of_key = Slots::Key { app, workflow, key: session.flow.key() };
         if session.flow.max_concurrent_per_key().is_some_and(|limit| of_key.holders(index).count() as u64 >= limit) {

@@ -42,7 +42,7 @@ impl Audit {
         let belongs = match Key::parse(key)? {
             Key::Session(generation) => self.apps.session(generation).is_none() && self.has_finished(generation),
             Key::Outputs { session, role, last } => match self.apps.session(session) {
-                Some(session) => session.roles.get(role.index()).is_some_and(|role| last <= role.outputs.before()),
+                Some(session) => session.past.spilled_outputs(role).is_some_and(|spilled| last <= spilled),
                 None => self.has_finished(session),
             },
             Key::Id => match decode(value).ok().filter(|finished| self.is_indexed(finished)) {

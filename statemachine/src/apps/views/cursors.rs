@@ -66,7 +66,7 @@ impl<'a> Follower<'a> {
 pub fn cursors(session: &AppSession, spec: &RevisionSpec) -> Vec<Cursor> {
     let network = session.network(spec);
     let (mut in_transit, mut followers) = (InTransit::new(), Vec::new());
-    for ((role, machine), state) in network.role_ids().zip(&network.roles).zip(&session.roles) {
+    for ((role, machine), state) in network.role_ids().zip(&network.roles).zip(&session.past.roles) {
         let journal = &state.journal;
         in_transit.extend(journal.stored.iter().map(|it| ((it.from, role, it.index), it.message.label.as_str())));
         let start = || Progress::start(Cursor::at(machine.initial), session.lifecycle.started);

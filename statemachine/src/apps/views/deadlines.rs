@@ -1,12 +1,12 @@
 //! The timeouts that a session inherits from its ancestors.
 
-use crate::apps::model::AppSession;
+use crate::apps::model::SessionHead;
 use crate::apps::state::Apps;
 use crate::ids::EntryTime;
 
 impl Apps {
     /// When the first timeout stops this session: its own, or that of an ancestor whose stop would reach it.
-    pub fn deadline(&self, session: &AppSession) -> Option<EntryTime> {
+    pub fn deadline(&self, session: &SessionHead) -> Option<EntryTime> {
         // A session that is stopping has passed that on, and no timeout limits its cleanup.
         std::iter::successors(Some(session), |child| self.cancelling_parent(child))
             .take_while(|it| !it.lifecycle.is_stopping())
@@ -15,7 +15,7 @@ impl Apps {
     }
 
     /// The parent, unless the child is detached or part of a cleanup.
-    fn cancelling_parent(&self, child: &AppSession) -> Option<&AppSession> {
+    fn cancelling_parent(&self, child: &SessionHead) -> Option<&SessionHead> {
         let parent = self.session(child.children.parent?.generation)?;
         let children = &parent.children.unfinished;
         // After a rollback, a child may have another id than its request.

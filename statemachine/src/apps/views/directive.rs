@@ -217,13 +217,14 @@ impl From<&AppSession> for Assignment {
             network: session.network.clone(),
             seed: session.seed,
             started: session.lifecycle.not_before,
-            input: session.input.clone(),
-            journals: session.roles.iter().map(|role| role.journal.clone()).collect(),
+            input: session.past.input.clone(),
+            journals: session.past.roles.iter().map(|role| role.journal.clone()).collect(),
             children: session.children.awaited().collect(),
             steps: session.steps,
             sequence: session.placement.sequence,
-            recoveries: session.activity.recovered,
+            recoveries: session.past.activity.recovered,
             loss: session
+                .past
                 .activity
                 .recoveries
                 .last()
@@ -238,8 +239,12 @@ impl From<&AppSession> for Assignment {
             public_url: session.signals.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
             trace: session.traces.parent().cloned(),
             binding: session.binding.clone(),
-            deaths: session.activity.deaths.clone(),
-            reruns: if session.placement.rules().reruns { session.activity.reruns.clone() } else { Reruns::default() },
+            deaths: session.past.activity.deaths.clone(),
+            reruns: if session.placement.rules().reruns {
+                session.past.activity.reruns.clone()
+            } else {
+                Reruns::default()
+            },
             waits: if session.placement.rules().matching { open_waits(session) } else { BTreeMap::new() },
             grants: session.placement.grants.clone(),
             holds_key: session.placement.rules().grants && session.flow.max_concurrent_per_key().is_some(),
@@ -255,7 +260,7 @@ impl Assignment {
         if !level.has(Feature::Matching) {
             return session.into();
         }
-        let reruns = session.activity.reruns.clone();
+        let reruns = session.past.activity.reruns.clone();
         let priority = visible_priority(session, level);
         Assignment {
             level,

@@ -113,9 +113,9 @@ impl Source {
 fn separate(session: &mut AppSession, original: &Relative, execution: String, now: EntryTime) {
     // Their URLs lead to the original.
     session.signals.inbox.iter_mut().for_each(|inbox| inbox.links.clear());
-    let rollbacks = &mut **session.rollbacks.get_or_insert_default();
+    let rollbacks = &mut **session.past.rollbacks.get_or_insert_default();
     let mut callbacks = BTreeSet::new();
-    for (role, state) in (0..).map(RoleId).zip(&session.roles) {
+    for (role, state) in (0..).map(RoleId).zip(&session.past.roles) {
         let Some(effects) = rollbacks.effects.get_mut(&role) else { continue };
         let successes = state.journal.events.iter().filter_map(Event::outcome).filter(|it| it.verdict == Verdict::Ok);
         let successes: BTreeSet<&str> = successes.map(|it| it.attempt.step()).collect();
@@ -142,7 +142,7 @@ fn separate(session: &mut AppSession, original: &Relative, execution: String, no
         generation: original.summary.generation,
         forked: now,
         next_execution: execution,
-        line: session.roles.iter().map(|role| role.journal.end()).collect(),
+        line: session.past.roles.iter().map(|role| role.journal.end()).collect(),
         steps: session.steps,
         callbacks,
     });

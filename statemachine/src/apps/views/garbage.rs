@@ -4,18 +4,14 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use crate::apps::history::{details_key, journals_key, summary_key, values};
-use crate::apps::model::{AppSession, Code, Lifetime, Name, Reference};
+use crate::apps::model::{Code, Lifetime, Name, Reference, SessionHead};
 use crate::apps::state::Apps;
 use crate::ids::Generation;
 
 impl Apps {
     /// The blobs of revisions and unfinished sessions, without the outputs that have moved to the history store. Some may be repeated.
     pub fn references(&self) -> impl Iterator<Item = Reference> {
-        let values = self.sessions.values().flat_map(|session| {
-            let outputs = session.roles.iter().flat_map(|role| &role.outputs.recent);
-            references(session).chain(outputs.filter_map(Reference::of))
-        });
-        self.bundles().cloned().chain(values)
+        self.bundles().cloned().chain(self.sessions().flat_map(references))
     }
 
     fn bundles(&self) -> impl Iterator<Item = &Reference> {
@@ -58,9 +54,7 @@ impl Apps {
         let everywhere = OnceCell::<BTreeSet<Name>>::new();
         let is_used = |name: &Name| {
             everywhere
-                .get_or_init(|| {
-                    self.sessions.values().flat_map(|it| blobs(it)).chain(self.history.borrowed_blobs()).collect()
-                })
+                .get_or_init(|| self.sessions().flat_map(blobs).chain(self.history.borrowed_blobs()).collect())
                 .contains(name)
         };
         let is_code = |name: &Name| self.bundles().any(|bundle| bundle.name == *name);
@@ -93,20 +87,15 @@ impl Apps {
     }
 }
 
-/// The blobs that replay needs.
-fn blobs(session: &AppSession) -> impl Iterator<Item = Name> {
+fn blobs(session: &SessionHead) -> impl Iterator<Item = Name> {
     references(session).map(|reference| reference.name)
 }
 
-fn references(session: &AppSession) -> impl Iterator<Item = Reference> {
-    let journals = session.roles.iter().flat_map(|role| role.journal.values());
+fn references(session: &SessionHead) -> impl Iterator<Item = Reference> {
     let signals = session.signals.buffered.iter().map(|signal| &signal.payload);
     let child_inputs = session.children.unfinished.iter().map(|child| &child.request.input);
     let child_results = session.timers.iter().filter_map(|timer| timer.outcome.as_ref()).map(|child| &child.result);
-    let values = [&session.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
+    let values = signals.chain(child_inputs).chain(child_results);
     let values = values.chain(session.signals.successor.iter().flat_map(|successor| successor.values()));
-    let values = values.chain(session.earlier.iter().flat_map(|copy| &copy.blobs));
-    let ledger = session.peek_rollbacks();
-    let in_ledger: Vec<_> = ledger.iter().flat_map(|it| it.values()).filter_map(Reference::of).collect();
-    values.filter_map(Reference::of).chain(in_ledger)
+    values.filter_map(Reference::of).chain(session.past.references())
 }

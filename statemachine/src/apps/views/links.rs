@@ -30,7 +30,7 @@ impl<'a> LinkState<'a> {
     /// `None` if the session has no link of this name, or if its question has ended without an answer.
     pub fn of(session: &'a AppSession, revision: &'a Revision, name: &str) -> Option<Self> {
         let link = session.signals.links().iter().find(|it| it.name == name)?;
-        let state = session.roles.get(link.to.index())?;
+        let state = session.past.roles.get(link.to.index())?;
         let question = state.question.as_deref().filter(|question| link.is_for(question, &state.journal));
         let is_running = session.lifecycle.stop.is_none();
         let Some(question) = question else {

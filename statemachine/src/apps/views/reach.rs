@@ -19,14 +19,14 @@ pub struct Reach<'a> {
 
 impl<'a> Reach<'a> {
     pub fn of_session(session: &'a AppSession, spec: &RevisionSpec) -> Self {
-        let has_earlier = spec.kept_checkpoints > 0 && !session.earlier.is_empty();
-        let reach = Reach::of(session.roles.iter().map(|role| &role.journal), has_earlier);
+        let has_earlier = spec.kept_checkpoints > 0 && !session.past.earlier.is_empty();
+        let reach = Reach::of(session.past.roles.iter().map(|role| &role.journal), has_earlier);
         Reach { is_active: session.lifecycle.stop.is_none(), ..reach }
     }
 
     /// Like [`Reach::of_session`], without the steps on which the checkpoint of another role depends.
     pub fn exact(session: &'a AppSession, spec: &RevisionSpec) -> Self {
-        let journals: Vec<&Journal> = session.roles.iter().map(|role| &role.journal).collect();
+        let journals: Vec<&Journal> = session.past.roles.iter().map(|role| &role.journal).collect();
         let floors = Trace::of(spec, session.network(spec), &journals).floors();
         let mut reach = Reach::of_session(session, spec);
         for ((role, journal), floor) in (0..).map(RoleId).zip(journals).zip(floors) {

@@ -113,7 +113,7 @@ impl AppSession {
         let runs_of = |session: &AppSession| {
             let mut runs = Saved::copy(session, spec).runs(selection, has_children);
             let is_passed = |(role, position): &(RoleId, u64)| {
-                session.roles.get(role.index()).is_some_and(|it| *position < it.journal.start())
+                session.past.roles.get(role.index()).is_some_and(|it| *position < it.journal.start())
             };
             runs.has_earlier |= children.iter().any(is_passed);
             runs
@@ -125,7 +125,7 @@ impl AppSession {
     fn ended_children(&self, spec: &RevisionSpec, selection: &Selection<'_>) -> Vec<(RoleId, u64)> {
         let roles = selection.roles(self.network(spec));
         let (mut requested, mut ended) = (BTreeMap::new(), Vec::<(RoleId, u64)>::new());
-        for entry in self.activity.timeline.entries().filter(|it| roles.contains(&it.role)) {
+        for entry in self.past.activity.timeline.entries().filter(|it| roles.contains(&it.role)) {
             match entry.kind {
                 Kind::ChildRequested { key, app, .. } if app == selection.name => {
                     requested.insert((entry.role, key), entry.position);
@@ -149,7 +149,7 @@ impl AppSession {
     ) -> Option<(AppSession, Rollback)> {
         let (position, ..) = Saved::copy(self, spec).child(target)?.end?;
         let mut copy = self.clone();
-        let journal = &mut copy.roles.get_mut(target.role.index())?.journal;
+        let journal = &mut copy.past.roles.get_mut(target.role.index())?.journal;
         let at = journal.index_of(position);
         let Event::Fired(timer) = journal.events.get_mut(at)? else { return None };
         timer.outcome.as_mut()?.supply(Payload::json(json.to_owned()));

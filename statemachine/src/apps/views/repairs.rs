@@ -84,7 +84,8 @@ impl AppSession {
         let network = self.network(spec);
         let role = only.map(|id| network.role_name(id));
         let name_in = |session: &AppSession| {
-            let roles = network.role_ids().zip(&session.roles).filter(|(id, _)| only.is_none_or(|only| only == *id));
+            let roles =
+                network.role_ids().zip(&session.past.roles).filter(|(id, _)| only.is_none_or(|only| only == *id));
             let mut all = roles.flat_map(|(_, role)| attempts(&role.journal));
             all.find(|(it, ..)| it.step() == step || it.name == step).map(|(it, ..)| it.name.clone())
         };
@@ -115,7 +116,7 @@ impl AppSession {
             target => target?,
         };
         // Which role is meant must not depend on the order of their checkpoints.
-        let mut namesakes = session.activity.past_steps.iter().filter(|it| Some(&it.name) == name.as_ref());
+        let mut namesakes = session.past.activity.past_steps.iter().filter(|it| Some(&it.name) == name.as_ref());
         if only.is_none() && namesakes.any(|it| target.as_ref().is_some_and(|target| target.role != it.role)) {
             let step = excerpt(step, limits::NAME_BYTES);
             return Err(Refusal::Invalid(format!("several roles have a step `{step}`: name a role")));
@@ -125,13 +126,13 @@ impl AppSession {
 
     /// Whether a step of this name has run before a checkpoint.
     fn has_past_step(&self, only: Option<RoleId>, name: &str) -> bool {
-        self.activity.past_steps.iter().any(|it| it.name == name && only.is_none_or(|only| only == it.role))
+        self.past.activity.past_steps.iter().any(|it| it.name == name && only.is_none_or(|only| only == it.role))
     }
 
     /// The checkpoints to which a repair returns, if it was planned with the journals of `reopened`. None if it needs no kept journal.
     fn checkpoints_for(&self, spec: &RevisionSpec, reopened: &AppSession) -> Vec<u64> {
         // The session may save another checkpoint before it goes back. Leaving its agent would cost a nondeterministic role its state.
-        let keeps_copies = spec.kept_checkpoints > 0 || !self.earlier.is_empty();
+        let keeps_copies = spec.kept_checkpoints > 0 || !self.past.earlier.is_empty();
         let may_move_on = keeps_copies && !spec.has_nondeterministic_role();
         Some(reopened.checkpoint_positions())
             .filter(|positions| may_move_on || *positions != self.checkpoint_positions())
@@ -145,7 +146,7 @@ impl AppSession {
         level: Level,
         only: Option<RoleId>,
     ) -> Result<Cow<'_, AppSession>, Refusal> {
-        let failures = self.roles.iter().map(|role| role.journal.failures).enumerate();
+        let failures = self.past.roles.iter().map(|role| role.journal.failures).enumerate();
         let failed = failures.filter(|(_, it)| it.count > 0 || it.is_violation).map(|(at, _)| at);
         let meant: Vec<usize> = only.map_or_else(|| failed.collect(), |role| vec![role.index()]);
         let last = self.checkpoint_positions();
@@ -167,10 +168,10 @@ impl AppSession {
         copy.rollbacks_mut().withdraw_questions();
         lift_pause(&mut copy);
         for cut in &plan.cuts {
-            let journal = &self.roles.get(cut.role.index())?.journal;
+            let journal = &self.past.roles.get(cut.role.index())?.journal;
             let (past, begun) = (&journal.events[journal.index_of(cut.to)..], journal.begun.iter().cloned());
             for attempt in unannounced_attempts(copy.rollbacks_mut(), cut, past, &begun.collect::<Vec<_>>()) {
-                copy.roles[cut.role.index()].journal.begun.push(attempt);
+                copy.past.roles[cut.role.index()].journal.begun.push(attempt);
             }
             let changes = copy.rollbacks_mut().release_callbacks(cut, journal.start(), &journal.events);
             for change in &changes {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::apps::model::interactions::permits::Stage;
 use crate::apps::model::revision::attached::{RunId, Service};
-use crate::apps::model::{AppSession, Binding, Phase, Pin, Rebind, StepLimit};
+use crate::apps::model::{Binding, Phase, Pin, Rebind, SessionHead, StepLimit};
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
 use crate::apps::state::slots::Slots;
@@ -23,7 +23,7 @@ pub struct Run<'a> {
 
 impl<'a> Run<'a> {
     /// The session for which it waits, and the descendants for which that waits.
-    pub fn awaited(&self) -> Vec<&'a AppSession> {
+    pub fn awaited(&self) -> Vec<&'a SessionHead> {
         self.with_descendants(self.apps.find(&self.pin.root))
     }
 
@@ -51,7 +51,7 @@ impl<'a> Run<'a> {
     pub fn abandoned(&self) -> Vec<&'a SessionId> {
         let pins = self.index.bound().filter_map(|(binding, _)| binding.pin.as_deref());
         let roots: BTreeSet<_> = pins.filter(|pin| pin.app == self.pin.app).map(|pin| &pin.root).collect();
-        let is_left = |session: &AppSession| {
+        let is_left = |session: &SessionHead| {
             session.binding.holder().is_none_or(|holder| !self.is_attached(holder.run))
                 && !self.has_service(session)
                 && !self.has_successor(session)
@@ -59,7 +59,7 @@ impl<'a> Run<'a> {
         roots.into_iter().filter(|root| **root != self.pin.root && self.apps.find(root).is_some_and(is_left)).collect()
     }
 
-    fn with_descendants(&self, roots: impl IntoIterator<Item = &'a AppSession>) -> Vec<&'a AppSession> {
+    fn with_descendants(&self, roots: impl IntoIterator<Item = &'a SessionHead>) -> Vec<&'a SessionHead> {
         let mut sessions = Vec::from_iter(roots);
         let mut next = 0;
         while let Some(&parent) = sessions.get(next) {
@@ -69,12 +69,12 @@ impl<'a> Run<'a> {
         sessions
     }
 
-    fn pinned(&self, is_wanted: impl Fn(&Pin) -> bool) -> Vec<&'a AppSession> {
+    fn pinned(&self, is_wanted: impl Fn(&Pin) -> bool) -> Vec<&'a SessionHead> {
         pinned(self.apps, self.index, |pin| pin.app == self.pin.app && is_wanted(pin))
     }
 
     /// The pinned sessions that hold a slot or a permit for which these wait, directly or through others.
-    fn blockers(&self, mut waiting: Vec<&'a AppSession>) -> Vec<&'a AppSession> {
+    fn blockers(&self, mut waiting: Vec<&'a SessionHead>) -> Vec<&'a SessionHead> {
         let mut candidates = self.pinned(|pin| pin.root != self.pin.root);
         let mut blockers = Vec::new();
         while !waiting.is_empty() && !candidates.is_empty() {
@@ -95,29 +95,29 @@ impl<'a> Run<'a> {
         self.services.iter().any(|service| service.run == Some(run))
     }
 
-    fn is_abandoned(&self, session: &AppSession) -> bool {
+    fn is_abandoned(&self, session: &SessionHead) -> bool {
         session.binding.pin.as_ref().is_some_and(|pin| !pin.is_held)
             && !self.has_service(session)
             && !self.has_successor(session)
     }
 
     /// Whether workers other than calls can run the call's roles in the session.
-    fn has_service(&self, session: &AppSession) -> bool {
+    fn has_service(&self, session: &SessionHead) -> bool {
         released(self.binding_for(session)).is_served(self.apps.spec_of(session), self.services)
     }
 
     /// Whether the session can move to the current version of a served or uploaded app.
-    fn has_successor(&self, session: &AppSession) -> bool {
+    fn has_successor(&self, session: &SessionHead) -> bool {
         let latest = self.apps.latest(&self.pin.app).and_then(|(_, it)| it.spec.workflow(&session.workflow));
         latest.is_some_and(|spec| !spec.is_from_run() && spec.is_served_by(self.services))
     }
 
-    fn serves(&self, session: &AppSession) -> bool {
+    fn serves(&self, session: &SessionHead) -> bool {
         self.binding_for(session).is_served(self.apps.spec_of(session), self.services)
     }
 
     /// A descendant in another app only passes the pin on.
-    fn has_code(&self, session: &AppSession) -> bool {
+    fn has_code(&self, session: &SessionHead) -> bool {
         let spec = self.apps.spec_of(session);
         if spec.app != self.pin.app {
             return session.binding.pin.as_ref().is_some_and(|pin| pin.app == self.pin.app);
@@ -126,7 +126,7 @@ impl<'a> Run<'a> {
         spec.is_attached() && own.is_none_or(|own| own.spec.workflow(&session.workflow).is_some())
     }
 
-    fn binding_for(&self, session: &AppSession) -> Binding {
+    fn binding_for(&self, session: &SessionHead) -> Binding {
         let root = session.binding.pin.as_deref().unwrap_or(self.pin).root.clone();
         Binding { pin: Some(Box::new(Pin { root, ..self.pin.clone() })), versions: session.binding.versions.clone() }
     }
@@ -138,7 +138,7 @@ pub fn releases(apps: &Apps, index: &AppIndex, has_ended: impl Fn(&Pin) -> bool)
     held.into_iter().filter_map(|session| rebind(session, released(session.binding.clone()))).collect()
 }
 
-fn pinned<'a>(apps: &'a Apps, index: &AppIndex, is_wanted: impl Fn(&Pin) -> bool) -> Vec<&'a AppSession> {
+fn pinned<'a>(apps: &'a Apps, index: &AppIndex, is_wanted: impl Fn(&Pin) -> bool) -> Vec<&'a SessionHead> {
     let groups = index.bound().filter(|(binding, _)| binding.pin.as_deref().is_some_and(&is_wanted));
     groups.flat_map(|(_, sessions)| sessions).filter_map(|session| apps.session(*session)).collect()
 }
@@ -147,11 +147,11 @@ fn released(binding: Binding) -> Binding {
     Binding { pin: binding.pin.map(|pin| Box::new(Pin { is_held: false, ..*pin })), ..binding }
 }
 
-fn rebind(session: &AppSession, to: Binding) -> Option<Rebind> {
+fn rebind(session: &SessionHead, to: Binding) -> Option<Rebind> {
     let from = &session.binding;
     (to != *from).then(|| Rebind { session: session.generation, from: from.clone(), to, tried_at: None })
 }
 
-fn limits_at(session: &AppSession, stage: Stage) -> impl Iterator<Item = &StepLimit> {
+fn limits_at(session: &SessionHead, stage: Stage) -> impl Iterator<Item = &StepLimit> {
     session.flow.permits().iter().filter(move |permit| permit.stage == stage).map(|permit| &permit.limit)
 }

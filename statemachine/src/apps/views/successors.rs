@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apps::model::revision::attached::Service;
-use crate::apps::model::{AppSession, Binding, RevisionId};
+use crate::apps::model::{Binding, RevisionId, SessionHead};
 use crate::apps::state::Apps;
 use crate::ids::EntryTime;
 
 /// The revision and binding for the session's trial. `None` if it has workers, or has to wait.
 pub fn destination(
     apps: &Apps,
-    session: &AppSession,
+    session: &SessionHead,
     services: &[Arc<Service>],
     now: EntryTime,
 ) -> Option<(RevisionId, Binding)> {

@@ -1,6 +1,6 @@
 //! What an unfinished session waits for, for people.
 
-use crate::apps::model::{AppSession, Phase};
+use crate::apps::model::{Phase, SessionHead};
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
 use crate::apps::state::slots::Slots;
@@ -16,13 +16,13 @@ pub struct Waiting<'a> {
     /// When its next timer fires, or its delay ends.
     pub until: Option<EntryTime>,
     /// Some of the sessions that fill the limit for which it is queued.
-    pub holders: Vec<&'a AppSession>,
+    pub holders: Vec<&'a SessionHead>,
     /// Set if its child is queued for a limit of which it holds a slot itself.
     pub warning: Option<String>,
 }
 
 impl<'a> Waiting<'a> {
-    pub fn of(session: &'a AppSession, apps: &'a Apps, index: &'a AppIndex) -> Self {
+    pub fn of(session: &'a SessionHead, apps: &'a Apps, index: &'a AppIndex) -> Self {
         let mut waiting = Waiting::default();
         match session.lifecycle.phase {
             Phase::Delayed => {
@@ -53,15 +53,15 @@ impl<'a> Waiting<'a> {
     }
 }
 
-fn subjects(session: &AppSession, apps: &Apps) -> Vec<String> {
+fn subjects(session: &SessionHead, apps: &Apps) -> Vec<String> {
     let network = session.network(apps.spec_of(session));
     let mut subjects = Vec::new();
     for wait in session.open_waits().into_iter().take(NAMED) {
         let name = wait.listener.label();
         subjects.push(if name == wait.listener.name { format!("signal `{name}`") } else { "a callback".to_owned() });
     }
-    let asked = network.role_ids().zip(&session.roles).filter(|(_, role)| role.question.is_some());
-    subjects.extend(asked.take(NAMED).map(|(id, _)| format!("an answer from `{}`", network.role_name(id))));
+    let asked = network.role_ids().filter(|role| session.past.question(*role).is_some());
+    subjects.extend(asked.take(NAMED).map(|id| format!("an answer from `{}`", network.role_name(id))));
     subjects.extend(session.flow.awaited_limit().map(|name| format!("limit `{name}`")));
     match session.children.unfinished.len() {
         0 if subjects.is_empty() && session.timers.next_due().is_some() => subjects.push("a timer".to_owned()),
@@ -73,7 +73,7 @@ fn subjects(session: &AppSession, apps: &Apps) -> Vec<String> {
     subjects
 }
 
-fn warning(parent: &AppSession, apps: &Apps, index: &AppIndex) -> Option<String> {
+fn warning(parent: &SessionHead, apps: &Apps, index: &AppIndex) -> Option<String> {
     let child = apps.session(parent.children.unfinished.iter().next()?.generation?)?;
     let slots = Slots::awaited_by(child, apps, index).filter(|_| child.lifecycle.phase == Phase::Queued)?;
     slots.holders(index).any(|holder| holder == parent.generation).then(|| {

@@ -310,7 +310,7 @@ fn a_child_waits_for_the_lookup_of_its_id_and_avoids_one_in_the_store() {
     node.apply(&node.entry(register));
     node.run("child");
     node.commit(AppCommand::Start(Box::new(Start { host: Some(host), ..start("parent", "", 0) })));
-    let parent = node.machine.apps().find(&SessionId("parent".to_owned())).expect("it has started");
+    let parent = node.machine.apps().find_loaded(&SessionId("parent".to_owned())).expect("it has started");
     let (session, epoch) = (parent.generation, parent.placement.epoch);
     let wake = AppCommand::Wake { session, host: None };
     let (early, _) = node.propose(Command::App(wake.clone()), None);
@@ -331,5 +331,5 @@ fn a_child_waits_for_the_lookup_of_its_id_and_avoids_one_in_the_store() {
     node.apply(&early);
     assert_eq!(node.machine.apps().unfinished(), 1);
     node.commit(wake);
-    assert!(node.machine.apps().find(&SessionId(format!("child@{}", session.0))).is_some());
+    assert!(node.machine.apps().find_loaded(&SessionId(format!("child@{}", session.0))).is_some());
 }

@@ -93,6 +93,6 @@ impl Script {
     }
 
     fn session(&self, id: &SessionId) -> &AppSession {
-        self.fixture.machine.apps().find(id).expect("an unfinished session")
+        self.fixture.machine.apps().find_loaded(id).expect("an unfinished session")
     }
 }

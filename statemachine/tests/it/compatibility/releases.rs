@@ -114,7 +114,7 @@ fn digests(release: &str) -> Vec<String> {
         let mut assignments = blake3::Hasher::new();
         for effect in machine.apply(index, &entry).app_effects {
             if let AppEffect::Direct { session, .. } = effect
-                && let Some(session) = machine.apps().session(session)
+                && let Some(session) = machine.apps().loaded(session)
             {
                 assignments.update(&postcard::to_allocvec(&Assignment::from(session)).expect("an assignment"));
             }

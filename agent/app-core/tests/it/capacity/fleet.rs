@@ -9,7 +9,7 @@ use rekindle_app_core::{Disconnection, ProcessId};
 use rekindle_statemachine::apps::attachment::{Service, WorkerGrant};
 use rekindle_statemachine::apps::command::{AppCommand, Start};
 use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
 use crate::agent::{Agent, Workers, send_directives};
@@ -143,7 +143,7 @@ impl<M: Model> Fleet<M> {
 
     /// Fires the timers that are due, and assigns the sessions that need an agent.
     pub(super) fn wake(&mut self) {
-        let sessions = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
+        let sessions = self.cluster.machine.apps().loaded_sessions();
         for session in sessions.map(|session| session.generation).collect::<Vec<_>>() {
             let host = Some(self.agents[self.random.random_range(0..2)].host.clone());
             drop(self.cluster.apply(AppCommand::Wake { session, host }));

@@ -80,7 +80,7 @@ pub(super) fn run(
     let (session, began) = (Generation(cluster.entries), cluster.now);
     let mut run = Run { release, cluster, session, agent, evidence: Evidence::default(), steps_due: began };
     for at in 0..MAX_MOVES {
-        if run.cluster.machine.apps().session(session).is_none() {
+        if run.cluster.machine.apps().loaded(session).is_none() {
             let (_, details) = run.cluster.get(SESSION).expect("in the history");
             let listed = details.orphaned.into_iter().map(|it| it.name).collect();
             run.evidence.crash_points.retain(|(point, _)| *point < at);
@@ -147,7 +147,7 @@ impl Run<'_> {
             return Ok(&[Crash::Agent]);
         }
         let due = self.cluster.machine.app_index().next_due();
-        let phase = self.cluster.machine.apps().session(self.session).expect("unfinished").lifecycle.phase.clone();
+        let phase = self.cluster.machine.apps().loaded(self.session).expect("unfinished").lifecycle.phase.clone();
         let is_placed = phase == Phase::Waiting || phase == Phase::Running(self.agent.host.clone());
         if phase == Phase::Paused {
             let Evidence { pauses, outside, acted_wrongly_before_pause, .. } = &mut self.evidence;

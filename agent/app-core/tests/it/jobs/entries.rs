@@ -7,7 +7,6 @@ use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::Generation;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use serde_json::{Value, json};
 
@@ -68,13 +67,13 @@ fn entries(level: Level, program: Program) -> usize {
 
 /// Wakes every session, and counts those that it has changed. The leader proposes only those entries.
 fn wake(cluster: &mut Cluster, agent: &Agent<Unread>) -> usize {
-    let sessions: Vec<_> = cluster.machine.apps().sessions_from(Generation(u64::MAX)).map(|it| it.generation).collect();
+    let sessions: Vec<_> = cluster.machine.apps().loaded_sessions().map(|it| it.generation).collect();
     let mut count = 0;
     for session in sessions {
-        let before = cluster.machine.apps().session(session).cloned();
+        let before = cluster.machine.apps().loaded(session).cloned();
         let directives = cluster.directives.len();
         drop(cluster.apply(AppCommand::Wake { session, host: Some(agent.host.clone()) }));
-        if cluster.machine.apps().session(session) == before.as_ref() {
+        if cluster.machine.apps().loaded(session) == before.as_ref() {
             cluster.directives.truncate(directives);
         } else {
             count += 1;

@@ -25,7 +25,7 @@ struct Renumbered {
 /// Moves the session to the other protocol if it fits, or asks its agent to release it.
 fn switch(run: &mut Run, specs: &[RevisionSpec; 2], counts: &mut Renumbered) {
     let apps = run.cluster.machine.apps().clone();
-    let Some(session) = apps.find(&id(SESSION)).filter(|it| it.placement.epoch.0 > 0) else { return };
+    let Some(session) = apps.find_loaded(&id(SESSION)).filter(|it| it.placement.epoch.0 > 0) else { return };
     if session.host().is_some() {
         if run.random.random_bool(0.3) {
             run.cluster.control(SESSION, Action::Pause).expect("paused");

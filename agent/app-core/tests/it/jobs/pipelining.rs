@@ -13,7 +13,6 @@ use rekindle_statemachine::apps::directive::StreamEvent;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::ids::Generation;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use serde_json::{Value, json};
 
@@ -141,7 +140,7 @@ fn run_with(spec: &RevisionSpec, plan: &str, kill_at: Option<u64>, after_kill: f
     cluster.start(Start { input: Payload::json(json!(plan).to_string()), ..world::start(SESSION) }).expect("started");
     let (mut entries, mut ticks) = (1, 0);
     while ticks < MAX_TICKS {
-        let Some(session) = cluster.machine.apps().sessions_from(Generation(u64::MAX)).next() else { break };
+        let Some(session) = cluster.machine.apps().loaded_sessions().next() else { break };
         let (is_placed, session) = (session.host() == Some(&agent.host), session.generation);
         if !is_placed || plan.contains('t') {
             drop(cluster.apply(AppCommand::Wake { session, host: Some(agent.host.clone()) }));

@@ -13,7 +13,6 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::apps::summary::Status;
-use rekindle_statemachine::ids::Generation;
 use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use serde_json::Value;
@@ -123,7 +122,7 @@ impl Run {
             if self.cluster.machine.apps().unfinished() == 0 {
                 return Ok(());
             }
-            let paused = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
+            let paused = self.cluster.machine.apps().loaded_sessions();
             let summaries =
                 paused.filter(|it| it.lifecycle.phase == Phase::Paused).filter_map(|it| self.cluster.get(&it.id.0));
             if let Some(reason) = summaries.map(|it| it.0.reason).find(|it| !it.starts_with("paused by a client")) {
@@ -170,7 +169,7 @@ impl Run {
     }
 
     fn wake(&mut self) {
-        let sessions = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
+        let sessions = self.cluster.machine.apps().loaded_sessions();
         let Some((session, id)) = sessions.map(|it| (it.generation, it.id.0.clone())).choose(&mut self.random) else {
             return;
         };

@@ -181,7 +181,7 @@ impl Run {
     fn run(&mut self) -> Result<End, String> {
         let start = self.cluster.now.0;
         for _ in 0..MAX_MOVES {
-            let Some(session) = self.cluster.machine.apps().session(self.generation) else { return self.judge_end() };
+            let Some(session) = self.cluster.machine.apps().loaded(self.generation) else { return self.judge_end() };
             self.world.approver.observe(session);
             if session.lifecycle.phase == Phase::Paused {
                 self.approve(0.7);
@@ -217,7 +217,7 @@ impl Run {
     }
 
     fn session(&self) -> &AppSession {
-        self.cluster.machine.apps().session(self.generation).expect("an unfinished session")
+        self.cluster.machine.apps().loaded(self.generation).expect("an unfinished session")
     }
 
     fn revision(&self) -> &Revision {
@@ -298,7 +298,7 @@ impl Run {
             }
             Move::EndChild => {
                 let (session, result) = self.children.pop_front().expect("a child");
-                let epoch = self.cluster.machine.apps().session(session).expect("an unfinished child").placement.epoch;
+                let epoch = self.cluster.machine.apps().loaded(session).expect("an unfinished child").placement.epoch;
                 let records = vec![Record::Finish { result: Some(Payload::json(result.to_string())) }];
                 let report = Report { session, epoch, sequence: 1, records };
                 self.cluster.apply(AppCommand::Report(report)).expect("an assigned child");
@@ -323,7 +323,7 @@ impl Run {
 
     /// Lets a child take effect, if this entry has started one.
     fn run_child(&mut self, session: Generation) {
-        let Some(child) = self.cluster.machine.apps().session(session).map(Assignment::from) else { return };
+        let Some(child) = self.cluster.machine.apps().loaded(session).map(Assignment::from) else { return };
         let (account, argument) = parse(&child.input.data);
         let result = self.world.provider.perform(child.id.0, Request { kind: Kind::Child, account, argument }, false);
         self.children.push_back((session, result));

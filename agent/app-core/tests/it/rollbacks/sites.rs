@@ -241,7 +241,7 @@ impl World {
     }
 
     fn pin(&mut self) {
-        let Some(session) = self.cluster.machine.apps().find(&world::id(SESSION)) else { return };
+        let Some(session) = self.cluster.machine.apps().find_loaded(&world::id(SESSION)) else { return };
         let open = spread::seats(&self.spec, &self.spec.network).filter(|(seat, _)| session.host_of(*seat).is_none());
         let share = |(seat, _): (spread::Seat, _)| Share {
             host: self.agents[seat.role.index().min(2)].host.clone(),

@@ -14,7 +14,7 @@ use rekindle_statemachine::apps::flow::permits::Limit;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::summary::Status;
-use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Frame, ToWorker};
 
 use super::process::{LEASE_MS, Link, Outside, Process};
@@ -162,7 +162,7 @@ impl Fleet {
         }
         let lost = cluster.machine.app_index().hosts().filter(|host| !cluster.machine.holds_lease(host));
         self.quarantine.observe(lost, now.0, LEASE_MS);
-        let sessions = cluster.machine.apps().sessions_from(Generation(u64::MAX));
+        let sessions = cluster.machine.apps().loaded_sessions();
         let due = sessions.filter(|_| random.random_bool(0.2)).map(|it| (it.generation, it.host().cloned()));
         for (session, host) in due.collect::<Vec<_>>() {
             if let Some(lost) = host.filter(|host| !cluster.machine.holds_lease(host) && !self.quarantine.covers(host))

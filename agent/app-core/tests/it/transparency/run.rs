@@ -160,7 +160,7 @@ impl<'a> Run<'a> {
 
     /// Runs the session to its end, and judges it.
     pub(super) fn finish(mut self) -> Result<(), String> {
-        while self.cluster.machine.apps().session(self.generation).is_some() {
+        while self.cluster.machine.apps().loaded(self.generation).is_some() {
             let (at, actions) = (self.course.moves, self.outside.actions + self.outside.changes);
             if let Some(&(_, fault)) = self.scenario.faults.iter().find(|(its, _)| *its == at) {
                 self.inject(fault);
@@ -204,7 +204,7 @@ impl<'a> Run<'a> {
     }
 
     fn session(&self) -> &AppSession {
-        self.cluster.machine.apps().session(self.generation).expect("an unfinished session")
+        self.cluster.machine.apps().loaded(self.generation).expect("an unfinished session")
     }
 
     fn trace(&mut self, line: impl FnOnce() -> String) {
@@ -337,7 +337,7 @@ impl<'a> Run<'a> {
         let wake = AppCommand::Wake { session: self.generation, host: Some(self.agent.host.clone()) };
         self.cluster.apply(wake).expect("an unfinished session");
         let session = Generation(self.cluster.entries);
-        let Some(child) = self.cluster.machine.apps().session(session).map(Assignment::from) else { return };
+        let Some(child) = self.cluster.machine.apps().loaded(session).map(Assignment::from) else { return };
         self.trace(|| format!("child {} starts", child.id));
         let request = self.outside.requests.iter().rfind(|it| it.text.as_bytes() == &child.input.data[..]).cloned();
         let effect = self.outside.perform(&request.expect("a requested child"), child.id.0, false);
@@ -422,7 +422,7 @@ impl<'a> Run<'a> {
 
     fn finish_child(&mut self) -> bool {
         let Some((session, effect)) = self.children.pop_front() else { return false };
-        let child = Assignment::from(self.cluster.machine.apps().session(session).expect("an unfinished child"));
+        let child = Assignment::from(self.cluster.machine.apps().loaded(session).expect("an unfinished child"));
         self.trace(|| format!("child {} ends", child.id));
         let result = child.notices.stop.is_none().then(|| Payload::json(effect.to_string()));
         let report = Report { session, epoch: child.epoch, sequence: 1, records: vec![Record::Finish { result }] };

@@ -1,7 +1,11 @@
 //! State machine safety: all nodes apply the same entry at a given index.
 
+use std::collections::BTreeMap;
+
 use rekindle_node::{Content, LeaderTerm, LoggedEntry};
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
+use rekindle_statemachine::apps::offloading::{RecordId, is_record_key};
 use rekindle_statemachine::codec::decode_entry;
 use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 
@@ -18,6 +22,9 @@ pub(crate) struct Decided {
     /// Per index: the entry's leader term, and the latest leader term known to the first node that applied it.
     entries: Vec<(LeaderTerm, LeaderTerm)>,
     pub(crate) machine: StateMachine,
+    /// The records of offloaded sessions, by key.
+    records: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) loads: u64,
     pub(crate) requests: Requests,
     /// The entries' effects on the clients' names.
     pub(crate) log: Log,
@@ -73,7 +80,11 @@ impl Decided {
             Content::Nodes(nodes) => self.machine.note_nodes(nodes.iter().copied()),
             Content::Command(bytes) => match decode_entry(bytes) {
                 Ok(entry) => {
-                    let applied = self.machine.apply(logged.index, &entry);
+                    let open = |id: RecordId| id.open(&self.records[&id.key()]).expect("a record as it was written");
+                    let records: Vec<_> = self.machine.records_for(&entry.command).into_iter().map(open).collect();
+                    self.loads += records.len() as u64;
+                    let applied = self.machine.apply_with(logged.index, &entry, records);
+                    self.records.extend(applied.app_effects.iter().filter_map(written_record));
                     self.requests.check(&entry, &applied);
                     self.log.changes.extend(applied.emitted.iter().filter_map(|event| change(logged.index, event)));
                 }
@@ -81,6 +92,11 @@ impl Decided {
             },
         }
     }
+}
+
+fn written_record(effect: &AppEffect) -> Option<(Vec<u8>, Vec<u8>)> {
+    let AppEffect::History(HistoryWrite::Put { key, value }) = effect else { return None };
+    is_record_key(key).then(|| (key.clone(), value.clone()))
 }
 
 fn change(index: u64, emitted: &EmittedEvent) -> Option<Change> {

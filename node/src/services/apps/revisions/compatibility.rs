@@ -10,17 +10,19 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::access::Access;
-use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::SessionRef;
 use rekindle_statemachine::apps::directive::{Assignment, Finding};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::{Policy, Rollback};
-use rekindle_statemachine::apps::session::{AppSession, Phase};
+use rekindle_statemachine::apps::session::{AppSession, Phase, SessionHead};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::shared::Shared;
 
 use super::verdicts::{Prospects, Verdict, count_verdict};
 use super::{inputs, machines, sizes};
+use crate::runtime::threads::run_blocking;
+use crate::services::apps::offloading;
 use crate::services::apps::scheduler::placement::Placement;
 use crate::services::apps::workers::releases;
 use crate::services::authorization::Caller;
@@ -43,12 +45,12 @@ pub(crate) async fn check_revision(
 ) -> Result<v1::DeployCheckReply, RequestError> {
     spec.check()?;
     cluster.consensus.read_barrier().await?;
-    let (apps, access) = (cluster.replica.state().apps().clone(), caller.access()?);
     let target = (temporary_id(), Arc::new(spec));
     let app = &target.1.app;
-    let checks = sessions_of(&apps, app, &access).into_iter().map(|it| check(cluster, &apps, it, &target)).collect();
-    let mut reply = report(app, checks).await?;
-    if let Some((_, latest)) = apps.latest(app).filter(|(_, latest)| latest.spec.is_attached()) {
+    let latest = cluster.replica.state().apps().latest(app).map(|(_, latest)| latest.clone());
+    let mut reply =
+        report(cluster, (app, &caller.access()?), |session, spec| check(cluster, session, spec, &target)).await?;
+    if let Some(latest) = latest.filter(|latest| latest.spec.is_attached()) {
         let machines = machines::compiled(cluster, &target.1).await?;
         (reply.affected_roles, reply.unaffected_roles) = machines::changes(&latest.spec, &machines);
         if latest.spec.has_several_services() {
@@ -64,37 +66,49 @@ pub(crate) fn temporary_id() -> RevisionId {
     RevisionId(rand::random::<u64>() | (1 << 63))
 }
 
-/// The unfinished sessions of an app that a caller may see, newest first.
-pub(crate) fn sessions_of<'a>(apps: &'a Apps, app: &str, access: &Access) -> Vec<&'a AppSession> {
-    let is_own = |session: &&AppSession| {
-        let spec = apps.spec_of(session);
-        spec.app == app && access.covers_app_session((&spec.app, &spec.workflow), &session.id.0)
-    };
-    apps.sessions_from(Generation(u64::MAX)).filter(is_own).collect()
-}
-
-/// Runs the checks of an app's sessions, each of which returns an id and a verdict.
-pub(crate) async fn report<F: Future<Output = Result<(String, Verdict), RequestError>>>(
-    app: &str,
-    checks: Vec<F>,
+/// Checks each unfinished session of an app that a caller may see, newest first. `check` gets the spec that the session follows.
+pub(crate) async fn report<F: Future<Output = Result<Verdict, RequestError>>>(
+    cluster: &ClusterService,
+    (app, access): (&str, &Access),
+    check: impl Fn(SessionRef, Arc<RevisionSpec>) -> F,
 ) -> Result<v1::DeployCheckReply, RequestError> {
-    let mut verdicts = stream::iter(checks).buffered(CONCURRENT_TRIALS);
+    let apps = cluster.replica.state().apps().clone();
+    let sessions: Vec<(Generation, String)> = run_blocking(move || {
+        let is_own = |session: &&SessionHead| {
+            let spec = apps.spec_of(session);
+            spec.app == app && access.covers_app_session((&spec.app, &spec.workflow), &session.id.0)
+        };
+        apps.sessions().filter(is_own).map(|session| (session.generation, session.id.0.clone())).collect()
+    });
+    let check = &check;
+    let checks = stream::iter(sessions).map(|(generation, id)| async move {
+        let verdict = match offloading::read(cluster, generation).await {
+            Ok(Some((session, revision))) => Some(check(session, revision.spec).await?),
+            Ok(None) => None,
+            Err(error) => Some(Finding::Unchecked(error.to_string()).into()),
+        };
+        Ok::<_, RequestError>((id, verdict))
+    });
+    let mut verdicts = checks.buffered(CONCURRENT_TRIALS);
     let mut reply = v1::DeployCheckReply { app: app.to_owned(), ..Default::default() };
     while let Some((id, verdict)) = verdicts.next().await.transpose()? {
-        count_verdict(&mut reply, id, verdict, LISTED_SESSIONS);
+        // A session that has finished during the check needs no verdict.
+        if let Some(verdict) = verdict {
+            count_verdict(&mut reply, id, verdict, LISTED_SESSIONS);
+        }
     }
     Ok(reply)
 }
 
 async fn check(
     cluster: &ClusterService,
-    apps: &Apps,
-    session: &AppSession,
+    session: SessionRef,
+    spec: Arc<RevisionSpec>,
     (revision, target): &(RevisionId, Arc<RevisionSpec>),
-) -> Result<(String, Verdict), RequestError> {
-    let (id, spec) = (session.id.0.clone(), apps.spec_of(session));
+) -> Result<Verdict, RequestError> {
+    let (session, spec) = (&*session, &*spec);
     let prospects = match prospects(cluster, session, (spec, target)).await {
-        Err(error @ RequestError::Rejected(_)) => return Ok((id, Finding::Differs(error.to_string()).into())),
+        Err(error @ RequestError::Rejected(_)) => return Ok(Finding::Differs(error.to_string()).into()),
         prospects => prospects?.with_old_code(session.binding.is_served(spec, &cluster.replica.apps().services())),
     };
     // If a running session has no loop head at which to switch revisions, it is checked as if it were paused first.
@@ -103,7 +117,7 @@ async fn check(
         Some(at_loop) => at_loop,
         None => decide(cluster, session, (*revision, target), prospects).await?,
     };
-    Ok((id, verdict))
+    Ok(verdict)
 }
 
 /// The ways in which a session of `spec` may move to the revision `target`.
@@ -203,7 +217,7 @@ pub(crate) async fn replay(
         (has_other_types && level.has(Feature::Matching)).then(|| inputs::unread_fields(&apps, session)).flatten();
     let unchecked = |reason: &str| Ok(if is_new { Finding::Compatible } else { Finding::Unchecked(reason.to_owned()) });
     let retry = |what: &'static str| RequestError::Overloaded { what: what.into() };
-    if is_new && (fields.is_none() || network.roles.len() != session.roles.len()) {
+    if is_new && (fields.is_none() || network.roles.len() != session.past.roles.len()) {
         return Ok(Finding::Compatible);
     }
     let workflow = target.successor(session)?;
@@ -232,7 +246,7 @@ pub(crate) async fn replay(
     let mut assignment = Assignment { revision, network: Some(network), ..Assignment::at_level(session, level) };
     assignment.rewind(rewind.unwrap_or(&Rollback::default()));
     if let Some(fields) = fields {
-        inputs::note_fields(assignment.rollbacks.get_or_insert_default(), session.roles.len(), &fields);
+        inputs::note_fields(assignment.rollbacks.get_or_insert_default(), session.past.roles.len(), &fields);
     }
     let finding = host.and_then(|host| cluster.replica.apps().try_session(&host, target, assignment));
     let finding = finding

@@ -15,6 +15,7 @@ use rekindle_statemachine::ids::SessionId;
 use super::compatibility::{self, INCOMPATIBLE};
 use super::sizes;
 use super::verdicts::{Prospects, Route, Verdict};
+use crate::services::apps::offloading;
 use crate::services::cluster::ClusterService;
 
 /// The command that moves a session to the latest revision, and what the client has to know about it. `force` skips the trial, and
@@ -27,11 +28,12 @@ pub(crate) async fn prepare(
 ) -> Result<(AppCommand, v1::AppControlReply), RequestError> {
     let command = sizes::reshape(cluster, id, asked, true).await?;
     let AppCommand::Reshape { id, revision, network } = &command else { return Ok((command, <_>::default())) };
-    let apps = cluster.replica.state().apps().clone();
+    let found = offloading::find(cluster, id).await?;
+    let target = cluster.replica.state().apps().revision(*revision).cloned();
     let changes_versions = |session: &AppSession| session.host().is_none() && !session.binding.versions.is_empty();
-    let session = apps.find(id).filter(|session| session.revision != *revision || changes_versions(session));
-    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok((command, <_>::default())) };
-    let (spec, number) = (apps.spec_of(session), target.number);
+    let found = found.filter(|(session, _)| session.revision != *revision || changes_versions(session));
+    let Some(((session, own), target)) = found.zip(target) else { return Ok((command, <_>::default())) };
+    let (session, spec, number) = (&*session, &*own.spec, target.number);
     let has_old_code = force || session.binding.is_served(spec, &cluster.replica.apps().services());
     let upgraded = session.with_binding(session.binding.without_versions());
     let mut prospects = compatibility::prospects(cluster, &upgraded, (spec, &target.spec)).await?;

@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::limits::SESSIONS_PER_AGENT;
 use rekindle_statemachine::apps::resources::{self, Resources};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::RoleSettings;
-use rekindle_statemachine::apps::session::{AppSession, Binding};
+use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
 use rekindle_statemachine::ids::{AgentId, SessionId, SessionSecret};
 
@@ -72,7 +72,7 @@ impl Candidate {
     }
 }
 
-fn demand_of(state: &StateMachine, session: &AppSession) -> Resources {
+fn demand_of(state: &StateMachine, session: &SessionHead) -> Resources {
     let spec = state.apps().spec_of(session);
     resources::demand(&spec.roles, session.network(spec))
 }
@@ -120,7 +120,7 @@ impl<'a> Placement<'a> {
     /// The least loaded agent to which a role can move now. Unless the session is spread over agents, all its roles must fit there.
     pub(crate) fn destination(
         mut self,
-        session: &AppSession,
+        session: &SessionHead,
         role: &str,
         is_allowed: impl Fn(&Host) -> bool,
     ) -> Option<Host> {
@@ -140,7 +140,7 @@ impl<'a> Placement<'a> {
     /// Chooses an agent for a session. One that requests resources goes to the fullest agent on which it fits (best
     /// fit), which keeps the others free for larger sessions. The destination of a pending move takes precedence, if it
     /// can still run the session.
-    pub(crate) fn place(&mut self, session: &AppSession) -> Option<Host> {
+    pub(crate) fn place(&mut self, session: &SessionHead) -> Option<Host> {
         let (state, demand) = (self.state, demand_of(self.state, session));
         let spec = state.apps().spec_of(session);
         let wanted = session.placement.destinations().next().map(|(_, agent)| agent);
@@ -171,7 +171,7 @@ impl<'a> Placement<'a> {
     }
 
     /// Places a session's seats on several agents: all or none for a new session, and as many as fit for one that already has workers.
-    pub(crate) fn spread(&mut self, session: &AppSession) -> Option<AppCommand> {
+    pub(crate) fn spread(&mut self, session: &SessionHead) -> Option<AppCommand> {
         let (state, has_home) = (self.state, session.host().is_some());
         let is_new = !has_home && session.placement.delegations().is_empty();
         let spec = state.apps().spec_of(session);

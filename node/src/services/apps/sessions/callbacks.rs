@@ -148,7 +148,7 @@ async fn stored_verdict(
     }
     let found = lookup::find(cluster, id, None).await?;
     let is_delivery = match &found {
-        Found::Unfinished(session, _) => session.signals.exchange(key).is_some(),
+        Found::Unfinished(session, _) => session.exchange(key).is_some(),
         Found::Finished(record) => record.1.exchange(key).is_some(),
     };
     Ok(if is_delivery { verdict(&found, name, key)? } else { None }.unwrap_or_default())
@@ -157,7 +157,7 @@ async fn stored_verdict(
 /// `None` until the role has judged the delivery with this key, or has accepted another.
 fn verdict(found: &Found, name: &str, key: &RequestKey) -> Result<Option<v1::AppSignalReply>, RequestError> {
     let exchange = match found {
-        Found::Unfinished(session, _) => session.signals.exchange(key),
+        Found::Unfinished(session, _) => session.exchange(key),
         Found::Finished(record) => record.1.exchange(key),
     };
     match exchange.and_then(|exchange| exchange.reply.as_ref()) {

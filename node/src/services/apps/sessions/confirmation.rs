@@ -75,7 +75,7 @@ pub(super) fn of_retry(
     if !cluster.replica.state().has_accepted(id) {
         return None;
     }
-    let ledger = found.unfinished().and_then(|session| session.rollbacks.as_ref());
+    let ledger = found.unfinished().and_then(|session| session.past.rollbacks.as_ref());
     if ledger.and_then(|it| it.request.as_ref()).is_some_and(|it| it.request_id().is_none_or(|its| its == id)) {
         return None;
     }
@@ -103,16 +103,16 @@ pub(super) fn of_retry(
 }
 
 fn has_pending_rewind(session: &AppSession) -> bool {
-    session.rollbacks.as_ref().is_some_and(|it| it.request.is_some())
+    session.past.rollbacks.as_ref().is_some_and(|it| it.request.is_some())
 }
 
 /// Why a session without a pending rewind has not gone back since the plan.
 fn refusal(planned: &AppSession, found: &Found, was_pending: bool) -> Option<String> {
     let latest = last_rewind(&found.details().rollbacks);
-    if latest.is_some() && latest != planned.rollbacks.as_ref().and_then(|it| last_rewind(&it.history)) {
+    if latest.is_some() && latest != planned.past.rollbacks.as_ref().and_then(|it| last_rewind(&it.history)) {
         return None;
     }
-    let known = planned.activity.log.after(0).last().map_or(0, |(number, _)| number);
+    let known = planned.past.activity.log.after(0).last().map_or(0, |(number, _)| number);
     match found.log().after(known).filter(|(_, line)| line.level == "error").last() {
         Some((_, line)) => Some(line.text.clone()),
         None if found.unfinished().is_none() => {

@@ -63,7 +63,7 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<(Circumstances
             let circumstances = Circumstances { generation, epoch, children, follows_eviction, stop: notices.stop };
             let mut saved = Saved::copy(session, &revision.spec);
             if let Some(fields) = inputs::unread_fields(&apps, session) {
-                inputs::note_fields(saved.rollbacks.get_or_insert_default(), session.roles.len(), &fields);
+                inputs::note_fields(saved.rollbacks.get_or_insert_default(), session.past.roles.len(), &fields);
             }
             (circumstances, saved)
         }));
@@ -130,7 +130,7 @@ impl Exported {
             return Err(if is_own { Box::new(prospects.untried(OTHER_SERVICES)) } else { shared() });
         }
         let unreplayable = compatibility::unreplayable(workflow);
-        let has_roles = prospects.candidate().is_some_and(|it| it.network.roles.len() == self.session.roles.len());
+        let has_roles = prospects.candidate().is_some_and(|it| it.network.roles.len() == self.session.past.roles.len());
         if is_new && !(has_roles && unreplayable.is_none() && inputs::has_fields(&self.session)) {
             return Err(verdict(Finding::Compatible));
         }

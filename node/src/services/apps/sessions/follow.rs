@@ -138,6 +138,14 @@ pub(crate) async fn wait(
 ) -> Result<v1::AppSession, RequestError> {
     let mut follower = Follower::new(cluster, caller, request.id, false).await?.until_halt();
     loop {
+        // Most waits are for sessions that are far from their end, and whose pasts need not be read.
+        let phase =
+            follower.cluster.replica.state().apps().session(follower.generation).map(|it| it.lifecycle.phase.clone());
+        if phase.is_some_and(|phase| !request.or_paused || phase != Phase::Paused) {
+            follower.caller.check_session_access(&follower.id.0)?;
+            OpenWait::until_changed(&mut follower).await?;
+            continue;
+        }
         let found = follower.look().await?;
         if matches!(&found, Found::Finished(record) if record.0.id != follower.id) {
             // The caller's signal may be among those that the next session has taken over.
@@ -153,10 +161,7 @@ pub(crate) async fn wait(
             });
         }
         drop(found);
-        let mut wait = OpenWait::begin(&follower)?;
-        let changed = follower.changed().await;
-        wait.is_abandoned = false;
-        changed?;
+        OpenWait::until_changed(&mut follower).await?;
     }
 }
 
@@ -169,6 +174,13 @@ struct OpenWait {
 }
 
 impl OpenWait {
+    async fn until_changed(follower: &mut Follower) -> Result<(), RequestError> {
+        let mut wait = OpenWait::begin(follower)?;
+        let changed = follower.changed().await;
+        wait.is_abandoned = false;
+        changed
+    }
+
     fn begin(follower: &Follower) -> Result<Self, RequestError> {
         let (cluster, session) = (Arc::clone(&follower.cluster), follower.generation);
         if *cluster.consensus.isolation().borrow() && lock(&cluster.replica.apps().abandoned_waits).remove(&session) {

@@ -18,7 +18,7 @@ use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::{AppSession, Log, Outputs, with_suffix};
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::apps::timeline::cut;
-use rekindle_statemachine::apps::{Reach, SessionRef, limits};
+use rekindle_statemachine::apps::{HeadRef, Reach, SessionRef, limits};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::printable::excerpt;
@@ -26,7 +26,7 @@ use serde::de::DeserializeOwned;
 
 use super::graph;
 use crate::runtime::threads::run_blocking;
-use crate::services::apps::archive;
+use crate::services::apps::{archive, offloading};
 use crate::services::cluster::ClusterService;
 use crate::services::cluster::history::unreadable;
 
@@ -36,7 +36,7 @@ pub(crate) enum Found {
 }
 
 enum Located {
-    Unfinished(SessionRef, Revision),
+    Unfinished(HeadRef, Revision),
     Finished(Generation),
 }
 
@@ -93,9 +93,20 @@ pub(crate) async fn find(
     id: &SessionId,
     only: Option<Generation>,
 ) -> Result<Found, RequestError> {
-    let generation = match locate(cluster, id, only)? {
-        Located::Unfinished(session, revision) => return Ok(Found::Unfinished(session, revision)),
-        Located::Finished(generation) => generation,
+    let generation = loop {
+        match locate(cluster, id, only)? {
+            Located::Unfinished(session, revision) => {
+                let found = match session.loaded() {
+                    Ok(session) => Some((session, revision)),
+                    Err(_) => offloading::read(cluster, session.generation).await?,
+                };
+                // Otherwise it has just finished.
+                if let Some((session, revision)) = found {
+                    return Ok(Found::Unfinished(session, revision));
+                }
+            }
+            Located::Finished(generation) => break generation,
+        }
     };
     let summary: Summary = read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id))?;
     let Some(stored) = stored_details(cluster, generation)? else {
@@ -172,7 +183,7 @@ impl Found {
 
     pub(crate) fn summary(&self) -> Summary {
         match self {
-            Found::Unfinished(session, revision) => Summary::of(session, revision),
+            Found::Unfinished(session, revision) => Summary::of(&**session, revision),
             Found::Finished(record) => record.0.clone(),
         }
     }
@@ -215,7 +226,7 @@ impl Found {
                 standing.extend(unresolved.map(|it| rekindle_proto::convert::rollbacks::step(&it, &roles)));
                 let graphs = graph::graphs(network, &cursors(session, &revision.spec));
                 let steps = borrowed::of_session(session);
-                let recorded = timeline::timeline(&session.activity.timeline, steps, &shown);
+                let recorded = timeline::timeline(&session.past.activity.timeline, steps, &shown);
                 (v1::AppTimeline { graphs, ..recorded }, Reach::of_session(session, &revision.spec))
             }
             Found::Finished(record) => {
@@ -276,14 +287,14 @@ impl Found {
 
     pub(crate) fn outputs(&self, role: RoleId) -> &Outputs {
         match self {
-            Found::Unfinished(session, _) => &session.roles[role.index()].outputs,
+            Found::Unfinished(session, _) => &session.past.roles[role.index()].outputs,
             Found::Finished(record) => &record.1.roles[role.index()].outputs,
         }
     }
 
     pub(crate) fn log(&self) -> &Log {
         match self {
-            Found::Unfinished(session, _) => &session.activity.log,
+            Found::Unfinished(session, _) => &session.past.activity.log,
             Found::Finished(record) => &record.1.log,
         }
     }

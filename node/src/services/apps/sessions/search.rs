@@ -165,7 +165,7 @@ impl Search {
                     Status::of(&session.lifecycle.phase),
                     (&session.labels, session.provenance.as_deref()),
                 )
-                && (!self.request.orphaned || session.open_step_count() > 0)
+                && (!self.request.orphaned || session.past.open_step_count() > 0)
                 && (!self.request.retrying || Retrying::of(session).is_some())
                 && let Some(revision) = revision.seen_by(session)
             {

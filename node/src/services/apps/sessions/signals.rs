@@ -86,7 +86,7 @@ pub(crate) async fn ask(
     let (key, mut unsent) = (key_of(follower.generation, &request), Some(request));
     loop {
         let (exchange, is_finished) = match follower.look().await? {
-            Found::Unfinished(session, _) => (session.signals.exchange(&key).cloned(), false),
+            Found::Unfinished(session, _) => (session.exchange(&key).cloned(), false),
             Found::Finished(record) => (record.1.exchange(&key).cloned(), true),
         };
         match (exchange.map(|exchange| exchange.reply), unsent.take()) {

@@ -16,6 +16,7 @@ use super::exports::EXPORT;
 use super::lookup;
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::erasure;
+use crate::services::apps::offloading;
 use crate::services::apps::revisions::sizes;
 use crate::services::apps::values::{self, Uploads};
 use crate::services::cluster::ClusterService;
@@ -72,7 +73,7 @@ where
 
 async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, RequestError> {
     cluster.consensus.read_barrier().await?;
-    let shared = cluster.replica.state().apps().share(id);
+    let shared = offloading::find(cluster, id).await?;
     let Some((session, revision)) = shared else {
         lookup::generation(cluster, id, None)?;
         return Err(Refusal::Finished(id.clone()).into());

@@ -5,7 +5,7 @@ use rekindle_protocol::image::Direction;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::expectations::signal_key;
 use rekindle_statemachine::apps::revision::Revision;
-use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::apps::session::SessionHead;
 use rekindle_statemachine::apps::waiting::Waiting;
 use rekindle_statemachine::apps::{Apps, Retrying};
 use rekindle_statemachine::ids::SessionId;
@@ -21,9 +21,9 @@ pub(crate) fn describe(replica: &Replica, access: &Access, shown: &mut v1::AppSe
     shown.outdated = apps.latest(&spec.app).is_some_and(|(latest, _)| latest != session.revision);
     shown.retrying = Retrying::of(session).map(|retry| v1::AppRetry {
         role: session.network(spec).role_name(retry.role).to_owned(),
-        step: retry.failed.attempt.name.clone(),
+        step: retry.step,
         attempts: retry.attempts,
-        error: retry.failed.error.clone(),
+        error: retry.error,
         since_ms: retry.since.0,
     });
     let Waiting { subjects, until, mut holders, warning } = Waiting::of(session, apps, state.app_index());
@@ -55,7 +55,7 @@ fn version(apps: &Apps, shown: &v1::AppSession) -> Option<String> {
     Some(revision.spec.attached.as_ref()?.version.clone())
 }
 
-fn add_forms(session: &AppSession, questions: &mut [v1::AppQuestion]) {
+fn add_forms(session: &SessionHead, questions: &mut [v1::AppQuestion]) {
     if questions.is_empty() {
         return;
     }

@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::ids::SessionId;
 use tokio::time::timeout;
 
+use crate::services::apps::offloading;
 use crate::services::apps::revisions::compatibility::{self, INCOMPATIBLE};
 use crate::services::apps::revisions::upgrades;
 use crate::services::cluster::{ClusterService, stopping};
@@ -59,8 +60,7 @@ fn stranded(cluster: &ClusterService, id: &SessionId) -> Option<Stranded> {
 async fn replay_stops(cluster: &ClusterService, id: &SessionId) -> Result<bool, RequestError> {
     let mut applied = cluster.replica.applied();
     loop {
-        let found = cluster.replica.state().apps().share(id);
-        let Some((session, _)) = found else { return Ok(false) };
+        let Some((session, _)) = offloading::find(cluster, id).await? else { return Ok(false) };
         if matches!(session.lifecycle.phase, Phase::Paused | Phase::Waiting) {
             return Ok(compatibility::is_paused_by_replay(&session));
         }

@@ -7,7 +7,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::command::{Adoption, AppCommand, Rebind, Refusal};
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
-use rekindle_statemachine::apps::session::{AppSession, Binding};
+use rekindle_statemachine::apps::session::{AppSession, Binding, SessionHead};
 use rekindle_statemachine::apps::successors::destination;
 use rekindle_statemachine::apps::transfers::{Transfer, Upgrade};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
@@ -15,6 +15,7 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use tokio::time::{Instant, timeout};
 
+use crate::services::apps::offloading;
 use crate::services::apps::revisions::verdicts::{Route, Verdict};
 use crate::services::apps::revisions::{compatibility, sizes};
 use crate::services::cluster::ClusterService;
@@ -43,21 +44,22 @@ struct Attempt {
 /// Runs a session's trial, and records a failure. It reads the state again, because a rollout may have been undone meanwhile.
 pub(super) async fn try_session(cluster: &ClusterService, generation: Generation) -> Option<Passed> {
     let hub = cluster.replica.apps();
+    let (session, revision) = offloading::read(cluster, generation).await.ok()??;
     // A copy of the whole state would make each entry copy the parts that it changes.
-    let (session, spec, target, code) = {
+    let (target, code) = {
         let (services, now, state) = (hub.services(), cluster.replica.now(), cluster.replica.state());
         let apps = state.apps();
-        let session = apps.session(generation).filter(|session| session.host().is_none())?;
-        let target = destination(apps, session, &services, now)?;
+        let is_current = |it: &&SessionHead| it.host().is_none() && it.revision == session.revision;
+        let target = destination(apps, apps.session(generation).filter(is_current)?, &services, now)?;
         let code = Arc::clone(&apps.revision(target.0)?.spec);
-        (session.clone(), Arc::clone(&apps.revision(session.revision)?.spec), target, code)
+        (target, code)
     };
-    let spec = spec.workflow(&session.workflow)?;
-    let last = hub.rollouts.last_failure(&session, &target);
+    let (session, spec) = (&*session, &*revision.spec);
+    let last = hub.rollouts.last_failure(session, &target);
     if last.is_some_and(|(failed, delay)| failed.elapsed() < delay) {
         return None;
     }
-    let outcome = timeout(TRIAL_TIMEOUT, plan(cluster, (&session, spec), (target.0, &code), &target.1)).await;
+    let outcome = timeout(TRIAL_TIMEOUT, plan(cluster, (session, spec), (target.0, &code), &target.1)).await;
     let failure = Stranded {
         app: spec.app.clone(),
         id: session.id.clone(),

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{CandidateId, Service};
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{AppSession, Binding};
+use rekindle_statemachine::apps::{Apps, SessionRef};
 use rekindle_statemachine::features::Feature;
 use tokio::time::timeout;
 
@@ -57,9 +57,8 @@ pub(crate) async fn check(
     let apps = cluster.replica.state().apps().clone();
     let release = Release::plan(cluster, &apps, id, own).await?;
     let app = &release.service.app;
-    let verdict = |session| release.verdict(cluster, &apps, session);
-    let checks = compatibility::sessions_of(&apps, app, &caller.access()?).into_iter().map(verdict).collect();
-    let mut reply = compatibility::report(app, checks).await?;
+    let verdict = |session, spec| release.verdict(cluster, session, spec);
+    let mut reply = compatibility::report(cluster, (app, &caller.access()?), verdict).await?;
 
     let (services, target) = (cluster.replica.apps().services(), machines::stored(&release.next.1));
     if let Some((_, latest)) = apps.latest(app).filter(|(_, latest)| latest.spec.is_attached()) {
@@ -145,24 +144,24 @@ impl Release {
     async fn verdict(
         &self,
         cluster: &ClusterService,
-        apps: &Apps,
-        session: &AppSession,
-    ) -> Result<(String, Verdict), RequestError> {
+        session: SessionRef,
+        spec: Arc<RevisionSpec>,
+    ) -> Result<Verdict, RequestError> {
         let overdue = || format!("its replay did not finish within {} s", VERDICT_TIMEOUT.as_secs());
-        let verdict = match timeout(VERDICT_TIMEOUT, self.decide(cluster, apps, session)).await {
+        let verdict = match timeout(VERDICT_TIMEOUT, self.decide(cluster, &session, &spec)).await {
             Ok(Err(error @ RequestError::Rejected(_))) => Finding::Differs(error.to_string()).into(),
             Ok(verdict) => verdict?,
             // The role that hangs may be another service's.
             Err(_) => Finding::Unchecked(overdue()).into(),
         };
-        Ok((session.id.0.clone(), verdict))
+        Ok(verdict)
     }
 
     async fn decide(
         &self,
         cluster: &ClusterService,
-        apps: &Apps,
         session: &AppSession,
+        own: &RevisionSpec,
     ) -> Result<Verdict, RequestError> {
         let has_part = |(_, spec): &&Target| spec.workflow(&session.workflow).is_some_and(|it| it.has_candidate());
         let is_served = |(_, spec): &&Target| {
@@ -177,8 +176,7 @@ impl Release {
         let (revision, target) = staying.unwrap_or(&self.next);
         let workflow = target.successor(session)?;
         let rebound = session.with_binding(self.binding(session, workflow));
-        let prospects =
-            compatibility::prospects(cluster, &rebound, (apps.spec_of(session), target)).await?.with_old_code(false);
+        let prospects = compatibility::prospects(cluster, &rebound, (own, target)).await?.with_old_code(false);
         let obstacles = match self.awaited_leader.as_ref().filter(|_| staying.is_none()) {
             Some(leader) => vec![format!("the service of the leading role `{leader}` needs this protocol")],
             None => releases::obstacles(workflow, &rebound.binding, &self.neighbours, "this protocol"),
@@ -188,14 +186,14 @@ impl Release {
         }
         let reason = obstacles.join("; ");
         if prospects.candidate().is_some() {
-            let is_changed = machines::stored(apps.spec_of(session)) != machines::stored(workflow);
+            let is_changed = machines::stored(own) != machines::stored(workflow);
             let fits = if is_changed { "it fits the new protocol, but cannot be replayed yet: " } else { "" };
             return Ok(prospects.untried(&format!("{fits}{reason}")));
         }
         let is_own = |role: &str| {
             self.service.has_role(role) || self.leads && workflow.roles_with_code().all(|other| other != role)
         };
-        if self.makes_whole_change(apps.spec_of(session), workflow) || prospects.concerns(is_own) {
+        if self.makes_whole_change(own, workflow) || prospects.concerns(is_own) {
             return Ok(prospects.last_resort());
         }
         // Until all services agree, a copy of the protocol may be outdated where it concerns only the roles of others.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::Service;
-use rekindle_statemachine::apps::session::{AppSession, Binding};
+use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use tokio::time::Instant;
 
 use super::releases;
@@ -16,7 +16,7 @@ use crate::state::app_workers::{Halt, Stranded};
 const HALT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Updates the record of a session that has had no workers since `absent_since`, and no revision to move to.
-pub(super) fn note(hub: &AppHub, apps: &Apps, session: &AppSession, absent_since: Instant) {
+pub(super) fn note(hub: &AppHub, apps: &Apps, session: &SessionHead, absent_since: Instant) {
     if absent_since.elapsed() < HALT_TIMEOUT {
         return;
     }
@@ -38,7 +38,7 @@ pub(super) fn note(hub: &AppHub, apps: &Apps, session: &AppSession, absent_since
 }
 
 /// `None` if a service is down, or if the session only waits to move back to an earlier version.
-fn diagnose(apps: &Apps, session: &AppSession, services: &[Arc<Service>]) -> Option<Stranded> {
+fn diagnose(apps: &Apps, session: &SessionHead, services: &[Arc<Service>]) -> Option<Stranded> {
     let spec = apps.spec_of(session);
     let has_workers = |role| !releases::workers_of(&spec.app, role, services).is_empty();
     if spec.is_plain || session.binding.holder().is_some() || !spec.roles_with_code().all(has_workers) {

@@ -7,7 +7,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::command::{AppCommand, Rebind};
 use rekindle_statemachine::apps::runs::{Run, releases};
-use rekindle_statemachine::apps::session::{AppSession, Phase, Pin};
+use rekindle_statemachine::apps::session::{Phase, Pin, SessionHead};
 use rekindle_statemachine::apps::waiting::Waiting;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::SessionId;
@@ -60,7 +60,7 @@ pub(crate) async fn attend(
     let (changes, reply) = {
         let state = cluster.replica.state();
         let run = Run { apps: state.apps(), index: state.app_index(), services: &services, pin: &pin };
-        let is_visible = |session: &&AppSession| {
+        let is_visible = |session: &&SessionHead| {
             access.covers_app_session((&run.apps.spec_of(session).app, &session.workflow), &session.id.0)
         };
         let mut changes =
@@ -68,7 +68,7 @@ pub(crate) async fn attend(
         changes.retain(|change| run.apps.session(change.session).as_ref().is_some_and(is_visible));
         let waiting = run.awaited().into_iter().filter(is_visible).find_map(|session| waiting(hub, &run, session));
         let mut abandoned = run.abandoned();
-        let is_left = |session: &AppSession| changes.iter().all(|change| change.session != session.generation);
+        let is_left = |session: &SessionHead| changes.iter().all(|change| change.session != session.generation);
         abandoned.retain(|id| run.apps.find(id).filter(is_visible).is_some_and(is_left));
         (changes, v1::AttendRunReply { waiting: waiting.unwrap_or_default(), warning: warning(&pin.app, &abandoned) })
     };
@@ -77,7 +77,7 @@ pub(crate) async fn attend(
 }
 
 /// `None` if the session runs, or waits only for its children.
-fn waiting(hub: &AppHub, run: &Run<'_>, session: &AppSession) -> Option<String> {
+fn waiting(hub: &AppHub, run: &Run<'_>, session: &SessionHead) -> Option<String> {
     let id = &session.id;
     if session.lifecycle.phase == Phase::Paused {
         return Some(format!("session `{id}` is paused\nhint: `rekindle session show {id}` gives the reason"));
@@ -147,7 +147,7 @@ fn overdue(cluster: &ClusterService) -> Vec<Rebind> {
         let Some(&Pin { run, .. }) = binding.holder() else { continue };
         let last = holders.entry(run).or_insert_with(|| heard.get(&run).copied().unwrap_or_else(Instant::now));
         // An agent keeps a session for as long as a step of the call may still run.
-        let is_hosted = |session: &AppSession| session.host().is_some();
+        let is_hosted = |session: &SessionHead| session.host().is_some();
         if services.iter().any(|service| service.run == Some(run))
             || sessions.iter().filter_map(|session| state.apps().session(*session)).any(is_hosted)
         {

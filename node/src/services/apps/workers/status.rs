@@ -7,7 +7,7 @@ use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::attachment::{Bearer, Mismatch, Service};
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
-use rekindle_statemachine::apps::session::{AppSession, Binding, Phase};
+use rekindle_statemachine::apps::session::{Binding, Phase, SessionHead};
 use rekindle_statemachine::ids::SessionId;
 
 use crate::state::app_hub::AppHub;
@@ -40,7 +40,7 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
 /// Describes the workers that a session lacks, and returns whether it is stranded.
 pub(super) fn absences(
     hub: &AppHub,
-    session: &AppSession,
+    session: &SessionHead,
     spec: &RevisionSpec,
     services: &[Arc<Service>],
 ) -> (Vec<String>, bool) {

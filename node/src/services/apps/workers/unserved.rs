@@ -7,7 +7,7 @@ use std::time::Duration;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::Service;
 use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::apps::session::{AppSession, Binding};
+use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::apps::successors::destination;
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::mpsc;
@@ -75,7 +75,7 @@ fn scan(cluster: &ClusterService, known: &Absences) -> Option<Scan> {
         apps.revision(*id).is_some_and(|it| it.spec.protocols().any(|it| !it.is_served_by(&survey.services)))
     };
     earlier.retain(lacks_workers);
-    let all = apps.sessions_from(Generation(u64::MAX)).take_while(|_| !earlier.is_empty());
+    let all = apps.sessions().take_while(|_| !earlier.is_empty());
     let old = all.filter(|session| earlier.contains(&session.revision));
     let (hub, mut due) = (cluster.replica.apps(), BTreeMap::<&str, Vec<Generation>>::new());
     let mut backlogs = run_blocking(|| {
@@ -161,8 +161,8 @@ impl<'a> Survey<'a> {
         Survey { cluster, apps, services, known, now: Instant::now(), standings: BTreeMap::new() }
     }
 
-    fn standing(&mut self, session: &'a AppSession) -> &Standing {
-        let AppSession { revision, workflow, binding, .. } = session;
+    fn standing(&mut self, session: &'a SessionHead) -> &Standing {
+        let (revision, workflow, binding) = (&session.revision, &session.workflow, &session.binding);
         let key = ((*revision, workflow.as_str(), binding), session.placement.epoch.0 > 0);
         self.standings.entry(key).or_insert_with(|| {
             let is_absent = !binding.is_served(self.apps.spec_of(session), &self.services);
@@ -175,7 +175,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Whether the session should get a trial now.
-    fn is_due(&mut self, session: &'a AppSession) -> bool {
+    fn is_due(&mut self, session: &'a SessionHead) -> bool {
         let cluster = self.cluster;
         let Some(target) = &self.standing(session).destination else { return false };
         let last = cluster.replica.apps().rollouts.last_failure(session, target);

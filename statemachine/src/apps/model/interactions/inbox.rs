@@ -37,6 +37,7 @@ const ENTRY_BYTES: usize = 128;
 /// Identifies a request and its retries.
 pub type RequestKey = [u8; 16];
 
+/// While its session is offloaded, `exchanges`, `published` and `overwritten` are in the session's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inbox {
@@ -303,8 +304,10 @@ impl Signals {
         self.inbox.get_or_insert_default()
     }
 
-    pub fn exchange(&self, key: &RequestKey) -> Option<&Exchange> {
-        self.inbox()?.exchanges.iter().find(|it| it.key == *key)
+    /// The estimated memory of the inbox and the buffered signals.
+    pub(crate) fn bytes(&self) -> usize {
+        let buffered: usize = self.buffered.iter().map(|signal| signal.payload.size()).sum();
+        buffered + self.inbox().map_or(0, Inbox::bytes)
     }
 
     /// The waits that have not timed out, and that no buffered signal answers.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::apps::model::{AppSession, Pause, Phase, truncated};
+use crate::apps::model::{Pause, Phase, SessionHead, truncated};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::state::slots::Slots;
 use crate::cluster::features::Feature;
@@ -16,7 +16,7 @@ pub(crate) fn detect(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some((stuck, reason)) = find(context, generation) else { return };
     for generation in stuck {
         if context.state.session(generation).is_some_and(|session| session.lifecycle.phase == Phase::Waiting) {
-            drop(context.change(generation, |session, _, _| {
+            drop(context.change_head(generation, |session, _, _| {
                 session.lifecycle.pause = Some(Box::new(Pause { reason: reason.clone(), retry: None }));
                 session.lifecycle.phase = Phase::Paused;
             }));
@@ -59,7 +59,7 @@ fn find(context: &ApplyContext<'_>, generation: Generation) -> Option<(BTreeSet<
 }
 
 /// Whether only a free slot or the end of a child lets the session continue.
-fn is_passive(context: &ApplyContext<'_>, session: &AppSession) -> bool {
+fn is_passive(context: &ApplyContext<'_>, session: &SessionHead) -> bool {
     let is_deadlocked = session.lifecycle.pause.as_ref().is_some_and(|pause| pause.reason.starts_with(DEADLOCK));
     let only_awaits_children = || {
         session.children.unfinished.iter().any(|child| child.request.on_finish.is_some())

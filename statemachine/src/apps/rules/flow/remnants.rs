@@ -4,7 +4,7 @@
 //! code of the session runs, or has lost its lease.
 
 use crate::apps::model::interactions::permits::Stage;
-use crate::apps::model::{AppSession, Remnant};
+use crate::apps::model::{Remnant, SessionHead};
 use crate::apps::rules::context::ApplyContext;
 use crate::cluster::leases::Host;
 use crate::ids::Generation;
@@ -46,7 +46,7 @@ pub(crate) fn await_agent(context: &mut ApplyContext<'_>, generation: Generation
 }
 
 /// Rejects a request that would start the roles of a session while its previous agent may still run them.
-pub(crate) fn check_vacated(context: &ApplyContext<'_>, session: &AppSession) -> Result<(), Refusal> {
+pub(crate) fn check_vacated(context: &ApplyContext<'_>, session: &SessionHead) -> Result<(), Refusal> {
     if context.state.flow.remnants.contains_key(&session.generation) {
         return Err(Refusal::QueueFull(format!("the agent of session `{}` is still stopping its roles", session.id)));
     }

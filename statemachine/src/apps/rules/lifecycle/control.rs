@@ -6,11 +6,12 @@ use crate::apps::model::interactions::ledger::Choices;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::session::lifecycle::CANCELLED_BY_CLIENT;
 use crate::apps::model::{Action, Pause, Phase, Status, truncated};
-use crate::apps::rules::context::{ApplyContext, unfinished};
+use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::placement::dismiss_survivors;
 use crate::apps::rules::supervision::journals::retract;
 use crate::apps::rules::supervision::late_answers;
+use crate::apps::state::unfinished_in;
 use crate::ids::{Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
 
@@ -25,7 +26,7 @@ pub(crate) fn control(
         context.state.history.delete(id, context.effects);
         return Ok(AppReply::Done);
     }
-    let session = unfinished(context, id)?;
+    let session = unfinished_in(context.state, id)?;
     let generation = session.generation;
     if matches!(action, Action::Cancel | Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges) {
         remnants::check_vacated(context, session)?;
@@ -37,7 +38,7 @@ pub(crate) fn control(
             finish(context, generation, Status::Terminated, reason("terminated by a client"), None);
         }
         Action::Cancel => cancel(context, generation, reason(CANCELLED_BY_CLIENT)),
-        Action::Pause => context.change(generation, |session, _, effects| {
+        Action::Pause => context.change_head(generation, |session, _, effects| {
             session
                 .lifecycle
                 .pause
@@ -59,7 +60,8 @@ pub(crate) fn control(
                 if action == Action::ResumeWithRollback {
                     session.rollbacks_mut().accepts_divergence = true;
                 }
-                if let Some(rollbacks) = session.rollbacks.as_mut().filter(|_| action == Action::ResumeWithChanges) {
+                if let Some(rollbacks) = session.past.rollbacks.as_mut().filter(|_| action == Action::ResumeWithChanges)
+                {
                     rollbacks.accept_disputes();
                 }
                 if let Some(retry) = lift_pause(session).and_then(|pause| pause.retry) {

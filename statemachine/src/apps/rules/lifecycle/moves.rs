@@ -49,7 +49,7 @@ pub fn past(session: &AppSession, spec: &RevisionSpec) -> Past {
             signals: signals.map(|signal| signal.label.clone()).collect(),
         }
     };
-    Past { roles: network.role_ids().zip(network.roles.iter().zip(&session.roles)).map(past_of).collect() }
+    Past { roles: network.role_ids().zip(network.roles.iter().zip(&session.past.roles)).map(past_of).collect() }
 }
 
 fn step(event: &Event, is_external: bool) -> Option<Step> {
@@ -122,13 +122,13 @@ pub fn moved(
     check_signals(session, (spec, old), (target, &new), compiled)?;
     check_patches(session, old, &new)?;
     let mut moved = session.clone();
-    moved.roles.resize_with(new.roles.len(), RoleState::default);
+    moved.past.roles.resize_with(new.roles.len(), RoleState::default);
     for ((id, machine), places) in new.role_ids().zip(&new.roles).zip(places) {
-        let journal = &moved.roles[id.index()].journal;
+        let journal = &moved.past.roles[id.index()].journal;
         if compiled.role(&machine.name).is_none() {
             drop_role(&mut moved, id, machine)?;
         } else if old.roles.get(id.index()).is_some_and(|old| is_placeholder(old, journal)) {
-            moved.roles[id.index()].journal = Journal::default();
+            moved.past.roles[id.index()].journal = Journal::default();
         } else {
             renumber(&mut moved, id, places);
             update_waits(&mut moved, (id, machine), &places.end, target)?;
@@ -137,7 +137,7 @@ pub fn moved(
     // The asking role describes the new answers when it replays the link.
     let links = moved.signals.inbox.iter_mut().flat_map(|inbox| &mut inbox.links);
     links.filter(|it| old.roles.get(it.to.index()) != new.roles.get(it.to.index())).for_each(|it| it.form.clear());
-    (moved.network, moved.reshape, moved.earlier) = (Some(new), None, Vec::new());
+    (moved.network, moved.reshape, moved.past.earlier) = (Some(new), None, Vec::new());
     Ok(moved)
 }
 
@@ -170,7 +170,7 @@ fn check_signals(
 fn check_patches(session: &AppSession, old: &Network, new: &Network) -> Result<(), String> {
     let added = new.patches.iter().filter(|(name, is_on)| !**is_on && !old.patches.contains_key(*name));
     for (name, _) in added {
-        let saved = old.role_ids().zip(&session.roles).filter(|(_, role)| role.journal.checkpoint.is_some());
+        let saved = old.role_ids().zip(&session.past.roles).filter(|(_, role)| role.journal.checkpoint.is_some());
         for (id, _) in saved {
             let (rollbacks, key) = (session.peek_rollbacks(), format!("patch/{name}"));
             if rollbacks.is_some_and(|it| it.replays_of(id).is_some_and(|it| it.memos.contains_key(key.as_str()))) {
@@ -191,7 +191,7 @@ pub(super) fn drop_absent_roles(session: &mut AppSession, spec: &RevisionSpec) -
 
 /// The role keeps its id, and is down.
 fn drop_role(session: &mut AppSession, id: RoleId, machine: &Participant) -> Result<(), String> {
-    let journal = &session.roles[id.index()].journal;
+    let journal = &session.past.roles[id.index()].journal;
     if is_down(journal) {
         return Ok(());
     }
@@ -208,18 +208,18 @@ fn drop_role(session: &mut AppSession, id: RoleId, machine: &Participant) -> Res
     }
     let start = Progress::start(Cursor::at(machine.initial), session.lifecycle.not_before);
     let checkpoint = Checkpoint { progress: Progress { down: true, ..start }, state: Payload::default() };
-    session.roles[id.index()].journal = Journal { checkpoint: Some(Box::new(checkpoint)), ..Journal::default() };
+    session.past.roles[id.index()].journal = Journal { checkpoint: Some(Box::new(checkpoint)), ..Journal::default() };
     session.timers.remove(id, |_| true);
     Ok(())
 }
 
 fn renumber(session: &mut AppSession, id: RoleId, places: &Places) {
-    if has_stable_return(session.peek_rollbacks().as_deref(), id, &session.roles[id.index()].journal)
+    if has_stable_return(session.peek_rollbacks().as_deref(), id, &session.past.roles[id.index()].journal)
         && let Some(returned) = &mut session.rollbacks_mut().of(id).returned
     {
         returned.progress.cursor = places.end.clone();
     }
-    let journal = &mut session.roles[id.index()].journal;
+    let journal = &mut session.past.roles[id.index()].journal;
     journal.checkpoint.take_if(|it| places.checkpoint.is_none() && it.progress.position == 0);
     if let Some((checkpoint, cursor)) = journal.checkpoint.as_mut().zip(places.checkpoint.as_ref()) {
         checkpoint.progress.cursor = cursor.clone();
@@ -256,7 +256,7 @@ fn update_waits(
     }
     let mut answers: Vec<String> = end.answers(machine).map(|it| it.edge.action.label.clone()).collect();
     answers.dedup();
-    let RoleState { journal, question, .. } = &mut session.roles[id.index()];
+    let RoleState { journal, question, .. } = &mut session.past.roles[id.index()];
     match question {
         _ if answers.is_empty() => *question = None,
         Some(question) => question.answers = answers,

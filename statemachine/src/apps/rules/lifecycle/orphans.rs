@@ -26,12 +26,12 @@ pub(super) fn report(
         summary.orphans = 0;
         return;
     }
-    let leftovers = session.rollbacks.iter().flat_map(|rollbacks| rollbacks.unresolved());
+    let leftovers = session.past.rollbacks.iter().flat_map(|rollbacks| rollbacks.unresolved());
     let interrupted = in_doubt(session, summary.status != Status::Completed);
     let mut added: Vec<AffectedStep> = leftovers.chain(interrupted).take(limits::DISPLACED_CALLS).collect();
     grants::list_takeovers(session, &mut added);
     // These are listed already, but could still be claimed or compensated.
-    let count = added.len() + session.rollbacks.iter().flat_map(|it| it.unreceived()).count();
+    let count = added.len() + session.past.rollbacks.iter().flat_map(|it| it.unreceived()).count();
     if count > 0 {
         let measurement = Measurement::Orphans(count as u64);
         context.effects.push(AppEffect::Measured { app: summary.app.clone(), measurement });
@@ -42,8 +42,8 @@ pub(super) fn report(
 
 fn in_doubt(session: &AppSession, was_stopped: bool) -> Vec<AffectedStep> {
     let mut steps = Vec::new();
-    for (role, state) in (0..).map(RoleId).zip(&session.roles) {
-        let effects = session.rollbacks.as_ref().and_then(|rollbacks| rollbacks.effects_of(role));
+    for (role, state) in (0..).map(RoleId).zip(&session.past.roles) {
+        let effects = session.past.rollbacks.as_ref().and_then(|rollbacks| rollbacks.effects_of(role));
         let doubted = effects.into_iter().flat_map(Effects::doubted);
         let doubted = doubted.filter(|(_, call)| (was_stopped || call.is_unknown()) && !call.is_reported);
         let running = was_stopped.then(|| running_calls(session, role)).into_iter().flatten();
@@ -60,17 +60,17 @@ fn in_doubt(session: &AppSession, was_stopped: bool) -> Vec<AffectedStep> {
         }
         steps.extend(own.into_values());
     }
-    let listed: Vec<AffectedStep> = session.rollbacks.iter().flat_map(|it| it.listed_passed_doubts()).collect();
+    let listed: Vec<AffectedStep> = session.past.rollbacks.iter().flat_map(|it| it.listed_passed_doubts()).collect();
     steps.retain(|step| !listed.contains(step));
     steps
 }
 
 /// The steps that record no start, and have never had an outcome.
 fn running_calls(session: &AppSession, role: RoleId) -> impl Iterator<Item = (&String, &Call)> {
-    let outcomes = session.roles[role.index()].journal.events.iter().filter_map(Event::outcome);
+    let outcomes = session.past.roles[role.index()].journal.events.iter().filter_map(Event::outcome);
     let ended: BTreeSet<&str> = outcomes.map(|outcome| outcome.attempt.step()).collect();
-    let reruns = session.activity.reruns.of_role(role);
-    let calls = session.rollbacks.iter().flat_map(move |it| it.calls_of(role));
+    let reruns = session.past.activity.reruns.of_role(role);
+    let calls = session.past.rollbacks.iter().flat_map(move |it| it.calls_of(role));
     calls.filter(move |(key, call)| call.stands_for_start() && !ended.contains(key.as_str()) && !reruns.has_step(key))
 }
 

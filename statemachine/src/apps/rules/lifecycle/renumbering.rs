@@ -6,7 +6,7 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 
-use crate::apps::model::{Activity, AppSession, Entry, Placement, Relocations, Rollbacks, Signals};
+use crate::apps::model::{Activity, AppSession, Entry, Past, Placement, Relocations, Rollbacks, Signals};
 use crate::reply::Refusal;
 
 pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> Result<AppSession, Refusal> {
@@ -23,9 +23,8 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
     let mut renumbered = session.clone();
     let AppSession {
         signals,
-        rollbacks,
         placement,
-        activity,
+        past: Past { rollbacks, activity, input: _, roles: _, earlier: _ },
         id: _,
         generation: _,
         revision: _,
@@ -35,12 +34,10 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         seed: _,
         stable_keys: _,
         has_unchecked_past: _,
-        input: _,
         labels: _,
         provenance: _,
         apps: _,
         lifecycle: _,
-        roles: _,
         steps: _,
         timers: _,
         children: _,
@@ -50,7 +47,6 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         version: _,
         bytes: _,
         spilled_bytes: _,
-        earlier: _,
         binding: _,
     } = &mut renumbered;
     let Signals { buffered, count: _, inbox: _, successor: _ } = signals;

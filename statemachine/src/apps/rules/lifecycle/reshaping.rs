@@ -35,7 +35,7 @@ pub(crate) fn request(
     revision: RevisionId,
     network: &Shared<Network>,
 ) -> Result<AppReply, Refusal> {
-    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let session = context.loaded(generation).ok_or(Refusal::Stale)?;
     let spec = context.state.spec_of(session);
     let target = context.state.revision(revision).filter(|it| it.spec.app == spec.app).ok_or(Refusal::Stale)?;
     let target = target.spec.successor(session)?;
@@ -52,7 +52,7 @@ pub(crate) fn request(
         }
         session.reshape = None;
         if at_once {
-            session.roles.resize_with(network.roles.len(), RoleState::default);
+            session.past.roles.resize_with(network.roles.len(), RoleState::default);
             (session.revision, session.network) = (revision, own);
             dismiss_survivors(session, effects);
         } else {
@@ -133,7 +133,7 @@ pub fn open_borders(session: &AppSession, spec: &RevisionSpec, to: &Network) -> 
     if borders(network, to).next().is_none() || session.lifecycle.stop.is_some() {
         return Vec::new();
     }
-    let journals: Vec<&Journal> = session.roles.iter().map(|role| &role.journal).collect();
+    let journals: Vec<&Journal> = session.past.roles.iter().map(|role| &role.journal).collect();
     let states = Trace::of(spec, network, &journals).states;
     let is_open = |border: &&String| {
         network.role_ids().zip(&network.roles).zip(journals.iter().zip(&states)).all(
@@ -149,7 +149,7 @@ pub fn open_borders(session: &AppSession, spec: &RevisionSpec, to: &Network) -> 
 
 /// Ends the pending upgrade of a released session that has left every loop at which it could take effect.
 pub(crate) fn end_hopeless_upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
-    let Some(session) = context.state.session(generation).filter(|_| context.level.has(Feature::Moves)) else { return };
+    let Some(session) = context.loaded(generation).filter(|_| context.level.has(Feature::Moves)) else { return };
     let Some(pending) = session.reshape.as_ref().filter(|it| it.revision != session.revision) else { return };
     if !open_borders(session, context.state.spec_of(session), &pending.network).is_empty() {
         return;
@@ -181,11 +181,11 @@ pub(crate) fn complete(
 ) {
     let Some(reshape) = session.reshape.take_if(|reshape| reshape.number == number) else { return };
     let old = session.network(spec).clone();
-    let checkpoints = session.roles.iter().filter_map(|role| role.journal.checkpoint.as_ref());
+    let checkpoints = session.past.roles.iter().filter_map(|role| role.journal.checkpoint.as_ref());
     let now = checkpoints.map(|checkpoint| checkpoint.progress.now).max().unwrap_or(session.lifecycle.not_before);
-    session.roles.resize_with(reshape.network.roles.len(), RoleState::default);
+    session.past.roles.resize_with(reshape.network.roles.len(), RoleState::default);
     let mut joined = Vec::new();
-    for (at, (role, new)) in session.roles.iter_mut().zip(&reshape.network.roles).enumerate() {
+    for (at, (role, new)) in session.past.roles.iter_mut().zip(&reshape.network.roles).enumerate() {
         let cursor = Cursor::at(new.loops.get(border).copied().unwrap_or(new.initial));
         let was_active = old.roles.get(at).is_some_and(|old| old.loops.contains_key(border));
         let journal = &mut role.journal;
@@ -211,7 +211,7 @@ pub(crate) fn complete(
         );
     }
     for role in joined {
-        empty_channels(&mut session.roles, role);
+        empty_channels(&mut session.past.roles, role);
     }
     // The leader has not compared the messages that the session sent on its way to the loop.
     session.has_unchecked_past |= session.placement.level.has(Feature::UncheckedPasts)

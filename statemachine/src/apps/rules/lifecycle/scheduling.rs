@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::{orphans, revisions};
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::{
-    AppEffect, AppSession, ChildOutcome, Failures, Pause, Payload, Phase, Recovery, Saved, Status, Stop, Verdict,
+    AppEffect, ChildOutcome, PastChange, Pause, Payload, Phase, Recovery, Saved, SessionHead, Status, Stop, Verdict,
     effect, limits,
 };
 use crate::apps::rules::context::ApplyContext;
@@ -61,16 +61,19 @@ fn advance(
     });
     let (leases, level) = (context.leases, context.level);
     let outage = context.state.clock.outage();
-    let is_admitted = context.change(generation, |session, spec, effects| {
+    let is_admitted = context.change_head(generation, |session, spec, effects| {
         if let Some(agent) = lost {
             session.flow.revoke_permits(&session.placement.grants);
-            session.activity.note_recovery(Recovery {
+            let recovery = Recovery {
                 time: now,
                 cause: format!("agent `{agent}` was lost"),
                 role: None,
                 stays_down: false,
                 death: None,
-            });
+            };
+            if let Some(past) = session.past.loaded_mut() {
+                past.activity.note_recovery(recovery);
+            }
             session.placement.epoch_after_loss.0 = session.placement.epoch.0 + 1;
             // The next agent records the running attempts before the pause takes effect.
             let pauses = session.lifecycle.pause.is_some() && !session.placement.has_held_grants();
@@ -99,9 +102,8 @@ fn advance(
         if session.lifecycle.phase == Phase::Queued && may_run {
             (session.lifecycle.phase, session.lifecycle.admitted) = (Phase::Ready, true);
         }
-        if let Some(host) =
-            host.filter(|_| session.lifecycle.phase == Phase::Ready && session.placement.layout.is_none())
-        {
+        let can_run = session.placement.layout.is_none() && session.past.loaded().is_some();
+        if let Some(host) = host.filter(|_| session.lifecycle.phase == Phase::Ready && can_run) {
             assign(session, host, level);
             effects.push(AppEffect::Direct { host: host.clone(), session: generation });
         }
@@ -116,7 +118,7 @@ fn advance(
     Ok(AppReply::Done)
 }
 
-fn has_never_run(session: &AppSession) -> bool {
+pub(crate) fn has_never_run(session: &SessionHead) -> bool {
     session.placement.epoch.0 == 0 || is_unstarted_fork(session)
 }
 
@@ -126,7 +128,7 @@ pub(crate) fn cancel(context: &mut ApplyContext<'_>, generation: Generation, rea
     if context.state.session(generation).is_some_and(has_never_run) {
         finish(context, generation, Status::Cancelled, reason, None);
     } else if context
-        .change(generation, |session, _, effects| stop(session, Status::Cancelled, reason, level, effects))
+        .change_head(generation, |session, _, effects| stop(session, Status::Cancelled, reason, level, effects))
         .is_ok()
     {
         children::follow_stop(context, generation);
@@ -152,55 +154,57 @@ pub(super) fn finish_as(
     result: Option<Payload>,
     then: impl FnOnce(&mut ApplyContext<'_>),
 ) {
+    debug_assert!(!context.state.offloaded.contains_key(&Reverse(generation)), "session {generation} is offloaded");
     let Some(session) = context.state.sessions.remove(&Reverse(generation)) else { return };
-    let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(&session)) else { return };
+    let session = &*session;
+    let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(session)) else { return };
     context.state.ids.remove(&session.id);
-    context.index.remove(&session, &revision.spec.app);
-    let reservations = Reservations::of(&session, &revision.spec.app);
+    context.index.remove(session, &revision.spec.app);
+    let reservations = Reservations::of(session, &revision.spec.app);
     reservations.spend(context.state, &mut context.index.buckets, context.now, context.level);
     let ended = effect::Kind::Ended { status, reason: reason.clone() };
-    context.effects.push(observations::event(&session, &revision.spec, context.now, ended));
+    context.effects.push(observations::event(session, &revision.spec, context.now, ended));
     let finished = Some(context.now);
-    let mut summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
-    let mut details = Details { result, ..Details::of(&session, &revision) };
-    details.timeline = session.activity.timeline.clone();
+    let mut summary = Summary { status, reason, finished, agent: None, ..Summary::of(session, &revision) };
+    let mut details = Details { result, ..Details::of(session, &revision) };
+    details.timeline = session.past.activity.timeline.clone();
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
-    details.close_inbox(&session, context.now);
+    details.close_inbox(session, context.now);
     if context.level.has(Feature::Successors) {
         details.unread = session.signals.buffered.iter().map(|signal| signal.number).collect();
     }
     summary.id = new_id.unwrap_or(summary.id);
-    orphans::report(context, &session, &mut summary, &mut details);
+    orphans::report(context, session, &mut summary, &mut details);
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
-    let journal_bytes: usize = session.roles.iter().map(|role| role.journal.bytes()).sum();
+    let journal_bytes: usize = session.past.roles.iter().map(|role| role.journal.bytes()).sum();
     let can_fork =
-        context.level.has(Feature::Extensions) && journal_bytes + session.input.size() <= limits::SAVED_BYTES;
+        context.level.has(Feature::Extensions) && journal_bytes + session.past.input.size() <= limits::SAVED_BYTES;
     let keeps_blobs = context.level.has(Feature::SafeForks);
     let copy = if keeps_blobs { Saved::for_forks } else { Saved::copy };
-    let mut journals = can_fork.then(|| copy(&session, &revision.spec));
+    let mut journals = can_fork.then(|| copy(session, &revision.spec));
     if keeps_blobs {
         let values = journals.iter_mut().flat_map(Saved::values_mut).map(|value| &*value);
-        context.state.history.borrow_blobs((generation, summary.id != session.id), values.chain([&session.input]));
+        context.state.history.borrow_blobs((generation, summary.id != session.id), values.chain([&session.past.input]));
     }
     context.state.history.add((&summary, &details, journals.as_ref()), session.spilled_bytes, expires, context.effects);
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
-    direct_delegates(&session, context.effects);
+    direct_delegates(session, context.effects);
     context.effects.push(AppEffect::Changed(generation));
     then(context);
     session.revisions().into_iter().flatten().for_each(|id| revisions::collect(context, id));
     let (id, reason, result) = (summary.id, summary.reason, details.result.unwrap_or_default());
-    children::finished(context, &session, ChildOutcome { id, status, reason, result });
+    children::finished(context, session, ChildOutcome { id, status, reason, result });
 }
 
 /// Begins a graceful stop. It overrides a pause, because cleanup has to run.
-fn stop(session: &mut AppSession, status: Status, reason: String, level: Level, effects: &mut Vec<AppEffect>) {
+fn stop(session: &mut SessionHead, status: Status, reason: String, level: Level, effects: &mut Vec<AppEffect>) {
     if status == Status::Cancelled && session.lifecycle.stop.is_none() {
         // The signals so far are cancelled with the session.
         session.signals.successor = None;
     }
     let stop = session.lifecycle.stop.get_or_insert(Box::new(Stop::new(status, reason)));
-    stop.cuts_replay |= session.roles.iter().any(|role| role.journal.failures.is_violation);
+    stop.cuts_replay |= session.past.has_violation();
     lift_pause(session);
     if session.lifecycle.phase == Phase::Paused {
         // A restored session has steps to compensate before it was ever admitted.
@@ -211,9 +215,8 @@ fn stop(session: &mut AppSession, status: Status, reason: String, level: Level, 
 }
 
 /// Ends a pause, after which the roles' failures are counted from zero.
-pub(crate) fn lift_pause(session: &mut AppSession) -> Option<Box<Pause>> {
+pub(crate) fn lift_pause(session: &mut SessionHead) -> Option<Box<Pause>> {
     let pause = session.lifecycle.pause.take()?;
-    session.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.give_consent());
-    session.roles.iter_mut().for_each(|role| role.journal.failures = Failures::default());
+    session.change_past(PastChange::PauseLifted);
     Some(pause)
 }

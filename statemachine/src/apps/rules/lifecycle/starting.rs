@@ -12,8 +12,8 @@ use super::{moves, validation};
 use crate::apps::history::{Kind, app_hash};
 use crate::apps::model::provenance::{CLUSTER_LABELS, Provenance, Starter};
 use crate::apps::model::{
-    AppSession, Journal, Lifecycle, Outputs, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved, Start,
-    effect, limits,
+    AppSession, Journal, Lifecycle, Outputs, Past, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved,
+    Start, effect, limits,
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::supervision::revocations;
@@ -49,13 +49,13 @@ impl Saved {
             id,
             network: Some(self.network.clone()),
             seed: self.seed,
-            input: self.input.clone(),
+            past: Past { input: self.input.clone(), ..Past::default() },
             workflow: self.workflow.clone(),
             stable_keys: self.stable_keys,
             ..AppSession::default()
         };
         self.copy_into(&mut session, self.started);
-        for (role, journal) in session.roles.iter_mut().zip(self.journals()) {
+        for (role, journal) in session.past.roles.iter_mut().zip(self.journals()) {
             role.journal.failures = journal.failures;
         }
         Some(session)
@@ -68,16 +68,16 @@ impl Saved {
             question: question.clone(),
             outputs: Outputs::default(),
         };
-        session.roles = self.roles.iter().map(role).collect();
+        session.past.roles = self.roles.iter().map(role).collect();
         session.has_unchecked_past = self.has_unchecked_past;
         session.timers.clone_from(&self.timers);
         session.signals.buffered.clone_from(&self.signals);
         session.signals.inbox.clone_from(&self.inbox);
-        session.activity.past_steps.clone_from(&self.past_steps);
+        session.past.activity.past_steps.clone_from(&self.past_steps);
         (session.signals.count, session.steps, session.version) = (self.signalled, self.steps, self.version);
         session.lifecycle.not_before = self.started.min(now);
         if self.rollbacks.is_some() {
-            session.rollbacks = self.rollbacks.clone().map(Into::into);
+            session.past.rollbacks = self.rollbacks.clone().map(Into::into);
             session.placement.level = Feature::Extensions.since();
             separate_from_original(session);
         }
@@ -198,7 +198,9 @@ fn start_from(
 fn signal_existing(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
     send_signal(context, start)?;
     let is_tracked = start.signal.is_some() && context.level.has(Feature::Successors);
-    if let Some(session) = context.state.find(&start.id).filter(|_| is_tracked) {
+    if let Some(session) =
+        context.state.find(&start.id).filter(|_| is_tracked).and_then(|it| context.loaded(it.generation))
+    {
         let signal = session.signals.count;
         if start.reuses_finished {
             context.change(session.generation, |session, _, _| note_successor(session, start))?;
@@ -263,7 +265,7 @@ fn check_capacity(context: &ApplyContext<'_>, session: &AppSession, spec: &Revis
     if queued >= limit && !context.index.admissions.may_admit(context.state, session, app, context.index.active(app)) {
         return Err(Refusal::QueueFull(format!("the queue of app `{app}` is full (`max_queued` is {limit})")));
     }
-    if context.state.sessions.len() >= limits::SESSIONS || context.index.bytes() >= limits::LIVE_BYTES {
+    if context.state.unfinished() >= limits::SESSIONS || context.index.bytes() >= limits::LIVE_BYTES {
         let (count, bytes) = (limits::SESSIONS, limits::LIVE_BYTES);
         return Err(Refusal::QueueFull(format!(
             "the cluster has reached its limit for unfinished sessions ({count} sessions or {bytes} bytes)"
@@ -274,7 +276,7 @@ fn check_capacity(context: &ApplyContext<'_>, session: &AppSession, spec: &Revis
 
 /// Gives the new steps of a fork idempotency keys that differ from those of its original and of other forks.
 fn separate_from_original(session: &mut AppSession) {
-    let (execution, roles) = (format!("{}.0", session.generation), session.roles.len());
+    let (execution, roles) = (format!("{}.0", session.generation), session.past.roles.len());
     let rollbacks = session.rollbacks_mut();
     if rollbacks.request.as_ref().is_some_and(|request| request.is_fork) {
         (0..).map(RoleId).take(roles).for_each(|role| rollbacks.of(role).execution.clone_from(&execution));
@@ -335,10 +337,9 @@ fn new_session(
         revision,
         network,
         seed: start.seed,
-        input: start.input.clone(),
         labels: start.labels.clone(),
         lifecycle: Lifecycle { started: now, not_before, deadline, ..Lifecycle::default() },
-        roles: vec![RoleState::default(); roles],
+        past: Past { input: start.input.clone(), roles: vec![RoleState::default(); roles], ..Past::default() },
         workflow: spec.workflow.clone(),
         ..AppSession::default()
     };

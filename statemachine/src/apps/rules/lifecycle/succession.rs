@@ -62,7 +62,7 @@ fn pass_on(context: &mut ApplyContext<'_>, start: &Start, target: &Target, signa
 
 /// `None` if no signal is left. The next session runs the latest revision if that can take the signals, or else this session's.
 fn next_start(context: &ApplyContext<'_>, generation: Generation) -> Option<(Start, Target, Vec<Signal>)> {
-    let session = context.state.session(generation)?;
+    let session = context.loaded(generation)?;
     let successor = session.signals.successor.as_ref()?;
     let signals = Some(successor.signals(&session.signals.buffered)).filter(|signals| !signals.is_empty())?;
     let mut start = Start { input: successor.input.clone(), ..bytes::decode(&successor.start).ok()? };

@@ -37,7 +37,7 @@ impl Transfer {
         }
     }
 
-    fn session(&self) -> Generation {
+    pub(crate) fn session(&self) -> Generation {
         match &self.upgrade {
             Upgrade::Adopt { adoption, .. } => adoption.session,
             Upgrade::Move(command) => command.tried_at.0,
@@ -77,7 +77,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, transfer: &Transfer) -> Resu
 fn renewed_memo<'a>(session: &AppSession, record: &'a Record) -> Option<&'a Change> {
     let Record::Rollback(change) = record else { return None };
     let Change::Ledger(Decision::Replay { role, note: ReplayNote::Replace { .. } }) = &**change else { return None };
-    (role.index() < session.roles.len()).then_some(&**change)
+    (role.index() < session.past.roles.len()).then_some(&**change)
 }
 
 /// Whether these records of a trial only repeat what the session has stored, apart from memos.
@@ -88,7 +88,7 @@ fn are_repeated(session: &AppSession, records: &[Record]) -> bool {
             session.timers.get(*role, key).is_some()
         }
         Record::Child { role, request } => session.knows_child(*role, request),
-        Record::Note { role, note } if role.index() < session.roles.len() => match &**note {
+        Record::Note { role, note } if role.index() < session.past.roles.len() => match &**note {
             Note::Label { key, value } => session.labels.get(key) == Some(value),
             Note::Publish(value) => session.signals.inbox().is_some_and(|it| it.published.get(role) == Some(value)),
             // Applying it would make the form the newest, which is no change of a wait.

@@ -45,7 +45,7 @@ fn find(session: &AppSession, network: &Network, name: &str) -> Result<LeftoverI
     let is_shown = |it: &Displaced| {
         it.class() == Class::Irreversible && (it.consent == Consent::Asked || it.standing == Standing::Orphaned)
     };
-    let shown = || session.rollbacks.iter().flat_map(|it| it.leftovers()).filter(|(.., it)| is_shown(it));
+    let shown = || session.past.rollbacks.iter().flat_map(|it| it.leftovers()).filter(|(.., it)| is_shown(it));
     let address = |role, id: &String| format!("{}:{id}", network.role_name(role));
     let mut named = shown().filter(|(role, id, it)| it.call.listed_name() == name || address(*role, id) == name);
     let problem = match (named.next(), named.next()) {

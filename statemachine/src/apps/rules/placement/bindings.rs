@@ -11,7 +11,7 @@ pub(crate) fn rebind(context: &mut ApplyContext<'_>, rebind: &Rebind) -> Result<
     if !is_as_tried || session.binding != rebind.from {
         return Err(Refusal::Stale);
     }
-    context.change(rebind.session, |session, _, effects| {
+    context.change_head(rebind.session, |session, _, effects| {
         session.binding.clone_from(&rebind.to);
         effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: rebind.session }));
     })?;
@@ -22,7 +22,7 @@ pub(crate) fn rebind(context: &mut ApplyContext<'_>, rebind: &Rebind) -> Result<
 pub(crate) fn release_versions(context: &mut ApplyContext<'_>, generation: Generation) -> Result<AppReply, Refusal> {
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     if session.host().is_none() && session.reshape.is_none() && !session.binding.versions.is_empty() {
-        context.change(generation, |session, _, _| session.binding.versions.clear())?;
+        context.change_head(generation, |session, _, _| session.binding.versions.clear())?;
     }
     Ok(AppReply::Done)
 }

@@ -9,7 +9,7 @@ use rekindle_protocol::image::RoleId;
 
 use crate::apps::model::revision::find_role;
 use crate::apps::model::session::placement::seats;
-use crate::apps::model::{AppSession, RelocationRequest, RevisionSpec};
+use crate::apps::model::{RelocationRequest, RevisionSpec, SessionHead};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::state::{Apps, unfinished_in};
 use crate::ids::{AgentId, SessionId};
@@ -17,7 +17,7 @@ use crate::reply::{AppReply, Refusal};
 
 impl Apps {
     /// The session and the role that an operator has named, if the role can be restarted.
-    pub fn role_to_relocate(&self, id: &SessionId, name: &str) -> Result<(&AppSession, RoleId), Refusal> {
+    pub fn role_to_relocate(&self, id: &SessionId, name: &str) -> Result<(&SessionHead, RoleId), Refusal> {
         let session = unfinished_in(self, id)?;
         let spec = self.spec_of(session);
         let network = session.network(spec);
@@ -37,7 +37,7 @@ impl Apps {
 
 /// The destinations that move one role. The other roles of a spread session stay on their agents.
 fn destinations_with(
-    session: &AppSession,
+    session: &SessionHead,
     spec: &RevisionSpec,
     role: RoleId,
     to: &AgentId,

@@ -11,7 +11,7 @@ use crate::ids::EntryTime;
 /// Stores a link, and deletes the oldest ones whose questions are past.
 pub(crate) fn open(session: &mut AppSession, link: &AnswerLink, now: EntryTime) {
     let links = session.signals.links();
-    if link.to.index() >= session.roles.len() {
+    if link.to.index() >= session.past.roles.len() {
         return;
     }
     if let Some(at) = links.iter().position(|it| it.name == link.name) {
@@ -19,7 +19,7 @@ pub(crate) fn open(session: &mut AppSession, link: &AnswerLink, now: EntryTime) 
         return change_inbox(session, |inbox| inbox.links[at] = reopened);
     }
     let is_past = |it: &&AnswerLink| {
-        session.roles.get(it.to.index()).is_none_or(|role| {
+        session.past.roles.get(it.to.index()).is_none_or(|role| {
             let received = it.received(&role.journal);
             received > it.message || (received == it.message && role.question.is_none())
         })
@@ -38,7 +38,7 @@ pub(crate) fn open(session: &mut AppSession, link: &AnswerLink, now: EntryTime) 
 
 /// Records how the role's open question ends.
 pub(crate) fn close_question(session: &mut AppSession, id: RoleId, is_answered: bool) {
-    let role = &session.roles[id.index()];
+    let role = &session.past.roles[id.index()];
     let Some((question, inbox)) = role.question.as_ref().zip(session.signals.inbox.as_mut()) else { return };
     for link in inbox.links.iter_mut().filter(|it| it.to == id && it.is_for(question, &role.journal)) {
         link.is_answered = is_answered;
@@ -68,7 +68,7 @@ pub(crate) fn cut(session: &mut AppSession, rollback: &Rollback) {
 /// The answer to a question past the line. One that names no question returns to the buffer anyway.
 fn answer_past(session: &AppSession, link: &AnswerLink, position: u64) -> Option<Signal> {
     let is_bound = |signal: &Signal| signal.role == link.to && signal.question.is_some();
-    match link.events_after(&session.roles.get(link.to.index())?.journal, position)?.first() {
+    match link.events_after(&session.past.roles.get(link.to.index())?.journal, position)?.first() {
         Some(Event::Signal(signal)) => Some(Signal::clone(signal)).filter(is_bound),
         Some(_) => None,
         None => session.signals.buffered.iter().find(|signal| is_bound(signal)).cloned(),
@@ -77,7 +77,7 @@ fn answer_past(session: &AppSession, link: &AnswerLink, position: u64) -> Option
 
 /// Answers the role's new question, if a failure has rolled back the answer to its link.
 pub(crate) fn repeat_answer(session: &mut AppSession, id: RoleId, time: EntryTime, effects: &mut Vec<AppEffect>) {
-    let role = &session.roles[id.index()];
+    let role = &session.past.roles[id.index()];
     let Some(question) = role.question.as_deref() else { return };
     let is_its = |it: &AnswerLink| it.lost_answer.is_some() && it.to == id && it.is_for(question, &role.journal);
     let Some(at) = session.signals.links().iter().position(is_its) else { return };

@@ -6,14 +6,14 @@ use super::links;
 use crate::apps::model::interactions::shown::Value;
 use crate::apps::model::session::timeline::Kind;
 use crate::apps::model::{
-    ADDRESS_SEPARATOR, AppSession, CALLBACK_PREFIX, Event, HeldReply, Inbox, Listener, NEVER, Note, Payload, Signal,
-    Wait, limits,
+    ADDRESS_SEPARATOR, AppSession, CALLBACK_PREFIX, Event, HeldReply, Inbox, Listener, NEVER, Note, Payload,
+    SessionHead, Signal, Wait, limits,
 };
 use crate::apps::rules::timeline::note_entry;
 use crate::ids::EntryTime;
 
 /// Changes the inbox, and keeps the estimate of the session's memory up to date.
-pub(crate) fn change_inbox(session: &mut AppSession, change: impl FnOnce(&mut Inbox)) {
+pub(crate) fn change_inbox(session: &mut SessionHead, change: impl FnOnce(&mut Inbox)) {
     let inbox = session.signals.inbox_mut();
     let before = inbox.bytes();
     change(inbox);
@@ -112,7 +112,7 @@ fn keep_public_url(session: &mut AppSession, url: &str) {
 }
 
 fn take_back(session: &mut AppSession, role: RoleId, number: u64) {
-    let signal = session.roles[role.index()].journal.events.iter().rev().find_map(|event| match event {
+    let signal = session.past.roles[role.index()].journal.events.iter().rev().find_map(|event| match event {
         Event::Signal(signal) if signal.number == number => Some(signal),
         _ => None,
     });
@@ -142,7 +142,7 @@ pub(crate) fn withdraw_url(session: &mut AppSession, name: &str) {
 
 fn note_overwritten(session: &mut AppSession, role: RoleId, before: Value) {
     if session.placement.rules().ledger {
-        let position = session.roles[role.index()].journal.end();
+        let position = session.past.roles[role.index()].journal.end();
         change_inbox(session, |inbox| inbox.overwritten.note(role, position, before));
     }
 }
@@ -176,6 +176,7 @@ fn listen(session: &mut AppSession, role: RoleId, listener: &Listener, timeout_m
     let due = timeout_ms.map(|ms| {
         let due = EntryTime(now.0.saturating_add(ms));
         session
+            .past
             .rollbacks
             .as_mut()
             .and_then(|it| it.fix_deadline(role, &listener.key, listener.digest(ms), due))

@@ -60,7 +60,7 @@ fn cut(
     execution: &str,
     effects: &mut Vec<AppEffect>,
 ) {
-    let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
+    let (mut rollbacks, origin) = (session.past.rollbacks.take().unwrap_or_default(), rollback.origin);
     rollback.request = rollbacks.request.as_ref().and_then(Rewind::request_id).filter(|_| origin.is_requested());
     links::cut(session, &rollback);
     if let Some(answers) = rollback.terms.as_mut().and_then(|it| it.answers.as_mut()) {
@@ -69,13 +69,13 @@ fn cut(
         answers.waits.extend(earlier.into_iter().flat_map(|it| it.waits.iter().cloned()));
     }
     if session.placement.rules().ledger {
-        let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
+        let journals: Vec<_> = session.past.roles.iter().map(|role| &role.journal).collect();
         let links = Trace::of(spec, session.network(spec), &journals)
             .links(&rollback.cuts, session.placement.rules().ordered_claims);
         let timers = withdrawals::recorded_timers(&rollbacks);
         let terms = rollback.terms.clone().unwrap_or_default();
         terms.filter_signals(&mut session.signals.buffered);
-        let withdrawn = rollbacks.displace(&mut rollback, execution, (session.roles.len(), &links), |cut| {
+        let withdrawn = rollbacks.displace(&mut rollback, execution, (session.past.roles.len(), &links), |cut| {
             withdraw_answers(&mut session.signals.buffered, cut);
             let (removed, open) = cut_journal(session, cut, origin);
             withdrawals::cut(session, cut, &removed, &timers);
@@ -103,7 +103,7 @@ fn cut(
         rollbacks.history.remove(0);
     }
     rollbacks.history.push(rollback);
-    session.rollbacks = Some(rollbacks);
+    session.past.rollbacks = Some(rollbacks);
     session.measure();
     session.notify(effects);
 }
@@ -120,12 +120,12 @@ fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Op
             && previous.is_none_or(|previous| previous.time < recovery.time || is_rest(previous))
             && (recovery.role.is_none() || rollback.cuts.iter().any(|cut| recovery.concerns(cut.role)))
     };
-    if let Some(recovery) = session.activity.recoveries.last().filter(is_its) {
+    if let Some(recovery) = session.past.activity.recoveries.last().filter(is_its) {
         rollback.time = recovery.time;
-        session.activity.recovered += 1;
+        session.past.activity.recovered += 1;
     } else if let Some(first) = rollback.cuts.first() {
         let (time, cause) = (rollback.time, rollback.cause.clone());
-        session.activity.note_recovery(Recovery {
+        session.past.activity.note_recovery(Recovery {
             time,
             cause,
             role: Some(first.role),
@@ -136,10 +136,10 @@ fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Op
 }
 
 fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Event>, Vec<Attempt>) {
-    for (to, role) in (0..).map(RoleId).zip(&mut session.roles) {
+    for (to, role) in (0..).map(RoleId).zip(&mut session.past.roles) {
         role.journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(to));
     }
-    let role = &mut session.roles[cut.role.index()];
+    let role = &mut session.past.roles[cut.role.index()];
     let removed = role.journal.events.split_off(role.journal.index_of(cut.to));
     let open = std::mem::take(&mut role.journal.begun).into_iter().collect();
     if role.question.take().is_some() || !removed.is_empty() {

@@ -15,8 +15,8 @@ const SPILL_BYTES: usize = 256 << 10;
 
 /// Lets clients read an output.
 pub(crate) fn release_output(session: &mut AppSession, role: RoleId, output: Payload, effects: &mut Vec<AppEffect>) {
-    let outputs = &mut session.roles[role.index()].outputs;
-    if session.rollbacks.as_mut().is_some_and(|it| it.repeats_output(role, &output, &outputs.recent)) {
+    let outputs = &mut session.past.roles[role.index()].outputs;
+    if session.past.rollbacks.as_mut().is_some_and(|it| it.repeats_output(role, &output, &outputs.recent)) {
         return;
     }
     outputs.count = outputs.count.saturating_add(1);
@@ -35,12 +35,13 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
     if matches!(event, Event::Signal(_) | Event::Taken(_)) {
         links::close_question(session, id, matches!(event, Event::Signal(_)));
     }
-    let role = &mut session.roles[id.index()];
+    let role = &mut session.past.roles[id.index()];
     match event {
         Event::Step(outcome) => {
             role.journal.begun.remove_key(&outcome.attempt.key, |_| true);
             session.steps = session.steps.max(outcome.order);
             let call = session
+                .past
                 .rollbacks
                 .as_mut()
                 .and_then(|it| it.effects.get_mut(&id)?.calls.get_mut(outcome.attempt.step()));
@@ -82,26 +83,31 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
 
 /// Stores a role's checkpoint, and garbage-collects the records that replay no longer needs.
 pub(crate) fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpoint) {
-    let expired = session.rollbacks.as_mut().map(|it| it.pass_checkpoint(role, checkpoint));
+    let expired = session.past.rollbacks.as_mut().map(|it| it.pass_checkpoint(role, checkpoint));
     withdraw(session, expired.unwrap_or_default());
     if let Some(inbox) = &mut session.signals.inbox {
         let passed = inbox.overwritten.pass(role, checkpoint.progress.position);
         let is_kept = session.placement.rules().repairs;
-        if let Some(copy) = session.earlier.last_mut().filter(|it| is_kept && !it.encoded.is_empty()) {
+        if let Some(copy) = session.past.earlier.last_mut().filter(|it| is_kept && !it.encoded.is_empty()) {
             copy.overwritten.append(passed);
         }
     }
-    let journal = &mut session.roles[role.index()].journal;
+    let journal = &mut session.past.roles[role.index()].journal;
     let before = journal.checkpoint.as_ref().map_or(0, |old| old.progress.position);
     let passed = usize::try_from(checkpoint.progress.position.saturating_sub(before)).unwrap_or(usize::MAX);
     let mut folded = Vec::new();
     for event in journal.events.drain(..passed.min(journal.events.len())) {
         if let Event::Step(outcome) = event {
-            session.activity.reruns.fold(&mut session.activity.past_steps, role, &outcome.attempt, Some(&outcome));
+            session.past.activity.reruns.fold(
+                &mut session.past.activity.past_steps,
+                role,
+                &outcome.attempt,
+                Some(&outcome),
+            );
             folded.push(outcome.attempt);
         }
     }
-    session.activity.reruns.prune(role, &folded);
+    session.past.activity.reruns.prune(role, &folded);
     let received = |from| checkpoint.progress.received.get(from) + u64::from(Mutant::StoredDeletedEarly.is_injected());
     journal.stored.retain(|stored| stored.index > received(stored.from) || Mutant::StoredNeverDeleted.is_injected());
     journal.checkpoint = Some(Box::new(checkpoint.clone()));
@@ -112,7 +118,7 @@ pub(crate) fn release_outputs(
     is_final: impl Fn(RoleId, u64) -> bool,
     effects: &mut Vec<AppEffect>,
 ) {
-    let Some(rollbacks) = &mut session.rollbacks else { return };
+    let Some(rollbacks) = &mut session.past.rollbacks else { return };
     let released: Vec<_> = rollbacks.held.extract_if(.., |(role, position, _)| is_final(*role, *position)).collect();
     let replies: Vec<_> = rollbacks.replies.extract_if(.., |held| is_final(held.role, held.position)).collect();
     for held in replies {
@@ -125,9 +131,9 @@ pub(crate) fn release_outputs(
 
 /// Deletes failed outcomes of a role, so that their steps run again.
 pub(crate) fn retract(session: &mut AppSession, role: RoleId, steps: &[u64]) {
-    let Some(RoleState { journal, .. }) = session.roles.get_mut(role.index()) else { return };
+    let Some(RoleState { journal, .. }) = session.past.roles.get_mut(role.index()) else { return };
     if session.placement.rules().extensions {
-        session.activity.reruns.note(role, &journal.events, steps);
+        session.past.activity.reruns.note(role, &journal.events, steps);
     }
     journal.retract(steps);
 }

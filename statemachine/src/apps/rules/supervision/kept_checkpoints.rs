@@ -15,17 +15,17 @@ use crate::encoding::bytes;
 /// Called before the record is applied.
 pub(crate) fn note_record(session: &mut AppSession, spec: &RevisionSpec, record: &Record) {
     match record {
-        Record::Checkpoint { .. } if keeps_none(session, spec) => session.earlier.clear(),
+        Record::Checkpoint { .. } if keeps_none(session, spec) => session.past.earlier.clear(),
         Record::Checkpoint { role, .. } if has_events(session, *role) => {
             keep(session, spec, *role);
             match spec.kept_checkpoints {
-                0 => trim(&mut session.earlier, 1, limits::DEFAULT_COPIES_BYTES),
-                count => trim(&mut session.earlier, count, limits::SAVED_BYTES),
+                0 => trim(&mut session.past.earlier, 1, limits::DEFAULT_COPIES_BYTES),
+                count => trim(&mut session.past.earlier, count, limits::SAVED_BYTES),
             }
         }
         Record::Rollback(change) => {
             if let Change::Cut { rollback, .. } = &**change {
-                session.earlier.iter_mut().for_each(|copy| note_cuts(copy, &rollback.cuts));
+                session.past.earlier.iter_mut().for_each(|copy| note_cuts(copy, &rollback.cuts));
             }
         }
         _ => {}
@@ -37,7 +37,7 @@ fn keeps_none(session: &AppSession, spec: &RevisionSpec) -> bool {
 }
 
 fn has_events(session: &AppSession, role: RoleId) -> bool {
-    !session.roles[role.index()].journal.events.is_empty()
+    !session.past.roles[role.index()].journal.events.is_empty()
 }
 
 fn note_cuts(copy: &mut EarlierCopy, cuts: &[Cut]) {
@@ -49,9 +49,9 @@ fn note_cuts(copy: &mut EarlierCopy, cuts: &[Cut]) {
 }
 
 fn keep(session: &mut AppSession, spec: &RevisionSpec, role: RoleId) {
-    let ends: Vec<u64> = session.roles.iter().map(|role| role.journal.end()).collect();
+    let ends: Vec<u64> = session.past.roles.iter().map(|role| role.journal.end()).collect();
     // Checkpoints that are stored together share a copy, because the journals are not consistent between them.
-    if let Some(last) = session.earlier.last_mut().filter(|last| last.ends == ends && last.cuts.is_empty()) {
+    if let Some(last) = session.past.earlier.last_mut().filter(|last| last.ends == ends && last.cuts.is_empty()) {
         last.roles.insert(role);
         return;
     }
@@ -59,7 +59,7 @@ fn keep(session: &mut AppSession, spec: &RevisionSpec, role: RoleId) {
     let is_default = spec.kept_checkpoints == 0;
     let (limit, others) =
         if is_default { (limits::DEFAULT_COPY_BYTES, session.interaction_bytes()) } else { (limits::SAVED_BYTES, 0) };
-    if session.roles.iter().map(|role| role.journal.bytes()).sum::<usize>() + others <= limit {
+    if session.past.roles.iter().map(|role| role.journal.bytes()).sum::<usize>() + others <= limit {
         let mut saved = Saved { input: Payload::default(), ..Saved::copy(session, spec) };
         let references = saved.values_mut().into_iter().filter(|value| value.content_type == REFERENCE);
         blobs.extend(references.map(|value| value.clone()));
@@ -67,9 +67,9 @@ fn keep(session: &mut AppSession, spec: &RevisionSpec, role: RoleId) {
     }
     // A copy that is too large stays as an empty one, so that none is taken between the checkpoints that follow.
     if !(1..=limit).contains(&encoded.len()) || (is_default && !blobs.is_empty()) {
-        (blobs, encoded, session.earlier) = Default::default();
+        (blobs, encoded, session.past.earlier) = Default::default();
     }
-    session.earlier.push(EarlierCopy {
+    session.past.earlier.push(EarlierCopy {
         roles: BTreeSet::from([role]),
         revision: session.revision,
         ends,

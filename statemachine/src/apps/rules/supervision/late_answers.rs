@@ -39,17 +39,18 @@ impl AppSession {
             forms.insert(name.clone(), (bytes <= limits::SUPPLIED_BYTES).then_some(form));
         }
         let is_open = |link: &&AnswerLink| {
-            let is_early = self.roles.get(link.to.index()).is_some_and(|it| link.received(&it.journal) < link.message);
+            let is_early =
+                self.past.roles.get(link.to.index()).is_some_and(|it| link.received(&it.journal) < link.message);
             is_early || self.is_current(link)
         };
         forms.extend(self.signals.links().iter().filter(is_open).map(|link| (link.name.clone(), None)));
-        let ends = self.roles.iter().map(|role| role.journal.end()).collect();
+        let ends = self.past.roles.iter().map(|role| role.journal.end()).collect();
         OpenUrls { forms, ends, signals: self.signals.count }
     }
 
     /// Whether the link is for the open question of its external role.
     fn is_current(&self, link: &AnswerLink) -> bool {
-        let role = self.roles.get(link.to.index());
+        let role = self.past.roles.get(link.to.index());
         role.is_some_and(|role| role.question.as_ref().is_some_and(|it| link.is_for(it, &role.journal)))
     }
 }
@@ -58,7 +59,7 @@ impl AppSession {
 pub(super) fn passed_waits(session: &AppSession, network: &Network, cuts: &[Cut]) -> BTreeSet<(RoleId, String)> {
     let mut waits = BTreeSet::new();
     for cut in cuts {
-        let (role, journal) = (cut.role, &session.roles[cut.role.index()].journal);
+        let (role, journal) = (cut.role, &session.past.roles[cut.role.index()].journal);
         if cut.is_external {
             let nodes = network.roles.get(role.index()).into_iter().flat_map(|it| &it.nodes);
             let actions = nodes.flat_map(|node| node.edges.iter().map(move |edge| (node, &edge.action)));
@@ -74,7 +75,7 @@ pub(super) fn passed_waits(session: &AppSession, network: &Network, cuts: &[Cut]
         waits.extend(open.chain(answered).map(|name| (role, name.to_owned())));
     }
     // Only the timeline has the name of a wait that has timed out.
-    for entry in session.activity.timeline.entries() {
+    for entry in session.past.activity.timeline.entries() {
         if let Kind::WaitBegun { name, .. } = entry.kind
             && cuts.iter().any(|cut| cut.role == entry.role && cut.to <= entry.position)
         {
@@ -86,7 +87,7 @@ pub(super) fn passed_waits(session: &AppSession, network: &Network, cuts: &[Cut]
 
 /// Adds the later waits to the reason for a repair's pause, before the hint with its command.
 pub(crate) fn explain_pause(session: &mut AppSession, spec: &RevisionSpec) {
-    let ledger = session.rollbacks.as_ref().filter(|it| it.asks_about_answers());
+    let ledger = session.past.rollbacks.as_ref().filter(|it| it.asks_about_answers());
     let Some(Answers { waits, .. }) = ledger.and_then(|it| it.answers.as_deref()) else { return };
     let network = session.network(spec);
     let describe = |(role, name): &(RoleId, String)| {
@@ -114,7 +115,7 @@ pub(crate) fn explain_pause(session: &mut AppSession, spec: &RevisionSpec) {
 pub(crate) fn decide(context: &mut ApplyContext<'_>, id: &SessionId, choices: &Choices) -> Result<(), Refusal> {
     let session = unfinished(context, id)?;
     let refuse = |why: String| Refusal::Invalid(truncated(format!("session `{id}` was not resumed: {why}")));
-    let Some(ledger) = session.rollbacks.as_deref().filter(|it| it.is_repairing()) else { return Ok(()) };
+    let Some(ledger) = session.past.rollbacks.as_deref().filter(|it| it.is_repairing()) else { return Ok(()) };
     let is_asking = ledger.asks_about_answers();
     let Some(answers) = ledger.answers.as_deref().filter(|_| is_asking || !choices.is_empty()) else {
         let why = "its repair began before the cluster's upgrade\nhint: repeat the repair with these options";
@@ -164,7 +165,7 @@ impl Inquiry<'_> {
         let has_due = urls().any(|(name, url)| is_due(name, url));
         for (name, url) in urls() {
             let (is_due, answer) = (is_due(name, url), answer_to(name));
-            let is_leftover = self.session.rollbacks.as_ref().is_some_and(|it| it.has_callback_leftover(name));
+            let is_leftover = self.session.past.rollbacks.as_ref().is_some_and(|it| it.has_callback_leftover(name));
             if !(is_due || is_leftover || answer.is_some() || (url.is_past && !has_due)) {
                 continue;
             }
@@ -220,7 +221,7 @@ impl Inquiry<'_> {
         }
         let own = choices.of_url(self.network.role_name(url.role), url.is_link)?;
         let link = self.session.signals.links().iter().find(|it| it.name == name && self.session.is_current(it));
-        let question = link.and_then(|it| Some((it.to, self.session.roles[it.to.index()].question.as_ref()?)));
+        let question = link.and_then(|it| Some((it.to, self.session.past.roles[it.to.index()].question.as_ref()?)));
         let Some((role, question)) = question.filter(|_| own.is_none()) else { return Ok(own) };
         choices.of(self.network.role_name(role), &question.answers.iter().map(String::as_str).collect::<Vec<_>>())
     }
@@ -229,6 +230,7 @@ impl Inquiry<'_> {
     fn check_url(&self, name: &str, choice: Choice) -> Result<(), String> {
         let is_in_reach = self
             .session
+            .past
             .rollbacks
             .as_ref()
             .is_some_and(|ledger| ledger.has_callback_leftover(name) || ledger.calls().any(|it| it.name == name));
@@ -241,7 +243,7 @@ impl Inquiry<'_> {
 
     /// The name of the URL from before the repair through which the signal has come, or could have.
     fn url_of<'a>(&'a self, signal: &'a Signal) -> Option<&'a str> {
-        let question = self.session.roles.get(signal.role.index()).and_then(|role| role.question.as_ref());
+        let question = self.session.past.roles.get(signal.role.index()).and_then(|role| role.question.as_ref());
         let is_answer = question.is_some_and(|it| it.answers.contains(&signal.label));
         let mut links = self.session.signals.links().iter();
         let link = links.find(|it| is_answer && it.to == signal.role && self.session.is_current(it));

@@ -16,7 +16,7 @@ use crate::encoding::bytes;
 impl AppSession {
     /// The position of each role's checkpoint.
     pub(crate) fn checkpoint_positions(&self) -> Vec<u64> {
-        self.roles.iter().map(|role| role.journal.start()).collect()
+        self.past.roles.iter().map(|role| role.journal.start()).collect()
     }
 
     /// The session with the fewest kept journals that are enough, or else with all that can be used.
@@ -27,7 +27,7 @@ impl AppSession {
         is_enough: impl Fn(&AppSession) -> bool,
     ) -> Cow<'_, AppSession> {
         let mut session = Cow::Borrowed(self);
-        while !session.earlier.is_empty() && !is_enough(&session) {
+        while !session.past.earlier.is_empty() && !is_enough(&session) {
             let Some(copy) = session.last_copy(spec, level) else { break };
             session.to_mut().reopen(copy);
         }
@@ -36,36 +36,36 @@ impl AppSession {
 
     /// Whether `reopened` has journals that the code of another revision has written. A trial has to replay those first.
     pub fn passes_release(&self, reopened: &AppSession) -> bool {
-        self.earlier.iter().skip(reopened.earlier.len()).any(|it| it.revision != self.revision)
+        self.past.earlier.iter().skip(reopened.past.earlier.len()).any(|it| it.revision != self.revision)
     }
 
     /// The newest kept copy, if it has the session's protocol and nothing is missing between it and the journals.
     fn last_copy(&self, spec: &RevisionSpec, level: Level) -> Option<Saved> {
         let copy =
-            self.earlier.last().filter(|it| it.revision == self.revision || level.has(Feature::GuardedRepairs))?;
+            self.past.earlier.last().filter(|it| it.revision == self.revision || level.has(Feature::GuardedRepairs))?;
         let saved = bytes::decode::<Saved>(&copy.encoded).ok().filter(|it| it.network == *self.network(spec))?;
         let is_complete = (0..)
             .map(RoleId)
-            .zip(saved.journals().zip(&self.roles))
+            .zip(saved.journals().zip(&self.past.roles))
             .all(|(id, (older, role))| leads_to(copy, id, older, &role.journal));
         is_complete.then_some(saved)
     }
 
     fn reopen(&mut self, copy: Saved) {
-        if let Some(passed) = self.earlier.pop().map(|it| it.overwritten).filter(|it| !it.is_empty()) {
+        if let Some(passed) = self.past.earlier.pop().map(|it| it.overwritten).filter(|it| !it.is_empty()) {
             let overwritten = &mut self.signals.inbox_mut().overwritten;
             let later = std::mem::replace(overwritten, passed);
             overwritten.append(later);
         }
         let (ledger, mut sent) = (copy.rollbacks(), Vec::new());
         for (id, (older, _)) in (0..).map(RoleId).zip(&copy.roles) {
-            let position = self.roles[id.index()].journal.start();
+            let position = self.past.roles[id.index()].journal.start();
             let effects = self.rollbacks_mut().of(id);
             effects.reopen(&ledger.effects_of(id).cloned().unwrap_or_default(), position);
             let last = effects.returned.as_ref().or(older.checkpoint.as_ref());
             sent.push(last.map(|it| it.progress.sent.clone()).unwrap_or_default());
         }
-        for (id, (role, (mut older, _))) in (0..).map(RoleId).zip(self.roles.iter_mut().zip(copy.roles)) {
+        for (id, (role, (mut older, _))) in (0..).map(RoleId).zip(self.past.roles.iter_mut().zip(copy.roles)) {
             older.events.truncate(older.index_of(role.journal.start()));
             older.events.append(&mut role.journal.events);
             // The senders repeat their later messages, which a rollback may have replaced since the copy.
@@ -73,7 +73,7 @@ impl AppSession {
             (role.journal.checkpoint, role.journal.events, role.journal.stored) =
                 (older.checkpoint, older.events, older.stored);
         }
-        self.activity.past_steps = copy.past_steps;
+        self.past.activity.past_steps = copy.past_steps;
         self.measure();
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn resolve(context: &mut ApplyContext<'_>, request: &Resolve) -> Resu
         context.state.history.replace_summary(finished, (&summary, stored.len() as u64), context.effects);
         return Ok(AppReply::Done);
     }
-    let session = context.state.session(*generation).ok_or_else(changed)?;
+    let session = context.state.loaded(*generation).ok_or_else(changed)?;
     let open = session.peek_rollbacks().map(|it| it.open_steps()).unwrap_or_default();
     let mut open: Vec<&AffectedStep> = open.iter().collect();
     if !steps.iter().all(|step| take(&mut open, step)) {

@@ -6,26 +6,45 @@ use std::collections::BTreeSet;
 use rekindle_protocol::image::RoleId;
 
 use crate::apps::model::interactions::ledger::split_id;
-use crate::apps::model::{AffectedStep, AppSession, Change, Event, Fate, Record, Report, Rollbacks, Verdict};
+use crate::apps::model::{
+    AffectedStep, AppCommand, AppSession, Change, Event, Fate, Record, Report, Rollbacks, Verdict,
+};
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::state::Apps;
 use crate::ids::{EntryTime, Generation};
 
 /// The key of a stopping session's compensation is this, followed by the key of its step.
 const UNDO_KEY: &str = "undo/";
 
 fn rollbacks_of<'a>(context: &'a ApplyContext<'_>, generation: Generation) -> Option<&'a Rollbacks> {
-    context.state.session(generation)?.rollbacks.as_deref()
+    context.state.loaded(generation)?.past.rollbacks.as_deref()
+}
+
+/// The other sessions whose ledgers a command may change: the originals of a new fork, or the forks of a session that compensates a step.
+pub(crate) fn concerned(apps: &Apps, command: &AppCommand) -> Vec<Generation> {
+    match command {
+        AppCommand::Operate(_, command) => concerned(apps, command),
+        AppCommand::Restore(restore) if restore.saved.starts_fork => {
+            restore.saved.rollbacks.iter().flat_map(|it| &it.originals).map(|it| it.generation).collect()
+        }
+        AppCommand::Report(report) if report.records.iter().any(|record| !undone_by(record).is_empty()) => {
+            let ledger = apps.loaded(report.session).and_then(|session| session.past.rollbacks.as_ref());
+            ledger.map(|it| it.forks.clone()).unwrap_or_default()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Makes a new fork known to its unfinished originals.
 pub(crate) fn register(context: &mut ApplyContext<'_>, fork: Generation) {
     let Some(own) = rollbacks_of(context, fork).filter(|it| !it.revocable.is_empty()) else { return };
-    let originals: Vec<Generation> = own.originals.iter().map(|it| it.generation).collect();
+    // An original that has finished compensates nothing more.
+    let originals: Vec<Generation> =
+        own.originals.iter().map(|it| it.generation).filter(|it| context.state.loaded(*it).is_some()).collect();
     for original in originals {
         let mut forks = rollbacks_of(context, original).map(|it| it.forks.clone()).unwrap_or_default();
         forks.retain(|it| context.state.session(*it).is_some());
         forks.push(fork);
-        // An original that has finished compensates nothing more.
         drop(context.change(original, |session, _, _| session.rollbacks_mut().forks = forks));
     }
 }

@@ -8,7 +8,9 @@ use rekindle_protocol::network::Network;
 
 use super::plan::Bound;
 use super::trace::{Timeline, Trace};
-use crate::apps::model::{AppSession, Event, Reason, Recovery, Rewind, RewindRequest, Rollbacks, Saved, Target};
+use crate::apps::model::{
+    AppSession, Event, Reason, Recovery, Rewind, RewindRequest, Rollbacks, Saved, SessionHead, Target,
+};
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::lifecycle::reshaping;
@@ -84,10 +86,10 @@ impl Saved {
 
 /// Shows the rollback with which a fork starts among its recoveries, and in its timeline and log.
 pub(crate) fn note_fork(session: &mut AppSession, network: &Network) {
-    let Some(rollback) = session.rollbacks.as_ref().and_then(|it| it.history.last()).cloned() else { return };
+    let Some(rollback) = session.past.rollbacks.as_ref().and_then(|it| it.history.last()).cloned() else { return };
     let Some(first) = rollback.cuts.first() else { return };
     let cause = rollback.cause.clone();
-    session.activity.note_recovery(Recovery {
+    session.past.activity.note_recovery(Recovery {
         time: rollback.time,
         cause,
         role: Some(first.role),
@@ -103,20 +105,22 @@ pub(crate) fn note_fork(session: &mut AppSession, network: &Network) {
 }
 
 /// Whether the session is a fork that has never run. Any cleanup would concern its original.
-pub(crate) fn is_unstarted_fork(session: &AppSession) -> bool {
+pub(crate) fn is_unstarted_fork(session: &SessionHead) -> bool {
+    // Such a fork is not offloaded.
+    let Some(past) = session.past.loaded() else { return false };
     let has_only_borrowed = |rollbacks: &Rollbacks| {
         // A move may have added roles.
         let is_at = |line: &[u64]| {
             let line = line.iter().copied().chain(std::iter::repeat(0));
-            session.roles.iter().zip(line).all(|(role, position)| role.journal.end() == position)
+            past.roles.iter().zip(line).all(|(role, position)| role.journal.end() == position)
         };
         rollbacks.inherited == session.steps
             && rollbacks.leftovers().next().is_none()
             && rollbacks.originals.last().is_some_and(|original| is_at(&original.line))
     };
     session.placement.epoch.0 == 1
-        && session.rollbacks.as_deref().is_some_and(has_only_borrowed)
-        && session.roles.iter().all(|role| role.journal.begun.is_empty())
+        && past.rollbacks.as_deref().is_some_and(has_only_borrowed)
+        && past.roles.iter().all(|role| role.journal.begun.is_empty())
 }
 
 fn first_attempt(timeline: &Timeline<'_>, key: &str) -> Option<u64> {
@@ -129,7 +133,7 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
     if session.lifecycle.stop.is_some() {
         return Err(Refusal::Invalid(format!("session `{id}` is stopping\nhint: fork it when it has finished")));
     }
-    if session.rollbacks.as_ref().is_some_and(|it| it.request.is_some()) || session.reshape.is_some() {
+    if session.past.rollbacks.as_ref().is_some_and(|it| it.request.is_some()) || session.reshape.is_some() {
         return Err(Refusal::QueueFull(format!("session `{id}` has a rewind, resize or upgrade pending")));
     }
     // The agent of an older assignment may not know these options, and would run the step.
@@ -163,8 +167,8 @@ pub(crate) fn prepare(context: &mut ApplyContext<'_>, generation: Generation) {
 
 /// Returns an unassigned session to the checkpoints that its pending repair names.
 fn reopen(context: &mut ApplyContext<'_>, generation: Generation) {
-    let session = context.state.session(generation).filter(|session| session.host().is_none());
-    let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.repair());
+    let session = context.loaded(generation).filter(|session| session.host().is_none());
+    let pending = session.and_then(|session| session.past.rollbacks.as_ref()?.request.as_ref()?.repair());
     let Some(positions) = pending.map(|it| it.checkpoints.clone()).filter(|it| !it.is_empty()) else { return };
     let is_enough = |it: &AppSession| it.checkpoint_positions().iter().zip(&positions).all(|(own, its)| own <= its);
     let (now, level) = (context.now, context.level);
@@ -188,11 +192,11 @@ fn reopen(context: &mut ApplyContext<'_>, generation: Generation) {
 
 /// Moves an unassigned session to the revision that its pending rewind names.
 fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
-    let session = context.state.session(generation).filter(|session| session.host().is_none());
-    let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());
+    let session = context.loaded(generation).filter(|session| session.host().is_none());
+    let pending = session.and_then(|session| session.past.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());
     let Some((revision, network)) = pending else { return };
     let is_repair =
-        session.and_then(|it| it.rollbacks.as_ref()?.request.as_ref()).is_some_and(Rewind::uses_guarded_repairs);
+        session.and_then(|it| it.past.rollbacks.as_ref()?.request.as_ref()).is_some_and(Rewind::uses_guarded_repairs);
     let mut outcome = reshaping::request(context, generation, revision, &network);
     if is_repair && outcome.is_ok() {
         // The fix may be in another service than the leading one.

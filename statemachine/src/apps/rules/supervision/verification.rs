@@ -26,7 +26,7 @@ pub(crate) fn check(session: &AppSession, spec: &RevisionSpec, record: &Record) 
     if !session.placement.rules().recovery_tables {
         return Ok(());
     }
-    let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
+    let journals: Vec<_> = session.past.roles.iter().map(|role| &role.journal).collect();
     let trace = Trace::of(spec, session.network(spec), &journals);
     check_messages(&trace, &rollback.cuts)
         .and_then(|()| check_rows(&trace, spec, rollback))

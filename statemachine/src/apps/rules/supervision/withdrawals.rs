@@ -78,7 +78,7 @@ pub(crate) fn cut(session: &mut AppSession, cut: &Cut, removed: &[Event], timers
 /// Ends the timers and waits that the role no longer has, and drops the answers that can count for no other question.
 pub(crate) fn sweep(session: &mut AppSession, role: RoleId, kept: &[String]) {
     let kept: BTreeSet<&str> = kept.iter().map(String::as_str).collect();
-    let effects = session.rollbacks.as_ref().and_then(|it| it.effects_of(role));
+    let effects = session.past.rollbacks.as_ref().and_then(|it| it.effects_of(role));
     session.timers.remove(role, |timer| {
         let is_leftover = effects.is_some_and(|it| it.displaced.contains_key(&timer.key));
         timer.outcome.is_none() && !timer.key.starts_with(DEADLINE_KEY) && !kept.contains(&*timer.key) && !is_leftover

@@ -7,7 +7,7 @@ use crate::apps::model::{AppSession, Entry, Journal, Rollbacks, Saved, limits};
 
 /// The borrowed outcomes of an unfinished session since its checkpoints, oldest first.
 pub fn of_session(session: &AppSession) -> Vec<Entry> {
-    entries(session.roles.iter().map(|role| &role.journal), session.rollbacks.as_deref())
+    entries(session.past.roles.iter().map(|role| &role.journal), session.past.rollbacks.as_deref())
 }
 
 /// The same for a finished session.

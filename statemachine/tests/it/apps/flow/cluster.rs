@@ -17,6 +17,7 @@ use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Epoch, Gener
 use rekindle_statemachine::shared::Shared;
 
 use crate::fixture::machine_at;
+use crate::twin::Twin;
 
 pub(crate) fn seeds() -> std::ops::Range<u64> {
     rekindle_testkit::seeds(20, 60)
@@ -85,6 +86,7 @@ pub(super) struct Cluster {
     pub(super) now: EntryTime,
     pub(super) host: Host,
     entries: u64,
+    twin: Twin,
     sequences: BTreeMap<(Generation, Epoch), u64>,
 }
 
@@ -92,7 +94,8 @@ impl Cluster {
     pub(super) fn new(spec: RevisionSpec) -> Self {
         let host = Host { agent: AgentId("east".to_owned()), instance: AgentInstance(0) };
         let (machine, now) = (machine_at(Level::HIGHEST), EntryTime(1_000_000));
-        let mut cluster = Cluster { machine, now, host, entries: 1, sequences: BTreeMap::new() };
+        let twin = Twin::of(&machine);
+        let mut cluster = Cluster { machine, now, host, entries: 1, twin, sequences: BTreeMap::new() };
         cluster.restart_agent();
         cluster.apply(AppCommand::Deploy(Arc::new(spec))).expect("a valid revision");
         cluster
@@ -100,9 +103,10 @@ impl Cluster {
 
     pub(super) fn commit(&mut self, command: Command) -> Reply {
         self.entries += 1;
-        self.machine
-            .apply(self.entries, &Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None })
-            .reply
+        let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None };
+        let applied = self.machine.apply(self.entries, &entry);
+        self.twin.follow((self.entries, &entry), &self.machine, &applied);
+        applied.reply
     }
 
     pub(super) fn apply(&mut self, command: AppCommand) -> Result<AppReply, Refusal> {
@@ -171,17 +175,17 @@ impl Cluster {
     }
 
     pub(super) fn session(&self, id: &str) -> &AppSession {
-        self.machine.apps().find(&SessionId(id.to_owned())).expect("an unfinished session")
+        self.machine.apps().find_loaded(&SessionId(id.to_owned())).expect("an unfinished session")
     }
 
     pub(super) fn sessions(&self) -> impl Iterator<Item = &AppSession> {
-        self.machine.apps().sessions_from(Generation(u64::MAX))
+        self.machine.apps().loaded_sessions()
     }
 
     /// Oldest first.
     pub(super) fn running(&self) -> Vec<String> {
         let sessions = self.machine.app_index().hosted(&self.host);
-        sessions.filter_map(|session| Some(self.machine.apps().session(session)?.id.0.clone())).collect()
+        sessions.filter_map(|session| Some(self.machine.apps().loaded(session)?.id.0.clone())).collect()
     }
 
     pub(super) fn report(&mut self, id: &str, record: Record) {

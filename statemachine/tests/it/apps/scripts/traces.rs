@@ -29,7 +29,7 @@ impl Script {
     pub(super) fn apply(&mut self, command: Command) -> String {
         let (statuses, revisions) = (self.statuses(), self.revisions());
         let Applied { reply, app_effects, .. } = self.fixture.apply(command);
-        let sessions = self.fixture.machine.apps().sessions_from(Generation(u64::MAX));
+        let sessions = self.fixture.machine.apps().loaded_sessions();
         self.names.extend(sessions.map(|session| (session.generation, session.id.clone())));
         let mut lines: Vec<String> = app_effects.iter().filter_map(|effect| self.effect(effect)).collect();
         lines.dedup();
@@ -67,8 +67,8 @@ impl Script {
 
     fn directive(&self, host: &Host, generation: Generation) -> String {
         let apps = self.fixture.machine.apps();
-        let Some(session) = apps.session(generation).filter(|session| session.host() == Some(host)) else {
-            return match apps.session(generation).and_then(|session| session.placement.delegation_to(host)) {
+        let Some(session) = apps.loaded(generation).filter(|session| session.host() == Some(host)) else {
+            return match apps.loaded(generation).and_then(|session| session.placement.delegation_to(host)) {
                 Some(delegation) => format!("delegation {:?}", delegation.stage),
                 None if apps.has_remnant(generation, host) => "vacate".to_owned(),
                 None => "revoke".to_owned(),
@@ -98,6 +98,7 @@ impl Script {
     /// The fates of the last rollback, and the orphaned steps.
     pub(super) fn books(&self, id: &SessionId) -> String {
         let (session, revision) = self.fixture.machine.apps().share(id).expect("an unfinished session");
+        let session = session.loaded().expect("only the twin offloads");
         let details = Details::of(&session, &revision);
         let fates = details.rollbacks.last().into_iter().flat_map(|it| &it.steps);
         let fates = fates.map(|step| format!("{}: {}\n", step.name, step.fate.name()));
@@ -106,8 +107,9 @@ impl Script {
 
     pub(super) fn show(&self, id: &SessionId) -> String {
         let (session, revision) = self.fixture.machine.apps().share(id).expect("an unfinished session");
+        let session = session.loaded().expect("only the twin offloads");
         let (details, journals) = (Details::of(&session, &revision), Assignment::from(&*session).journals);
-        let mut lines = format!("{id}: {}, revision {}\n", status(&Summary::of(&session, &revision)), revision.number);
+        let mut lines = format!("{id}: {}, revision {}\n", status(&Summary::of(&*session, &revision)), revision.number);
         for (role, journal) in details.roles.iter().zip(journals) {
             let mut words = vec![format!("{} events", journal.end())];
             words.extend(role.agents.iter().map(|agent| format!("on {agent}")));
@@ -123,7 +125,7 @@ impl Script {
     pub(super) fn protocols(&self, app: &str) -> String {
         let describe = |machine: &StateMachine| {
             let (apps, mut groups) = (machine.apps(), Vec::<(&Network, Vec<&str>)>::new());
-            for session in apps.sessions_from(Generation(u64::MAX)).filter(|it| apps.spec_of(it).app == app) {
+            for session in apps.loaded_sessions().filter(|it| apps.spec_of(*it).app == app) {
                 let network: &Network = session.network(apps.spec_of(session));
                 match groups.iter_mut().find(|(known, _)| std::ptr::eq(*known, network)) {
                     Some((_, ids)) => ids.push(&session.id.0),

@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::runs::{Run, releases};
 use rekindle_statemachine::apps::session::{AppSession, Pin};
 use rekindle_statemachine::apps::successors::destination;
 use rekindle_statemachine::command::Command;
-use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
+use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use super::Script;
 use super::commands::{required, revision};
@@ -60,7 +60,7 @@ impl Script {
             let trace = self.apply(Command::App(command));
             assert!(trace.starts_with("reply"), "{trace}");
         }
-        lines.extend(self.fixture.machine.apps().sessions_from(Generation(u64::MAX)).map(|it| self.admitted(it)));
+        lines.extend(self.fixture.machine.apps().loaded_sessions().map(|it| self.admitted(it)));
         if lines.is_empty() { "no sessions\n".to_owned() } else { lines.concat() }
     }
 

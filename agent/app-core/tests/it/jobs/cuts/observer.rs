@@ -74,7 +74,7 @@ impl<'a> Observer<'a> {
     }
 
     pub(super) fn observe(&mut self, cluster: &Cluster, seen: Vec<Seen>) -> Result<(), String> {
-        let session = cluster.machine.apps().find(&id(SESSION)).expect("it is unfinished");
+        let session = cluster.machine.apps().find_loaded(&id(SESSION)).expect("it is unfinished");
         for seen in seen {
             match seen {
                 Seen::Committed(report) => {

@@ -1,0 +1,55 @@
+//! Verifies on the leader that the records which a command needs exist, before the command enters the log.
+//!
+//! A node cannot apply an entry without its records. So the leader first marks a record that no node has as lost, which pauses its session.
+
+use futures::TryStreamExt;
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::offloading::{RecordId, SessionRecord};
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::ids::RequestId;
+
+use super::Consensus;
+use super::submission::Submission;
+use crate::runtime::threads::run_blocking;
+
+/// More reads than this use [`run_blocking`].
+const MAX_INLINE_READS: usize = 16;
+
+impl Consensus {
+    /// `None` if no reachable node has the record.
+    pub(crate) async fn read_record(&self, id: RecordId) -> Option<SessionRecord> {
+        self.records.read(id).await.ok()
+    }
+
+    pub(super) async fn check_records(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
+        let (needed, lost) = {
+            let state = self.replica.state();
+            let needed = commands.iter().flat_map(|(_, command)| state.records_for(command)).collect();
+            (needed, commands.iter().flat_map(|(_, command)| state.lost_records_for(command)).collect())
+        };
+        self.mark_records(needed, false).await?;
+        self.mark_records(lost, true).await
+    }
+
+    /// Checks the records of all offloaded sessions, and replaces this node's damaged copies.
+    pub(crate) async fn check_all_records(&self) -> Result<(), RequestError> {
+        let apps = self.replica.state().apps().clone();
+        self.mark_records(run_blocking(move || apps.records().collect()), false).await
+    }
+
+    /// Corrects the marks of these records, which are all marked as lost or all not.
+    async fn mark_records(&self, records: Vec<RecordId>, are_marked: bool) -> Result<(), RequestError> {
+        let read = || records.iter().map(|record| self.history.record(record).is_some()).collect::<Vec<_>>();
+        let intact = if records.len() > MAX_INLINE_READS { run_blocking(read) } else { read() };
+        for (record, is_intact) in records.into_iter().zip(intact) {
+            let is_lost = !is_intact && self.records.fetch(record).await.is_err();
+            if is_lost != are_marked {
+                let command = Command::App(AppCommand::MarkRecord { record, is_lost });
+                let (entries, _hold) = self.encoder.encode(vec![(None, command)])?;
+                Submission::begin(self.raft.clone(), entries).await?.answers().try_next().await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! Which sessions the leader may offload, and which records a node may delete.
+
+use std::cmp::Reverse;
+
+use rekindle_protocol::mutants::Mutant;
+
+use crate::apps::history::split_record_key;
+use crate::apps::model::{AppSession, RecordId};
+use crate::apps::rules::offloading::can_offload;
+use crate::apps::state::Apps;
+use crate::ids::EntryTime;
+
+impl Apps {
+    /// The sessions that an `Offload` entry would offload now, and that no timer wakes before `quiet_until`.
+    pub fn offloadable(&self, quiet_until: EntryTime) -> impl Iterator<Item = &AppSession> {
+        let is_quiet = move |session: &AppSession| session.due().is_none_or(|due| due > quiet_until);
+        self.loaded_sessions().filter(move |it| can_offload(it) && is_quiet(it))
+    }
+
+    /// The records of the offloaded sessions, apart from the lost ones.
+    pub fn records(&self) -> impl Iterator<Item = RecordId> {
+        self.offloaded.values().filter(|session| !session.past.is_lost()).map(|session| session.past.record)
+    }
+
+    /// The record with this key, if an offloaded session refers to it.
+    pub fn record_at(&self, key: &[u8]) -> Option<RecordId> {
+        let (session, entry) = split_record_key(key)?;
+        Some(self.offloaded.get(&Reverse(session))?.past.record).filter(|record| record.entry == entry)
+    }
+
+    /// Whether no entry after this state needs the record with this key. The state's last entry is at `index`.
+    ///
+    /// The state must be that of a durable snapshot, because a restart applies all later entries again.
+    pub fn is_obsolete_record(&self, index: u64, key: &[u8]) -> bool {
+        let is_covered = |(_, entry)| entry <= index || Mutant::RecordDeletedEarly.is_injected();
+        split_record_key(key).is_some_and(is_covered) && self.record_at(key).is_none()
+    }
+}

@@ -1,0 +1,48 @@
+//! The layouts of an offloaded session's head in a snapshot, and of its record in the history store.
+
+use serde::Deserialize;
+
+use super::extension::layout;
+use crate::apps::model::{
+    Activity, Children, Lifecycle, OffloadedPast, OffloadedSession, Past, Placement, SessionRecord, Signals,
+};
+use crate::apps::state::Sessions;
+use crate::apps::state::networks::read_sessions;
+
+/// The last part of a snapshot, if it has offloaded sessions.
+#[derive(Deserialize)]
+pub(super) struct OffloadedSessions(#[serde(deserialize_with = "read_sessions")] pub(super) Sessions<OffloadedPast>);
+
+layout! {
+    OffloadedSession: id, generation, revision, workflow, network, reshape, parent, children, seed, labels, apps,
+        started, not_before, deadline, phase, layout, admitted, epoch, sequence, level, evicted, epoch_after_loss,
+        version, stop, pause, timers, signals, signalled, steps, stable_keys, has_unchecked_past, bytes, spilled_bytes,
+        record, freed_bytes, roles;
+    extension: extras if is_set, refused_children if is_set, inbox if is_set, traces if is_set, flow if is_set,
+        relocations if is_set, successor if is_set, binding if is_set, grants if is_set, outgoing_signals if is_set,
+        provenance if is_set;
+    unstored: dropped_children;
+    shape: {
+        id, generation, revision, workflow, network, reshape, seed, stable_keys, labels, provenance, apps, steps,
+        timers, flow, traces, version, bytes, spilled_bytes, binding, outgoing_signals, has_unchecked_past,
+        lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
+        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
+        signals: Signals { buffered: signals, count: signalled, inbox, successor },
+        children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
+        past: OffloadedPast { record, bytes: freed_bytes, roles, extras },
+    }
+}
+
+layout! {
+    SessionRecord: input, roles, past_steps, branches, recoveries, recovered, log;
+    extension: rollbacks if is_set, earlier if is_set, reruns if is_set, deaths if is_set, timeline if is_set,
+        exchanges if is_set, published if is_set, overwritten if is_set;
+    unstored: id;
+    shape: {
+        id, exchanges, published, overwritten,
+        past: Past {
+            input, roles, rollbacks, earlier,
+            activity: Activity { past_steps, reruns, branches, recoveries, recovered, deaths, log, timeline },
+        },
+    }
+}
