@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 # A slow machine must not look like a failure.
 _TOLERANT_TIMING = ("--lease-ttl", "60s", "--heartbeat", "200ms", "--election-timeout", "1s")
+# So every test with a waiting session also tests offloading. Earlier releases lack the flag.
+_OFFLOAD_EVERY_WAIT = ("--offload-after", "0s")
 _LOG_TAIL_CHARACTERS = 3000
 
 # The number of a node, or the name of any other process.
@@ -66,6 +68,7 @@ class Cluster(Commands):
         self._snapshot = snapshot
         self._restore_flags = restore_flags
         self._timing = timing
+        self._offloading = _OFFLOAD_EVERY_WAIT if program is None and timing else ()
 
     def __enter__(self) -> "Self":
         try:
@@ -87,7 +90,8 @@ class Cluster(Commands):
         """Starts one of the initial nodes, which are numbered from 1."""
         peers = ",".join(f"{peer}={endpoint}" for peer, endpoint in enumerate(self.endpoints, 1))
         identity = ["--id", str(number), "--peers", peers, "--data-dir", f"n{number}"]
-        self._serve(number, "node", *identity, *self._timing, *self.node_flags, *flags)
+        offloading = () if "--offload-after" in (*self.node_flags, *flags) else self._offloading
+        self._serve(number, "node", *identity, *self._timing, *offloading, *self.node_flags, *flags)
 
     def start_printed_node(self, name: Name, printed: str) -> None:
         """Starts a node with the command that `cluster snapshot restore` or `cluster rebuild` printed."""

@@ -30,7 +30,7 @@ fn a_seed_with_app_sessions_passes() {
 fn the_first_seeds_pass() {
     let (with_apps, without_apps) = (20, 20);
     let mut met = search(&CaseRunner { workload: Workload::Apps, ..play(3, None) }, with_apps);
-    assert!(met.app_sessions > with_apps && met.app_recoveries > 0, "{met}");
+    assert!(met.app_sessions > with_apps && met.app_recoveries > 0 && met.loads > with_apps, "{met}");
     met += &search(&play(3, None), without_apps);
     assert_eq!(met.missing(3), Vec::<String>::new(), "{met}");
     assert!(met.repeated > 0 && met.snapshots > 0 && met.damaged > 0, "{met}");

@@ -6,5 +6,6 @@ pub(crate) mod environment;
 mod full_disk;
 mod history;
 pub(crate) mod large_state;
+mod offloading;
 mod restart;
 mod snapshot;

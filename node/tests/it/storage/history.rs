@@ -18,7 +18,7 @@ use crate::support::disks::Disks;
 use crate::support::harness::{Cluster, compact_soon, ping, session, wait_until};
 
 /// Repeats a call until a leader that supports applications gives a final answer.
-async fn call<T>(
+pub(super) async fn call<T>(
     client: &Client,
     call: impl AsyncFn(ApplicationsClient<Channel>) -> Result<tonic::Response<T>, Status>,
 ) -> Result<T, Status> {
@@ -33,7 +33,7 @@ async fn call<T>(
     wait_until("a final answer", attempt).await
 }
 
-async fn deploy(client: &Client) {
+pub(super) async fn deploy(client: &Client) {
     let request = v1::DeployRequest {
         manifest: r#"{"name": "ping", "protocol": "Ping.scr", "command": ["worker"]}"#.to_owned(),
         sources: [("Ping.scr".to_owned(), ping("Ping").sources.remove(0).text)].into(),
@@ -44,7 +44,7 @@ async fn deploy(client: &Client) {
 }
 
 /// Starts a session, which stays queued because there is no agent. Returns whether it was newly created.
-async fn start(client: &Client, id: &str) -> Result<bool, Status> {
+pub(super) async fn start(client: &Client, id: &str) -> Result<bool, Status> {
     let input = Some(v1::Payload { content_type: "text/plain".to_owned(), data: id.repeat(10_000).into() });
     let labels = [("ending".to_owned(), id[id.len() - 1..].to_owned())].into();
     let request =
@@ -52,7 +52,7 @@ async fn start(client: &Client, id: &str) -> Result<bool, Status> {
     call(client, async |mut apps| apps.start(request.clone()).await).await.map(|reply| reply.created)
 }
 
-async fn control(client: &Client, id: &str, action: v1::AppAction) {
+pub(super) async fn control(client: &Client, id: &str, action: v1::AppAction) {
     let request_id = rand::random::<[u8; 16]>().to_vec();
     let request = v1::AppControlRequest { request_id, id: id.to_owned(), action: action.into(), ..Default::default() };
     call(client, async |mut apps| apps.control(request.clone()).await).await.expect("done");
