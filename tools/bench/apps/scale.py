@@ -37,7 +37,11 @@ def main() -> int:
     history.add_argument("--sessions", type=size, default=20_000_000, help="finished sessions, which are generated")
     history.add_argument("--seconds", type=float, default=3, help="length of one measurement of the rate")
     history.add_argument("--slices", type=size, default=15, help="measurements of the rate on each node, in turns")
-    for check in (capacity, history):
+
+    offloading = add_check("offloading", "waiting sessions on disk beside sessions in memory, which are generated")
+    offloading.add_argument("--orders", type=size, default=2_000_000, help="each with three results of 200 bytes")
+    offloading.add_argument("--chats", type=size, default=200_000, help="each with ten results of 2,000 bytes")
+    for check in (capacity, history, offloading):
         check.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
 
     archive = add_check("archive", "finished sessions move to the blob store while the leader is killed")
