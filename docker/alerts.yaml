@@ -52,7 +52,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Unfinished sessions take {{ $value | humanizePercentage }} of the size at which the cluster rejects new sessions"
-          description: "`rekindle app list` shows which apps have them. Cancel abandoned sessions, or let long ones save checkpoints."
+          description: "`rekindle app list` shows which apps have them. Cancel abandoned or queued sessions, or use several clusters."
       - alert: RekindleStepRetrying
         expr: max by (job, app) (rekindle_app_retry_age_seconds) > 900
         labels: {severity: warning}
