@@ -31,6 +31,8 @@ class _LimitedReading(_Limit, Reading):
 
 def _recorded(seconds: Any, is_deadline: bool = False) -> Any:
     run = current_run.get()
+    if run is not None:
+        run.tasks.note_timed_wait(is_sleep=False)
     if run is None or not run.records_timers or run.wake is None or run.link.is_closed or not isinstance(seconds, int | float):
         return seconds
     # Even without a timer, answers must wait until the role has reacted to the expiry.
@@ -49,7 +51,7 @@ def _timed(delay: Any) -> Any:
     """Gives a negative sleep a timer, which is recorded. A sleep of zero only lets other tasks run."""
     if (run := current_run.get()) is None:
         return delay
-    run.tasks.note_sleep()
+    run.tasks.note_timed_wait(is_sleep=True)
     return _INSTANT if run.records_timers and delay < 0 else delay
 
 

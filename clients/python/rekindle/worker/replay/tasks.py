@@ -10,7 +10,7 @@ import asyncio
 import itertools
 import sys
 from collections.abc import Callable, Generator
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..transport import introspection
 from ..transport.link import Link
@@ -19,6 +19,14 @@ from . import primitives
 from .scope import current_run
 
 _numbers = itertools.count()
+
+
+class TimedWait(NamedTuple):
+    """A task's `asyncio.sleep`, or its wait inside a timeout. With `is_handling`, the task was handling an exception."""
+
+    wait: introspection.Wait
+    is_sleep: bool
+    is_handling: bool
 
 
 class RoleTask(asyncio.Task[Any]):
@@ -42,8 +50,8 @@ class RoleTask(asyncio.Task[Any]):
     is_wrapped = False
     """A tracer has put its own coroutine around the call that `on_discard` abandons."""
     rekindle_cancelled_in: introspection.Wait | None = None
-    rekindle_sleep: tuple[introspection.Wait, bool] | None = None
-    """Its latest `asyncio.sleep` since a cancellation, and whether it was handling an exception then."""
+    rekindle_timed_wait: TimedWait | None = None
+    """Its latest since a cancellation."""
     _is_shielded = False
     _callbacks_left = 0
 
@@ -186,15 +194,16 @@ class Tasks:
         if place is not None and self.record_timer is not None and not self._link.is_closed:
             self.record_timer(place, True)
 
-    def note_sleep(self) -> None:
-        """Precedes `asyncio.sleep`."""
+    def note_timed_wait(self, is_sleep: bool) -> None:
+        """Precedes a sleep or a timeout of asyncio."""
         task = asyncio.current_task() if self.running else None
         if isinstance(task, RoleTask) and task.rekindle_cancelled_in is not None:
-            task.get_loop().call_soon(self._note_sleeping, task, task.was_made_by_handler or sys.exc_info()[1] is not None)
+            is_handling = task.was_made_by_handler or sys.exc_info()[1] is not None
+            task.get_loop().call_soon(self._note_waiting, task, is_sleep, is_handling)
 
-    def _note_sleeping(self, task: RoleTask, is_handling: bool) -> None:
+    def _note_waiting(self, task: RoleTask, is_sleep: bool, is_handling: bool) -> None:
         if introspection.is_suspended(task):
-            task.rekindle_sleep = introspection.wait_of(task), is_handling
+            task.rekindle_timed_wait = TimedWait(introspection.wait_of(task), is_sleep, is_handling)
             if self._on_call is not None:
                 self._on_call()
 
@@ -246,7 +255,7 @@ class Tasks:
 
     def _on_task_done(self, task: RoleTask) -> None:
         self.running.discard(task)
-        task.creator = task.on_cancel = task.rekindle_cancelled_in = task.rekindle_sleep = None
+        task.creator = task.on_cancel = task.rekindle_cancelled_in = task.rekindle_timed_wait = None
         if self._link.is_aborted and not task.cancelled():
             task.exception()
         if not self._link.is_closed and (losses := self._link.losses) is not None:

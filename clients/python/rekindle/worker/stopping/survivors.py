@@ -12,7 +12,7 @@ import time
 
 from ..replay.run import RoleRun
 from ..replay.scope import current_run
-from ..replay.tasks import RoleTask
+from ..replay.tasks import RoleTask, TimedWait
 from ..steps.step import StepTable
 from ..transport import introspection
 
@@ -31,13 +31,14 @@ class Survivors:
         self._run = run
         self._steps = steps
         self._timer: asyncio.TimerHandle | None = None
-        self._has_expired = self._is_closed = self._has_run_step = self._has_recent_step = False
+        self._has_expired = self._is_closed = self._has_run_step = self._has_worked = False
         self._periods = 0
         self._period_seconds = max(steps.attempts.grace_ms / 1000, _MIN_GRACE_SECONDS)
         self._looping: set[RoleTask] = set()
-        self._waits: dict[RoleTask, introspection.Wait] = {}
+        self._waits: dict[RoleTask, dict[object, object]] = {}
+        """Since the last step or child: the places at which each task has waited, with the first future there."""
         self._idling: set[RoleTask] = set()
-        """They have swallowed their cancellation, and repeat one sleep with no call in between."""
+        """They have swallowed their cancellation, and go round a loop that only waits for timers."""
         run.tasks.watch_calls(self._follow_call)
 
     async def outlast_grace(self) -> bool:
@@ -87,8 +88,9 @@ class Survivors:
 
     def _allowed_periods(self) -> int:
         self._observe()
-        looping = self._looping if self._has_recent_step else self._looping | self._idling
-        looping, self._has_recent_step = looping & self._run.tasks.running, False
+        has_worked, self._has_worked = self._has_worked, False
+        idling = {task for task in self._idling if not has_worked and self._is_idle(task)}
+        looping = (self._looping | idling) & self._run.tasks.running
         if self._run.link.is_closed or not (self._has_timer() or any(map(self._is_busy, self._run.tasks.running))):
             return 1
         # One that waits for another task or for a signal does no work of its own.
@@ -96,18 +98,23 @@ class Survivors:
             return _WORKING_PERIODS
         return _LOOPING_PERIODS if self._has_run_step else 1
 
+    def _is_idle(self, task: RoleTask) -> bool:
+        """Whether it is still in its loop, or between two of its waits."""
+        return not introspection.is_suspended(task) or introspection.wait_of(task).place in self._waits[task] or not self._is_busy(task)
+
     def _limit(self) -> float:
         """When even a working task is dropped."""
         return time.monotonic() + (_WORKING_PERIODS - self._periods) * self._period_seconds
 
     def _has_timer(self) -> bool:
-        """Whether one of asyncio's fires before the limit."""
+        """Whether one of asyncio's fires before the limit, or has fired and is about to wake a task."""
         run = self._run
-        return run in introspection.with_timers(run.loop, current_run, self._limit()) or (run.tasks.has_set_timer and run.firings.has_due)
+        is_due = run.tasks.has_set_timer and (run.firings.has_due or run in introspection.runnable(run.loop, current_run))
+        return is_due or run in introspection.with_timers(run.loop, current_run, self._limit())
 
     def _is_busy(self, task: RoleTask) -> bool:
         """Whether a step, a child, a sleep, a thread or I/O may wake it before the limit."""
-        if _is_in_sleep(task):
+        if (timed := _timed_wait(task)) is not None and timed.is_sleep and introspection.is_suspended(task):
             return self._has_timer()
         if (end := _end_of_timer(task)) is not None:
             return end <= self._limit() or self._has_timer()
@@ -116,24 +123,23 @@ class Survivors:
         return is_waiting_for_work or not introspection.is_suspended(task)
 
     def _observe(self) -> None:
+        has_step = any(not step.call.answer.done() for step in self._steps.pending.values())
+        self._has_run_step |= has_step
+        is_working = has_step or bool(self._run.children.awaited)
+        if is_working:
+            self._has_worked, self._waits, self._idling = True, {}, set()
         for task in self._run.tasks.running - self._looping:
             cancelled, present = task.rekindle_cancelled_in, introspection.wait_of(task)
             if cancelled is not None and cancelled.place == present.place and cancelled.future is not present.future:
                 self._looping.add(task)
-            if introspection.is_suspended(task):
+            if _only_passes_time(task) and not is_working:
                 self._follow_wait(task, present)
 
     def _follow_wait(self, task: RoleTask, present: introspection.Wait) -> None:
-        earlier, self._waits[task] = self._waits.get(task, present), present
-        is_idle = _is_in_sleep(task, outside_handler=True) or (_end_of_timer(task) is not None and not task.is_handling)
-        if not (is_idle and earlier.place == present.place):
-            self._idling.discard(task)
-        elif earlier.future is not present.future:
+        if self._waits.setdefault(task, {}).setdefault(present.place, present.future) is not present.future:
             self._idling.add(task)
 
     def _follow_call(self) -> None:
-        if any(not step.call.answer.done() for step in self._steps.pending.values()):
-            self._has_run_step = self._has_recent_step = True
         self._observe()
         self._follow_cleanup()
 
@@ -167,12 +173,16 @@ async def finish(run: RoleRun, steps: StepTable) -> None:
                 survivors.leave()
 
 
-def _is_in_sleep(task: RoleTask, outside_handler: bool = False) -> bool:
-    """Whether it waits in `asyncio.sleep`."""
-    if task.rekindle_sleep is None or not introspection.is_suspended(task):
-        return False
-    wait, is_handling = task.rekindle_sleep
-    return wait.future is introspection.awaited_by(task) and not (outside_handler and is_handling)
+def _only_passes_time(task: RoleTask) -> bool:
+    """Whether it sleeps or waits inside a timeout, and handles no exception."""
+    timed = _timed_wait(task)
+    return not timed.is_handling if timed is not None else _end_of_timer(task) is not None and not task.is_handling
+
+
+def _timed_wait(task: RoleTask) -> TimedWait | None:
+    """The one in which it waits."""
+    timed = task.rekindle_timed_wait
+    return timed if timed is not None and timed.wait.future is introspection.awaited_by(task) else None
 
 
 def _end_of_timer(task: RoleTask) -> float | None:

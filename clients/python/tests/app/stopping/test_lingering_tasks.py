@@ -65,6 +65,14 @@ async def idles(provider):
             await asyncio.sleep(GRACE / 3)
 
 
+async def listens(provider):
+    await until_cancelled()
+    while True:
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(asyncio.Future(), GRACE / 3)
+        await asyncio.sleep(GRACE / 3)
+
+
 async def oversleeps(provider):
     await until_cancelled()
     await asyncio.sleep(10 * TIMEOUT)
@@ -107,7 +115,7 @@ def test_a_cleanup_that_works_beyond_the_grace_is_awaited(make_provider, edition
 
 @pytest.mark.parametrize("edition", [2, 3])
 def test_a_task_without_work_is_dropped_and_listed(make_provider, edition):
-    works = [blocks, spins, idles, oversleeps]
+    works = [blocks, spins, idles, listens, oversleeps]
     ends = run_beside(make_provider(edition=edition, cancel_grace=0.01), works)
     assert ends == [("completed", [(work.__name__, "failed")]) for work in works]
 
