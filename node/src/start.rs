@@ -192,7 +192,7 @@ where
     let (store, queue, state) = (Arc::clone(&disk), writer.clone(), Arc::clone(&replica));
     let engine =
         engine::start(config.clone(), environment, store, queue, state, guard, (Handle::current(), stop.clone()));
-    let engine = threads.run(engine).await.map_err(|error| recovery(error.to_string()))?;
+    let engine = threads.run(Box::pin(engine)).await.map_err(|error| recovery(error.to_string()))?;
     let engine = engine.map_err(|error| {
         unsupported_level(&config, &replica).map_or_else(|| recovery(error.to_string()), StartError::Refused)
     })?;

@@ -38,16 +38,19 @@ pub(super) enum Absence {
 }
 
 impl Records {
-    pub(super) async fn read(&self, id: RecordId) -> Result<SessionRecord, Absence> {
+    /// Also returns the record's size.
+    pub(super) async fn read(&self, id: RecordId) -> Result<(SessionRecord, usize), Absence> {
         let stored = match self.network.history.record(&id) {
             Some(stored) => stored,
-            None => self.fetch(id).await?,
+            // The future is large, and rarely needed.
+            None => Box::pin(self.fetch(id)).await?,
         };
-        run_blocking_if_large(stored.len(), || id.open(&stored)).ok_or(Absence::Everywhere)
+        let record = run_blocking_if_large(stored.len(), || id.open(&stored)).ok_or(Absence::Everywhere)?;
+        Ok((record, stored.len()))
     }
 
     /// Reads a record that a committed entry needs. The node cannot apply its log without it, so this waits for unreachable peers.
-    pub(super) async fn require(&self, id: RecordId) -> io::Result<SessionRecord> {
+    pub(super) async fn require(&self, id: RecordId) -> io::Result<(SessionRecord, usize)> {
         loop {
             match self.read(id).await {
                 Ok(record) => return Ok(record),

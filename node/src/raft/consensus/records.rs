@@ -19,17 +19,22 @@ const MAX_INLINE_READS: usize = 16;
 impl Consensus {
     /// `None` if no reachable node has the record.
     pub(crate) async fn read_record(&self, id: RecordId) -> Option<SessionRecord> {
-        self.records.read(id).await.ok()
+        self.records.read(id).await.ok().map(|(record, _)| record)
     }
 
     pub(super) async fn check_records(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
-        let (needed, lost) = {
+        let (needed, lost): (Vec<_>, Vec<_>) = {
             let state = self.replica.state();
             let needed = commands.iter().flat_map(|(_, command)| state.records_for(command)).collect();
             (needed, commands.iter().flat_map(|(_, command)| state.lost_records_for(command)).collect())
         };
-        self.mark_records(needed, false).await?;
-        self.mark_records(lost, true).await
+        for (records, are_marked) in [(needed, false), (lost, true)] {
+            if !records.is_empty() {
+                // The future is large, and most commands need no record.
+                Box::pin(self.mark_records(records, are_marked)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks the records of all offloaded sessions, and replaces this node's damaged copies.

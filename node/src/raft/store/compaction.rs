@@ -85,6 +85,11 @@ impl Compactor {
         }
     }
 
+    /// Counts the record of an offloaded session that an entry has loaded. Like the entry, it stays on disk until a snapshot.
+    pub(crate) fn count_loaded(&mut self, bytes: usize) {
+        self.replay.bytes += bytes as u64;
+    }
+
     /// Records time spent applying entries.
     pub(crate) fn spend(&mut self, time: Duration) {
         self.replay.takes += time;

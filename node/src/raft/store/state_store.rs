@@ -115,8 +115,10 @@ impl StateStore {
             EntryPayload::Normal(command) => {
                 let entry = run_blocking_if_large(command.bytes.len(), || self.decoded(&command))?;
                 let (needed, mut records) = (self.replica.state().records_for(&entry.command), Vec::new());
-                for record in needed {
-                    records.push(self.records.require(record).await?);
+                for id in needed {
+                    let (record, bytes) = self.records.require(id).await?;
+                    self.compactor.count_loaded(bytes);
+                    records.push(record);
                 }
                 Ok(run_blocking_if_large(command.bytes.len(), || self.replica.apply(index, &entry, records)))
             }
