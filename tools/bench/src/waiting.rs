@@ -65,8 +65,8 @@ impl Template {
         Some(Template { restore, timeline: timeline.collect(), host })
     }
 
-    fn command(&self, state: &StateMachine, id: SessionId, stage: Stage) -> Option<AppCommand> {
-        let copy = state.apps().find_loaded(&id);
+    fn command(&self, machine: &StateMachine, id: SessionId, stage: Stage) -> Option<AppCommand> {
+        let copy = machine.apps().find_loaded(&id);
         Some(match stage {
             Stage::Restore => AppCommand::Restore(Box::new(Restore { id, ..self.restore.clone() })),
             Stage::Upgrade => AppCommand::Control { id, action: Action::Upgrade, reason: String::new() },

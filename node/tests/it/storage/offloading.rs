@@ -51,7 +51,9 @@ fn store(disks: &Disks, node: u64, records: Records) {
 /// Changes one byte of each input, so that the records still decode.
 fn damage(disks: &Disks, node: u64) {
     let mut records = records(disks, node);
-    records.values_mut().for_each(|value| value[5_000] ^= 1);
+    for value in records.values_mut() {
+        value[5_000] ^= 1;
+    }
     store(disks, node, records);
 }
 

@@ -21,7 +21,8 @@ def await_offloaded(cluster, count):
 def observe(cluster, handle):
     shown = cluster.json("session", "show", handle.id, "--steps")
     logs = [dataclasses.astuple(line) for line in handle.logs(follow=False)]
-    return shown, cluster.json("session", "list"), list(handle.outputs(follow=False)), logs, handle.query()
+    listed = cluster.json("session", "list")["sessions"]
+    return shown, listed, list(handle.outputs(follow=False)), logs, handle.query()
 
 
 def test_an_offloaded_session_is_read_checked_forked_saved_and_woken_as_before(tmp_path):
@@ -29,7 +30,7 @@ def test_an_offloaded_session_is_read_checked_forked_saved_and_woken_as_before(t
     with Cluster(tmp_path, nodes=1, blobs=blobs, node_flags=NEVER) as cluster, cluster.client() as client:
         cluster.deploy(APP)
         chat = client.start("chat.talk", BLOB, id="chat")
-        assert [chat.request("say", text) for text in ("one", "two")] == ["ONE", "TWO"]
+        assert [chat.request("say", text, timeout=TIMEOUT) for text in ("one", "two")] == ["ONE", "TWO"]
         until(lambda: chat.status().status == "waiting")
         before, memory = observe(cluster, chat), cluster.metrics(1)["rekindle_unfinished_bytes"]
         assert all(before)
@@ -44,10 +45,10 @@ def test_an_offloaded_session_is_read_checked_forked_saved_and_woken_as_before(t
 
         cluster.cli("cluster", "snapshot", "save", tmp_path / "backup", "--blobs", f"file://{blobs}")
         fork = chat.fork("fork", step="answer")
-        assert chat.request("say", "three") == "THREE"
+        assert chat.request("say", "three", timeout=TIMEOUT) == "THREE"
         await_offloaded(cluster, 2)
         fork.cancel()
-        chat.request("say", "bye")
+        chat.request("say", "bye", timeout=TIMEOUT)
         assert chat.result(TIMEOUT) == [["ONE", BLOB + 3], ["TWO", 3], ["THREE", 5]]
         with pytest.raises(rekindle.SessionCancelled):
             fork.result(TIMEOUT)
@@ -56,9 +57,9 @@ def test_an_offloaded_session_is_read_checked_forked_saved_and_woken_as_before(t
     with Cluster(other, nodes=1, snapshot=tmp_path / "backup", blobs=other / "blobs") as restored:
         with restored.client() as client:
             chat = client.session("chat")
-            assert restored.metrics(1)["rekindle_offloaded_sessions"] == 1
+            assert restored.metrics("restored")["rekindle_offloaded_sessions"] == 1
             assert "restored from a backup" in list(chat.logs(follow=False))[-1].text
-            chat.request("say", "bye")
+            chat.request("say", "bye", timeout=TIMEOUT)
             assert chat.result(TIMEOUT) == [["ONE", BLOB + 3], ["TWO", 3]]
 
 
@@ -87,7 +88,7 @@ def test_an_erasure_leaves_none_of_the_records_that_a_session_has_had(tmp_path):
         chat = client.start("chat.talk", 0, id="chat")
         for text in ("<secret>", "more", "bye"):
             await_offloaded(cluster, 1)
-            chat.request("say", text)
+            chat.request("say", text, timeout=TIMEOUT)
         assert chat.result(TIMEOUT) and is_stored()
         assert cluster.json("session", "erase", "chat")["confirmed"]
         assert not is_stored()

@@ -125,7 +125,7 @@ impl Script {
     pub(super) fn protocols(&self, app: &str) -> String {
         let describe = |machine: &StateMachine| {
             let (apps, mut groups) = (machine.apps(), Vec::<(&Network, Vec<&str>)>::new());
-            for session in apps.loaded_sessions().filter(|it| apps.spec_of(*it).app == app) {
+            for session in apps.sessions().filter(|it| apps.spec_of(it).app == app) {
                 let network: &Network = session.network(apps.spec_of(session));
                 match groups.iter_mut().find(|(known, _)| std::ptr::eq(*known, network)) {
                     Some((_, ids)) => ids.push(&session.id.0),

@@ -18,13 +18,13 @@ async def talk(ctx, padding: int):
     answers = []
     while True:
         request = await ctx.request("say", str)
-        if request.value == "bye":
+        if request.payload == "bye":
             await request.reply("bye")
             return [(text.rstrip("!"), len(text)) for text in answers]
-        answers.append(await answer(request.value, 0 if answers else padding))
-        logging.getLogger("chat").warning("heard %s", request.value)
+        answers.append(await answer(request.payload, 0 if answers else padding))
+        logging.getLogger("chat").warning("heard %s", request.payload)
         await ctx.publish(len(answers))
-        await ctx.output(request.value)
+        await ctx.output(request.payload)
         await request.reply(answers[-1].rstrip("!"))
 
 
