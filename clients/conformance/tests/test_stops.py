@@ -177,11 +177,14 @@ def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(stops):
 
 
 @only_rust
-def test_a_retry_never_cuts_a_slow_attempt_short(stops):
+def test_a_retry_never_cuts_a_slow_attempt_short_or_adds_to_its_stream(stops):
     handle = retry(stops, "slow")
+    items = handle.stream()
+    assert next(items).value == "frame"
     until(lambda: sum("the key is in use" in line.text for line in handle.logs()) >= 3)
     stops.open()
     assert stops.ending(handle)[::2] == ("completed", [])
+    assert list(items) == []
 
 
 @only_rust

@@ -410,6 +410,11 @@ impl Context {
     /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 4 MiB.
     pub async fn stream<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
         let payload = value.encode()?.within(STREAM_BYTES, "the streamed value")?;
+        if attempt::spares::is_in_spare() {
+            // Readers could not tell its items from those of the first call, which may stream on.
+            tokio::task::coop::consume_budget().await;
+            return Ok(());
+        }
         let attempt = attempt::CURRENT.try_get().ok().filter(|it| it.port.instance == self.instance.port.instance);
         if attempt.is_none() {
             self.instance.admit("stream", None).await?;

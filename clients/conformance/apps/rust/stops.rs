@@ -51,7 +51,8 @@ async fn pay((job, _): Seat) -> Result {
 }
 
 /// Its first call waits for the file `open`. The provider refuses the second, and in the scenario `slow` all later ones.
-async fn render(job: Job) -> Result {
+async fn render(ctx: Context, job: Job) -> Result {
+    ctx.stream("frame").await?;
     job.record(&rekindle_sdk::idempotency_key()?)?;
     if job.first_time("called") {
         job.wait_for("open").await
@@ -188,9 +189,11 @@ impl Role<'_> {
     async fn retry(self) -> Result {
         let Role { ctx, job } = self;
         let call = || {
-            let step = match job.scenario.as_str() {
-                "late_failure" => ctx.step_with("pay", fail_late, job.clone()),
-                _ => ctx.step_with("render", render, job.clone()),
+            let step = if job.scenario == "late_failure" {
+                ctx.step_with("pay", fail_late, job.clone())
+            } else {
+                let context = ctx.clone();
+                ctx.step("render", job.with(move |job| render(context.clone(), job))).arguments(job)
             };
             let step = match job.scenario.as_str() {
                 "hung_unsafe" => step,

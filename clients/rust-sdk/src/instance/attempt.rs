@@ -1,6 +1,6 @@
 //! Runs one attempt of a step, and reports its outcome.
 
-mod spares;
+pub(crate) mod spares;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

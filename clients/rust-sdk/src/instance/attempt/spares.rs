@@ -17,6 +17,15 @@ use crate::error::summary;
 use crate::instance::plan::Options;
 use crate::payload::Payload;
 
+tokio::task_local! {
+    static IN_SPARE: ();
+}
+
+/// Whether a spare is being polled.
+pub(crate) fn is_in_spare() -> bool {
+    IN_SPARE.try_with(|()| ()).is_ok()
+}
+
 impl Attempt {
     /// Calls the step's function. Each spare replaces the last after twice as long, so that a slow one ends too.
     pub(super) async fn call_with_spares(self: &Arc<Self>) -> Result<Payload, Miss> {
@@ -63,7 +72,7 @@ impl Attempt {
     /// An error is only logged, because a provider may refuse a key whose first request is still in progress.
     async fn call_spare(self: &Arc<Self>) -> Option<Payload> {
         self.warn("has not answered although the role retries it, so it runs again beside that attempt");
-        let error = match self.call(&self.plan.action, false).await {
+        let error = match IN_SPARE.scope((), self.call(&self.plan.action, false)).await {
             Ok(result) => return Some(result),
             Err(Miss::Error(error)) => summary(&*error),
             Err(Miss::Unsaved(error)) => summary(&error),
