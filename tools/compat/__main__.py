@@ -9,13 +9,20 @@ from pathlib import Path
 from tools.cluster import ClusterError
 
 from . import record
-from .stored import app_log, data_directories, embedded_directories, encrypted_directories
+from .stored import app_log, data_directories, embedded_directories, encrypted_directories, shared_stores
+
+_STORED = {
+    "data": data_directories,
+    "embedded": embedded_directories,
+    "encrypted": encrypted_directories,
+    "shared": shared_stores,
+}
 
 
 def check(binary: Path, only: list[str]) -> int:
     """Prints every break, and returns the exit status."""
     checks: dict[str, Callable[[Path], list[str]]] = {name: partial(record.check, name) for name in record.SURFACES}
-    for kind, stored in (("data", data_directories), ("embedded", embedded_directories), ("encrypted", encrypted_directories)):
+    for kind, stored in _STORED.items():
         checks.update({f"{kind}-{name}": partial(stored.check, name) for name in stored.releases()})
     if unknown := set(only) - set(checks):
         sys.exit(f"error: no such check: {', '.join(sorted(unknown))}\nhint: choose from {', '.join(checks)}")
@@ -46,6 +53,7 @@ def main() -> int:
         "write-data": "have a release write the data directories that `check` opens",
         "write-embedded": "have a release write the project directory with an embedded cluster that `check` opens",
         "write-encrypted": "have a release write the encrypted data directories that `check` opens",
+        "write-shared": "have a release write the two clusters on one blob store that `check` opens",
         "write-log": "have a release write the log of app commands that the state machine's tests replay",
     }
     for name, description in writers.items():
@@ -62,12 +70,8 @@ def main() -> int:
             record.extend(surface, arguments.binary)
     elif arguments.command == "write-log":
         app_log.write(arguments.commit, arguments.binary)
-    elif arguments.command == "write-embedded":
-        embedded_directories.write(arguments.commit, arguments.binary)
-    elif arguments.command == "write-encrypted":
-        encrypted_directories.write(arguments.commit, arguments.binary)
     else:
-        data_directories.write(arguments.commit, arguments.binary)
+        _STORED[arguments.command.removeprefix("write-")].write(arguments.commit, arguments.binary)
     return 0
 
 

@@ -5,7 +5,7 @@ import pytest
 
 from tools.cluster import binary
 from tools.compat import record
-from tools.compat.stored import data_directories, embedded_directories, encrypted_directories
+from tools.compat.stored import data_directories, embedded_directories, encrypted_directories, shared_stores
 
 BINARY = binary()
 
@@ -36,4 +36,11 @@ def test_the_embedded_sessions_of_a_release_finish(release):
 @pytest.mark.parametrize("release", encrypted_directories.releases())
 def test_the_encrypted_sessions_of_a_release_finish(release):
     breaks = encrypted_directories.check(release, BINARY)
+    assert not breaks, "\n".join(breaks)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", shared_stores.releases())
+def test_two_clusters_of_a_release_continue_on_their_shared_store(release):
+    breaks = shared_stores.check(release, BINARY)
     assert not breaks, "\n".join(breaks)
