@@ -57,11 +57,19 @@ impl Skips {
         let is_awaited = |name: &str| self.waits.values().any(|it| it.kind == WaitKind::Signal && it.name == name);
         let answered = inbox.signals.iter().find(|it| it.role == track.role && is_awaited(it.name())).map(|it| it.time);
         let now = EntryTime(env.real_time().0.saturating_add(CLOCK_TOLERANCE_MS));
-        let excuse = |wait: &OpenWait| {
+        let has_expired = |wait: &OpenWait| {
             let end = fired.get(wait.id.as_str()).copied().or_else(|| wait.end(track).filter(|end| *end <= now));
-            let has_expired = end.is_some_and(|end| answered.is_none_or(|time| end < time));
+            end.is_some_and(|end| answered.is_none_or(|time| end < time))
+        };
+        // A wait that has outlasted a timer does not race the later ones, such as those of a heartbeat.
+        let lasting = self.waits.values().filter(|wait| wait.kind != WaitKind::Timer && !has_expired(wait));
+        let outlasted = lasting.map(|wait| wait.position).min().and_then(|since| {
+            track.passed_since(since).find(|(_, event)| matches!(event, Event::Fired(_) | Event::Elapsed(_)))
+        });
+        let excuse = |wait: &OpenWait| {
+            let is_race = has_expired(wait) && outlasted.is_none_or(|(at, _)| wait.position <= at);
             let memo = calls.state.replays_of(track.role).and_then(|it| it.memos.get(&memo_key(wait)));
-            memo.and_then(|it| it.value.parse().ok()).or(has_expired.then_some(wait.position))
+            memo.and_then(|it| it.value.parse().ok()).or(is_race.then_some(wait.position))
         };
         self.waits.values().filter_map(excuse).max()
     }

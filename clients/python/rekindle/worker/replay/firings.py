@@ -100,6 +100,8 @@ class Firings:
         self._threads_since: float | None = None
         self._has_given_up = False
         self._may_lack_timeout = progress.is_restored
+        self._announced: _Timer | None = None
+        """The timeout of the latest wait, whose expiry the agent has been told."""
 
     def set(
         self, schedule: Schedule, wake: Callable[[], None], when: float, call: tuple[Any, ...], context: Context | None
@@ -119,9 +121,19 @@ class Firings:
             self._timers = {key: it for key, it in self._timers.items() if it.is_pending}
             self._prune_at = 2 * len(self._timers) + _PRUNING_SLACK
         self._timers[name[:-1]] = timer
+        if not is_sleep:
+            self._note_polling()
         if self._held_since is not None:
             wake()
         return timer.handle
+
+    def _note_polling(self) -> None:
+        """Follows a new timeout. If the announced one has expired and the role has made no call since its wait, it polls that wait."""
+        announced = self._announced
+        if announced is not None and announced.has_fired:
+            self._announced = None
+            if self._position == (announced.name.round, announced.name.calls + 1):
+                self._memos.tell(_EXPIRY, "")
 
     @property
     def has_due(self) -> bool:
@@ -140,8 +152,9 @@ class Firings:
         """
         self._follow_position()
         own = (self._timers.get((*self._position, 0, ordinal + 1)) for ordinal in range(self._ordinals[0]))
-        if deadlines := [timer.due for timer in own if timer is not None and timer.is_pending]:
-            left_ms = min((min(deadlines) - time.monotonic()) * 1000, _MAX_DELAY_MS)
+        if timeouts := [timer for timer in own if timer is not None and timer.is_pending]:
+            self._announced = min(timeouts, key=lambda timer: timer.due)
+            left_ms = min((self._announced.due - time.monotonic()) * 1000, _MAX_DELAY_MS)
             self._memos.tell(_EXPIRY, f"{round(time.time() * 1000 + left_ms)} {key}")
 
     def ask(self, seen: int, takes_seconds: float) -> None:

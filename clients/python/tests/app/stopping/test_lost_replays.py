@@ -75,6 +75,42 @@ def test_a_timer_that_is_due_may_be_skipped_with_the_wait_that_it_races(make_pro
     assert provider.effects == ["begin", "send"]
 
 
+@pytest.mark.parametrize("kind", ["heartbeat", "polling"])
+def test_a_wait_that_has_outlasted_a_timer_does_not_race_the_next_one(make_provider, kind):
+    provider, runs, rounds = make_provider(), [], []
+
+    async def beat(ctx):
+        while True:
+            await ctx.sleep(0.2)
+            rounds.append(None)
+
+    async def poll(ctx):
+        answer = asyncio.ensure_future(ctx.signal("go"))
+        while not (await asyncio.wait([answer], timeout=0.2))[0]:
+            rounds.append(None)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        heartbeat = asyncio.ensure_future(beat(ctx) if kind == "heartbeat" else asyncio.sleep(0))
+        await provider.do("begin")
+        runs.append(None)
+        if len(runs) == 1:
+            rounds.clear()
+            await (ctx.signal("go") if kind == "heartbeat" else poll(ctx))
+        await provider.do("charge")
+        heartbeat.cancel()
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: runs and len(rounds) > 2)
+        handle.pause()
+        until(lambda: handle.status().status == "paused")
+        handle.resume()
+        assert provider.end(handle) == ("paused", [])
+        assert "skips its open wait for the signal `go`" in handle.status().reason
+    assert provider.effects == ["begin"]
+
+
 @pytest.mark.parametrize("edition", [2, 3])
 def test_a_restored_role_may_run_a_step_before_the_wait_at_its_checkpoint(make_provider, edition):
     provider = make_provider(edition=edition, evict_after=0.01)
