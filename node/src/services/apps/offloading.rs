@@ -36,13 +36,18 @@ const BATCH_BYTES: u64 = 512 << 10;
 struct Waits(BTreeMap<Generation, (Epoch, Instant)>);
 
 impl Waits {
-    /// The batches of the sessions that have waited for `delay`, and that no timer wakes within another one.
-    fn due(&mut self, apps: &Apps, delay: Duration, (now, app_time): (Instant, EntryTime)) -> Vec<Vec<Generation>> {
-        let known = std::mem::take(&mut self.0);
+    /// Notes the sessions that wait now, and returns the batches of those that have waited for `delay` and have no timer within another one.
+    fn due(
+        &mut self,
+        known: &Waits,
+        apps: &Apps,
+        delay: Duration,
+        (now, app_time): (Instant, EntryTime),
+    ) -> Vec<Vec<Generation>> {
         let (mut batches, mut bytes) = (Vec::<Vec<Generation>>::new(), 0);
         for session in apps.offloadable(EntryTime(app_time.0.saturating_add(millis(delay)))) {
             let (generation, epoch) = (session.generation, session.placement.epoch);
-            let since = known.get(&generation).filter(|(its, _)| *its == epoch).map_or(now, |(_, since)| *since);
+            let since = known.0.get(&generation).filter(|(its, _)| *its == epoch).map_or(now, |(_, since)| *since);
             self.0.insert(generation, (epoch, since));
             if now.duration_since(since) < delay {
                 continue;
@@ -72,7 +77,8 @@ pub(super) async fn run(cluster: &ClusterService) {
         };
         let delay = if is_short { cluster.offload_after.min(SHORT_DELAY) } else { cluster.offload_after };
         let (started, app_time) = (Instant::now(), cluster.replica.now());
-        let batches = apps.map(|apps| run_blocking(|| waits.due(&apps, delay, (started, app_time))));
+        let known = std::mem::take(&mut waits);
+        let batches = apps.map(|apps| run_blocking(|| waits.due(&known, &apps, delay, (started, app_time))));
         let interval = (delay / SCANS_PER_DELAY).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
         let pause = interval.max(started.elapsed() * SCAN_PAUSE_FACTOR);
         for batch in batches.into_iter().flatten() {
