@@ -58,7 +58,9 @@ class WaitingNode(FilledNode):
         flags = f"--listen {endpoint(JOINER_SLOT)} --join {endpoint(self.slot)} --data-dir joiner --vote-after 1000d"
         servers.metrics_addresses["joiner"] = address = endpoint(JOINER_SLOT + 100)
         joiner = servers.spawn("joiner", "node", "start", *flags.split(), "--metrics", address)
-        await processes.until(lambda: servers.scrape("joiner", 5).get("rekindle_applied_index", 0) >= target, "the catch-up", 1800)
+        await processes.until(
+            lambda: servers.scrape("joiner", 5).get("rekindle_applied_index", 0) >= target, "the catch-up", 1800
+        )
         self.costs["catch-up, µs"] = 1e6 * (time.monotonic() - begun) / self.sessions
         await self.cluster.cli("cluster", "remove", str(RESTORED_NODE + 1), "--endpoints", endpoint(self.slot))
         processes.kill(joiner.pid)
@@ -77,6 +79,7 @@ class WaitingNode(FilledNode):
     def stop(self) -> None:
         for agent in list(self.cluster.agents):
             self.cluster.kill_agent(agent)
+            shutil.rmtree(f"agent-{agent}")
         self.cluster.kill_node(self.slot)
         shutil.rmtree(self.name)
 
@@ -133,5 +136,7 @@ async def main(options: argparse.Namespace) -> bool:
             node.stop()
         for name, cost in nodes[0].costs.items():
             offloaded = nodes[1].costs[name]
-            print(f"per {shape}, {name}: {offloaded:,.0f} offloaded, {cost:,.0f} in memory, ratio {offloaded / cost:.3f}")
+            print(
+                f"per {shape}, {name}: {offloaded:,.0f} offloaded, {cost:,.0f} in memory, ratio {offloaded / cost:.3f}"
+            )
     return True
