@@ -310,7 +310,7 @@ pub(crate) struct Step {
     /// When its `run` frame left the agent.
     pub(crate) started: Option<EntryTime>,
     pub(crate) interest: Interest,
-    /// The stop is older than its request, so it must not start.
+    /// It must not start: the stop is older than its request, or it was abandoned while a skipped wait held it.
     pub(crate) is_preempted: bool,
     /// It was requested while abandoned calls were settling. It must not overtake them, even if it is abandoned too.
     pub(crate) follows_abandoned: bool,

@@ -32,6 +32,9 @@ pub(crate) fn abandon(
 ) {
     let key = instance.matcher.key_of(key);
     let settles = grace_ms.is_some();
+    if settles && instance.matcher.hold_deadline().is_some() && calls.call(track.role, &key).is_none() {
+        preempt(instance, &key, attempt);
+    }
     let is_pending = if attempt > 0 {
         set_interest(instance, &key, attempt, if settles { Interest::Abandoned } else { Interest::Awaited })
     } else {
@@ -128,6 +131,14 @@ pub(crate) fn rejoin(
     set_interest(instance, &key, attempt, Interest::Awaited);
     instance.abandoned_calls.keys.remove(&key);
     unlist(track, &key, env, reporter, calls);
+}
+
+/// Keeps a new step from starting. A replay has requested it off its recorded course, and may now return to the wait that it skipped.
+fn preempt(instance: &mut Instance, key: &str, attempt: u32) {
+    let at = instance.steps.with_key(&format!("{key}/{attempt}")).find(|(_, step)| step.granted.is_none());
+    if let Some(at) = at.map(|(at, _)| at) {
+        instance.steps.get_mut(at).is_preempted = true;
+    }
 }
 
 /// Returns whether the attempt is pending.
