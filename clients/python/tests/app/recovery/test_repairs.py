@@ -169,7 +169,8 @@ def test_a_hint_names_the_effects_after_the_error_and_advises_no_rewind_to_it(ca
     case.start("repairs.locked", "charge.reset")
     reason = case.pause()
     assert "followed the error of step `charge`: `unlock`" in reason
-    assert reason.count("rewind") == 1 and reason.endswith("--role locked --dry-run`")
+    assert "rewind" not in reason
+    assert reason.endswith("--role locked --step 0/step/charge/1 --dry-run`")
 
 
 def test_the_hint_for_a_step_in_doubt_names_the_repair_and_stays_out_of_the_list(case, cluster):

@@ -11,20 +11,28 @@ import rekindle
 from rekindle.worker.steps import spares
 from tools.cluster import TIMEOUT, until
 
+# A list in a closure would be part of a call's identity, so that a change between a timeout and its retry would make another call.
+keys, runs, errors, timeouts = [], [], [], []
 
-async def keep_trying(call, timeouts=None):
+
+@pytest.fixture(autouse=True)
+def empty_lists():
+    for notes in (keys, runs, errors, timeouts):
+        notes.clear()
+
+
+async def keep_trying(call):
     while True:
         try:
             return await asyncio.wait_for(call(), 0.05)
         except asyncio.TimeoutError:
-            if timeouts is not None:
-                timeouts.append(None)
+            timeouts.append(None)
 
 
 @pytest.mark.parametrize("is_async", [True, False])
 @pytest.mark.parametrize("hangs", [1, 2])
 def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(make_provider, is_async, hangs):
-    provider, keys = make_provider(cancel_grace=0.1), []
+    provider = make_provider(cancel_grace=0.1)
     provider.hold("hang")
 
     def in_thread():
@@ -54,7 +62,7 @@ def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(make_pro
 
 @pytest.mark.parametrize("others", ["hang", "refuse"])
 def test_a_slow_attempt_is_not_cut_short(make_provider, others):
-    provider, runs = make_provider(cancel_grace=0.01), []
+    provider = make_provider(cancel_grace=0.01)
 
     @rekindle.step(idempotent=True)
     async def render():
@@ -82,7 +90,7 @@ def long_attempt(monkeypatch):
     monkeypatch.setattr(spares, "time", types.SimpleNamespace(monotonic=lambda: time.monotonic() + TIMEOUT))
 
 
-async def retry_once(call, runs):
+async def retry_once(call):
     first = asyncio.ensure_future(call())
     while not runs:
         await asyncio.sleep(0.01)
@@ -93,7 +101,7 @@ async def retry_once(call, runs):
 
 @pytest.mark.parametrize("succeeds", [True, False])
 def test_the_error_of_a_slow_attempt_waits_for_the_second_run(make_provider, long_attempt, succeeds):
-    provider, runs, errors = make_provider(cancel_grace=0.01), [], []
+    provider = make_provider(cancel_grace=0.01)
 
     @rekindle.step(idempotent=True)
     async def pay():
@@ -113,7 +121,7 @@ def test_the_error_of_a_slow_attempt_waits_for_the_second_run(make_provider, lon
     @provider.app.workflow
     async def flow(ctx):
         try:
-            return await retry_once(pay, runs)
+            return await retry_once(pay)
         except ConnectionError as error:
             return str(error)
 
@@ -122,7 +130,7 @@ def test_the_error_of_a_slow_attempt_waits_for_the_second_run(make_provider, lon
 
 
 def test_the_next_step_waits_for_a_thread_that_the_slow_attempt_has_overtaken(make_provider, long_attempt):
-    provider, runs, results = make_provider(cancel_grace=0.01), [], []
+    provider, results = make_provider(cancel_grace=0.01), []
     has_second_run = threading.Event()
     provider.hold("second run")
 
@@ -138,7 +146,7 @@ def test_the_next_step_waits_for_a_thread_that_the_slow_attempt_has_overtaken(ma
 
     @provider.app.workflow
     async def flow(ctx):
-        results.append(await retry_once(set_status, runs))
+        results.append(await retry_once(set_status))
         await provider.do("done")
 
     with provider.serve() as client:
@@ -152,7 +160,7 @@ def test_the_next_step_waits_for_a_thread_that_the_slow_attempt_has_overtaken(ma
 
 @pytest.mark.parametrize("options", [{}, {"idempotent": True, "compensate": print}, {"idempotent": True, "timeout": TIMEOUT}])
 def test_any_other_step_runs_once(make_provider, options):
-    provider, runs, timeouts = make_provider(cancel_grace=0.01), [], []
+    provider = make_provider(cancel_grace=0.01)
 
     @rekindle.step(**options)
     async def render():
@@ -163,7 +171,7 @@ def test_any_other_step_runs_once(make_provider, options):
 
     @provider.app.workflow
     async def flow(ctx):
-        return await keep_trying(render, timeouts)
+        return await keep_trying(render)
 
     with provider.serve() as client:
         assert client.start(flow).result(TIMEOUT) == "done"
