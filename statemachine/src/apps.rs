@@ -77,8 +77,8 @@ pub mod measurements {
 
 pub mod offloading {
     pub use crate::apps::history::is_record_key;
+    pub use crate::apps::model::session::offloaded::lost_record;
     pub use crate::apps::model::{OffloadedPast, RecordId, SessionRecord};
-    pub use crate::apps::rules::offloading::lost_record;
 }
 
 pub mod relocation {

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use super::invariants::Facts;
 use super::observations::{self, Counters, EventWatch};
-use super::offloading;
 use crate::apps::model::{AppEffect, AppSession, Revision, RevisionId, RevisionSpec, SessionHead};
 use crate::apps::state::buckets::Reservations;
 use crate::apps::state::index::AppIndex;
@@ -68,7 +67,7 @@ impl ApplyContext<'_> {
         let spec = spec_in(revisions, session)?;
         let before = Before::of(session, spec);
         let result = rule(session, spec, self.effects);
-        offloading::pause_if_lost(session);
+        session.pause_if_lost();
         let ended = before.compare(session, spec, self.now, (self.index, self.effects));
         self.complete_change(generation, ended);
         Ok(result)

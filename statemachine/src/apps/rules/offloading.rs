@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 use super::context::ApplyContext;
 use super::lifecycle::scheduling::has_never_run;
 use super::supervision::revocations;
+use crate::apps::model::session::offloaded::{LOST, lost_record};
 use crate::apps::model::{
-    Action, AppCommand, AppEffect, AppSession, HistoryWrite, OffloadedSession, Pause, Phase, RecordId, SessionRecord,
-    limits,
+    Action, AppCommand, AppEffect, AppSession, HistoryWrite, OffloadedSession, Phase, RecordId, SessionRecord, limits,
 };
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
@@ -21,9 +21,6 @@ use crate::apps::state::keys::Keys;
 use crate::ids::{Generation, SessionId};
 use crate::reply::{AppReply, Refusal};
 use crate::shared::Shared;
-
-const LOST: &str = "no node has an intact copy of its journals";
-const LOST_HINT: &str = "resume it once all nodes are up; otherwise restore it from a backup, or terminate it";
 
 /// Whether the session waits, and has no work left that only a session in memory can do.
 pub(crate) fn can_offload(session: &AppSession) -> bool {
@@ -154,15 +151,6 @@ pub(crate) fn mark(context: &mut ApplyContext<'_>, record: RecordId, is_lost: bo
     context.change_head(record.session, |_, _, _| AppReply::Done)
 }
 
-/// Keeps a session paused for as long as its record is lost.
-pub(super) fn pause_if_lost(session: &mut OffloadedSession) {
-    if session.past.is_lost() {
-        let pause = || Box::new(Pause { reason: format!("{LOST}\nhint: {LOST_HINT}"), retry: None });
-        session.lifecycle.pause.get_or_insert_with(pause);
-        session.lifecycle.phase = Phase::Paused;
-    }
-}
-
 /// Refuses a command that needs a lost record. A termination continues with an empty past.
 pub(super) fn check_subject(context: &mut ApplyContext<'_>, command: &AppCommand) -> Result<(), Refusal> {
     let subject = (context.state.offloaded() > 0).then(|| subject(context.state, command)).flatten();
@@ -183,9 +171,4 @@ pub(super) fn check_subject(context: &mut ApplyContext<'_>, command: &AppCommand
         }
         _ => Err(lost_record(&session.id)),
     }
-}
-
-/// The error for a command or query that needs a record which no node has.
-pub fn lost_record(id: &SessionId) -> Refusal {
-    Refusal::Invalid(format!("session `{id}` cannot be loaded: {LOST}\nhint: {LOST_HINT}"))
 }

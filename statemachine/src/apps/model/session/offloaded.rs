@@ -18,14 +18,17 @@ use super::past::{AnyPast, Past, PastChange};
 use super::retries::Retrying;
 use super::{AppSession, ROLE_BYTES};
 use crate::apps::model::interactions::shown::Overwritten;
-use crate::apps::model::{Exchange, Payload, Question, Reference, Resolution};
+use crate::apps::model::{Exchange, Pause, Payload, Phase, Question, Reference, Resolution};
 use crate::encoding::{bytes, is_default};
-use crate::ids::Generation;
+use crate::ids::{Generation, SessionId};
+use crate::reply::Refusal;
 
 /// The format version of records.
 const VERSION: u8 = 1;
 /// The estimated memory of a reference to the blob store.
 const REFERENCE_BYTES: usize = 192;
+pub(crate) const LOST: &str = "no node has an intact copy of its journals";
+const LOST_HINT: &str = "resume it once all nodes are up; otherwise restore it from a backup, or terminate it";
 
 pub(crate) type OffloadedSession = AppSession<OffloadedPast>;
 
@@ -228,4 +231,18 @@ impl OffloadedSession {
         }
         session
     }
+
+    /// Keeps the session paused for as long as its record is lost.
+    pub(crate) fn pause_if_lost(&mut self) {
+        if self.past.is_lost() {
+            let pause = || Box::new(Pause { reason: format!("{LOST}\nhint: {LOST_HINT}"), retry: None });
+            self.lifecycle.pause.get_or_insert_with(pause);
+            self.lifecycle.phase = Phase::Paused;
+        }
+    }
+}
+
+/// The error for a command or query that needs a record which no node has.
+pub fn lost_record(id: &SessionId) -> Refusal {
+    Refusal::Invalid(format!("session `{id}` cannot be loaded: {LOST}\nhint: {LOST_HINT}"))
 }
