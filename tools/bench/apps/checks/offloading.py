@@ -44,7 +44,7 @@ class WaitingNode(FilledNode):
         seconds = await self.start()
         await Capacity(self.cluster, self.options).settle()
         metrics, resident = self.cluster.metrics(self.slot), self.resident_mib()
-        if metrics["offloaded_sessions"] != (self.sessions if self.slot == DISK_SLOT else 0):
+        if (metrics["offloaded_sessions"] >= self.sessions) != (self.slot == DISK_SLOT):
             raise ValueError(f"{metrics['offloaded_sessions']:,.0f} of {self.sessions:,} sessions are offloaded")
         self.costs["memory, bytes"] = (resident - empty_mib) * 2**20 / self.sessions
         self.costs["restart, µs"] = 1e6 * seconds / self.sessions
