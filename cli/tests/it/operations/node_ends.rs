@@ -57,7 +57,8 @@ fn a_node_reports_a_full_disk_on_exit_and_at_its_next_start() {
 fn a_node_exits_if_its_data_directory_is_removed() {
     let mut site = Site::with("", "", "");
     wait_for("it to serve", || finish(&mut site.client(&["health"])).status.success());
-    fs::remove_dir_all(site.path("node-1")).expect("removed");
+    // The node may create a file during the removal.
+    wait_for("its directory to be removed", || fs::remove_dir_all(site.path("node-1")).is_ok());
     let (status, said) = (site.nodes[0].ended(), site.node_log(0));
     assert!(status.code() == Some(12) && said.contains("was removed"), "{status}: {said}");
 }
