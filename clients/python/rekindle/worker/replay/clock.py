@@ -1,10 +1,11 @@
-"""Lets a role measure the waits that its replay skips with `loop.time()`, without changing the time for anybody else.
+"""Provides the `loop.time()` of a replaying role. Other sessions and steps keep the real time.
 
-A replay fires recorded timers at once, and the role's clock runs ahead by the skipped time. Its readings carry that lead, and lose it
-in other sessions and steps, which may get them through a shared rate limiter.
+A replay fires recorded timers at once, so the role's clock is advanced by the skipped time, its *lead*. Each `Reading` records its lead.
+The lead is subtracted when another session or a step uses the reading, for example through a shared rate limiter.
 
-After the replay the clock returns to the real one, and the role's readings move back with it. A plain number cannot move,
-so the clock stays ahead if the role has made one from a reading, or has waited for one.
+When the replay ends, the role's clock returns to the real time, and its readings are shifted by the same amount. A plain float cannot be
+shifted, so the clock keeps its lead if the role has converted a reading to one, or has compared a reading with a later plain deadline.
+C code copies a float without calling its methods, so the clock also keeps its lead if a reading is freed without having been used.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ class ReplayClock:
         """The seconds that the replay has skipped."""
         self.has_plain_times = is_plain
         self.has_returned = False
+        self.readings = 0
+        """How many of its readings are alive."""
         self.latest: float | None = None
         """The last reading since it has returned."""
 
@@ -63,10 +66,31 @@ class ReplayClock:
         if not self.has_returned:
             self.warn()
 
+    def plain_arguments(self, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Replaces its readings in a step's arguments, because some serialisers refuse them. Lists and dicts are changed in place."""
+        if not self.readings:
+            return arguments, keywords
+        seen: set[int] = set()
+        return self._plain(arguments, seen), {name: self._plain(value, seen) for name, value in keywords.items()}
+
+    def _plain(self, value: Any, seen: set[int]) -> Any:
+        if isinstance(value, Reading) and value.clock is self:
+            return _stored(value) - (self.skipped if self.has_returned else value.lead) * value.is_time
+        if type(value) is tuple:
+            items = tuple(self._plain(item, seen) for item in value)
+            return value if all(map(operator.is_, items, value)) else items
+        # While the clock is ahead, the role still needs its own readings.
+        if type(value) in (list, dict) and self.has_returned and id(value) not in seen:
+            seen.add(id(value))
+            for key, item in list(value.items() if isinstance(value, dict) else enumerate(value)):
+                if (plain := self._plain(item, seen)) is not item:
+                    value[key] = plain
+        return value
+
     def warn(self) -> None:
         """Notes that the role may mean the real clock, which would give another result."""
         self._warn(
-            f"a replay has put the role's `loop.time()` {self.skipped:.3f} s ahead of `time.monotonic()`, and the role converts its "
+            f"a replay has put the role's `loop.time()` {self.skipped:.3f} s ahead of `time.monotonic()`, and the role copies its "
             "readings or compares them with another clock; measure the time with `ctx.now()`"
         )
 
@@ -79,6 +103,8 @@ def real_time(when: float, clock: ReplayClock | None) -> float:
 
 
 def _stored(number: float) -> float:
+    if isinstance(number, Reading):
+        number.is_used = True
     return float.__float__(number) if isinstance(number, float) else number
 
 
@@ -97,10 +123,11 @@ class Reading(float):
     or beside a reading.
     """
 
-    __slots__ = ("clock", "is_time", "lead")
+    __slots__ = ("clock", "is_time", "is_used", "lead")
 
     clock: ReplayClock
     is_time: bool
+    is_used: bool
     lead: float
 
     def __new__(cls, seconds: float, clock: ReplayClock | None = None, lead: float = 0.0, is_time: bool = True) -> Any:
@@ -108,8 +135,14 @@ class Reading(float):
         if clock is None:
             return float(seconds)
         self = super().__new__(cls, seconds)
-        self.clock, self.lead, self.is_time = clock, lead, is_time
+        self.clock, self.lead, self.is_time, self.is_used = clock, lead, is_time, False
+        clock.readings += 1
         return self
+
+    def __del__(self) -> None:
+        self.clock.readings -= 1
+        if self.is_time and not (self.is_used or self.clock.is_finished):
+            self.clock.has_plain_times = True
 
     def __float__(self) -> float:
         self.clock.has_plain_times |= self.is_time and self.clock.is_current()
@@ -135,7 +168,12 @@ class Reading(float):
         return self._derive(self._value() - float(other), is_time=False) if isinstance(other, int | float) else NotImplemented
 
     def __rsub__(self, other: float) -> float:
-        return -float(operator.sub(*self._compared_with(other))) if isinstance(other, int | float) else NotImplemented
+        if not isinstance(other, int | float):
+            return NotImplemented
+        was_used, difference = self.is_used, -float(operator.sub(*self._compared_with(other)))
+        # Subtracting it from zero only makes a negated copy.
+        self.is_used = was_used or other != 0
+        return difference
 
     def __reduce__(self) -> tuple[Any, ...]:
         return float, (float(self),)

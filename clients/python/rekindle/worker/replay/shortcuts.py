@@ -40,6 +40,7 @@ def _recorded(seconds: Any, is_deadline: bool = False) -> Any:
     limit: _Limit
     if is_deadline and isinstance(seconds, Reading):
         limit = _LimitedReading(float.__float__(seconds), seconds.clock, seconds.lead, seconds.is_time)
+        limit.is_used = seconds.is_used = True
     else:
         limit = _Limit(seconds)
         seconds = float(limit)

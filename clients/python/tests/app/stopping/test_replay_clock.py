@@ -122,6 +122,79 @@ def test_a_replay_measures_its_sleep_with_readings_that_a_library_has_copied(mak
     assert replayed(make_provider(evict_after=0.01), body) >= HOUR - 1
 
 
+def deadline_in_a_model(now):
+    class Budget(pytest.importorskip("pydantic").BaseModel):
+        deadline: float
+
+    budget = Budget(deadline=now() + HOUR / 2)
+    return lambda: now() > budget.deadline
+
+
+def start_in_a_timedelta(now):
+    began = timedelta(seconds=now())
+    return lambda: timedelta(seconds=now()) - began > timedelta(seconds=HOUR / 2)
+
+
+def start_in_a_sum(now):
+    total = 0 - now()
+    return lambda: total + now() > HOUR / 2
+
+
+@pytest.mark.parametrize("begin", [deadline_in_a_model, start_in_a_timedelta, start_in_a_sum])
+def test_a_copy_of_a_reading_measures_a_replayed_sleep_after_the_replay(make_provider, begin):
+    async def body(seconds):
+        is_late = begin(asyncio.get_running_loop().time)
+        await asyncio.sleep(seconds)
+        return is_late
+
+    assert replayed(make_provider(evict_after=0.01), body)
+
+
+def test_the_clock_does_not_run_backwards_from_a_copy_of_a_reading(make_provider):
+    async def body(seconds):
+        now = asyncio.get_running_loop().time
+        await asyncio.sleep(seconds)
+        began = timedelta(seconds=now())
+        return lambda: timedelta(seconds=now()) >= began
+
+    assert replayed(make_provider(evict_after=0.01), body)
+
+
+def test_the_timers_of_asyncio_leave_the_clock_real(make_provider):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        loop.call_later(HOUR, int).cancel()
+        await asyncio.wait_for(asyncio.sleep(seconds), 2 * HOUR)
+        await asyncio.wait([loop.create_future()], timeout=0.01)
+        for timeout in (0, 0.01):
+            with pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(asyncio.Event().wait(), timeout)
+        return lambda: loop.time() <= time.monotonic()
+
+    logs = []
+    assert (replayed(make_provider(evict_after=0.01), body, logs), logs) == (True, [])
+
+
+def test_a_step_gets_readings_as_plain_numbers(make_provider):
+    provider = make_provider(evict_after=0.01)
+
+    def store(at, record, *, again):
+        return [type(it).__name__ for it in (at, record["times"][0], record["pair"][0], again)], at <= time.monotonic()
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await asyncio.sleep(0.05)
+        at = asyncio.get_running_loop().time()
+        await ctx.signal("end")
+        return await ctx.step("store", store, at, {"times": [at], "pair": (at, 1)}, again=at)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert handle.result(TIMEOUT) == [["float"] * 4, True]
+
+
 def test_a_role_whose_serialiser_refuses_a_reading_gets_plain_numbers_after_its_crash(make_provider):
     async def body(seconds):
         loop = asyncio.get_running_loop()
