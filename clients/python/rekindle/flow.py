@@ -23,6 +23,8 @@ POST = "__rekindle_post__"
 """Passes `Call.post`."""
 HEARTBEAT_TIMEOUT = "__rekindle_heartbeat_timeout__"
 """Passes that option of `rekindle.step`."""
+HEDGE = "__rekindle_hedge__"
+"""Passes that option of `rekindle.step`."""
 DECORATED = "__rekindle_limit__"
 """The keyword by which `rekindle.step` passes its `limit` and `limit_key`, apart from the function's own arguments."""
 
@@ -95,9 +97,36 @@ def take_heartbeat_timeout(function: Callable[..., Any], kwargs: dict[str, Any])
     return kwargs.pop(HEARTBEAT_TIMEOUT, None)
 
 
-def _refuses(function: Callable[..., Any], keyword: str) -> bool:
+def take_hedge(function: Callable[..., Any], kwargs: dict[str, Any]) -> bool:
+    """Removes that option from `kwargs`. A function that accepts the keyword keeps getting it, and so does a wrapper."""
+    if "hedge" in kwargs and DECORATED not in kwargs and _refuses(function, "hedge", follow_wrapped=False):
+        return check_hedge(kwargs.pop("hedge"))
+    return bool(kwargs.pop(HEDGE, False))
+
+
+def check_hedge(hedge: object) -> bool:
+    """Returns a valid value of that option, or raises `UsageError`."""
+    if not isinstance(hedge, bool):
+        raise UsageError(f"`hedge` must be True or False, but is {hedge!r}")
+    return hedge
+
+
+def obstacle_to_hedging(*, is_idempotent: bool, is_readonly: bool, has_compensation: bool, has_limit: bool, has_timeout: bool) -> str | None:
+    """Why a step with these options cannot be hedged."""
+    if is_readonly:
+        return "a retry of a read-only step already starts a new attempt"
+    if not is_idempotent:
+        return "only a step with `idempotent=True` may run twice at once"
+    if has_compensation:
+        return "the slower attempt could take effect after the compensation; use `timeout=` instead"
+    if has_limit:
+        return "a second attempt would exceed its `limit`; use `timeout=` instead"
+    return "its timeout already ends an attempt that hangs" if has_timeout else None
+
+
+def _refuses(function: Callable[..., Any], keyword: str, follow_wrapped: bool = True) -> bool:
     try:
-        inspect.signature(function).bind_partial(**{keyword: None})
+        inspect.signature(function, follow_wrapped=follow_wrapped).bind_partial(**{keyword: None})
     except TypeError:
         return True
     except ValueError:

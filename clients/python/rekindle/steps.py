@@ -46,6 +46,7 @@ def step(
     heartbeat_timeout: Duration | None = None,
     idempotent: bool = False,
     readonly: bool = False,
+    hedge: bool = False,
     track_arguments: bool = True,
     varies: Collection[str] = (),
     unknown: Callable[..., Any] | None = None,
@@ -67,6 +68,8 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
             and `heartbeat_timeout`, as for `Context.step`.
             `readonly=True` declares that the function has no effect, like a query or a model call.
             It implies `idempotent`, and a rollback may drop the step without a report.
+            `hedge=True` is for an idempotent step that may hang under a retry around `wait_for`. If the retry has waited for
+            `cancel_grace`, a hedged attempt runs the function again concurrently, under the same key. The first success counts.
             `track_arguments=False` promises that it does not change its arguments, which saves comparing large ones.
             `varies=["body"]` names parameters, or fields such as "order.note", that may differ in a replay.
     """
@@ -80,14 +83,26 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     is_tracked = options.pop("track_arguments", True)
     varies = options.pop("varies", ())
     heartbeat_timeout = options.pop("heartbeat_timeout", None)
+    hedge = flow.check_hedge(options.pop("hedge", False))
     readonly = options.pop("readonly", False)
     if not isinstance(readonly, bool):
         raise UsageError(f"`readonly` must be True or False, but is {readonly!r}")
     if readonly and options.get("compensate") is not None:
         raise UsageError("a step with `readonly=True` has no effect to compensate: remove `readonly` or `compensate`")
     if unknown := [option for option in options if option not in known]:
-        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies", "heartbeat_timeout"])
+        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies", "heartbeat_timeout", "hedge"])
         raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
+    if hedge:
+        reason = flow.obstacle_to_hedging(
+            is_idempotent=bool(options.get("idempotent")),
+            is_readonly=readonly,
+            has_compensation=options.get("compensate") is not None,
+            has_limit=limit[0] is not None,
+            has_timeout=options.get("timeout") is not None or heartbeat_timeout is not None,
+        )
+        if reason is not None:
+            raise UsageError(f"this step cannot have `hedge=True`: {reason}")
+        options[flow.HEDGE] = True
     options[flow.DECORATED] = limit
     if heartbeat_timeout is not None:
         options[flow.HEARTBEAT_TIMEOUT] = heartbeat_timeout

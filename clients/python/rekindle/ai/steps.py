@@ -56,6 +56,8 @@ def check_options(options: object, owner: str, has_lookup: bool = True) -> Optio
         return {}
     if not isinstance(options, Mapping):
         raise UsageError(f'the step options of {owner} must be a dict, such as {{"idempotent": True}}, not {options!r}')
+    if "hedge" in options:
+        raise UsageError(f"{owner} cannot have the step option `hedge`: two attempts would share the framework's state; use `timeout`")
     if unknown := [name for name in options if name not in _OPTIONS]:
         raise UsageError(f"{owner} has the unknown step option {unknown[0]!r}; the options are {', '.join(_OPTIONS)}")
     if not isinstance(options.get("retry"), Retry | int | None):

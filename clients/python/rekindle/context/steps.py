@@ -17,6 +17,7 @@ from ..retry import Retry
 from ..roles import Reading
 from ..worker.released import timeouts
 from ..worker.replay import places
+from ..worker.steps import hedging
 from ..worker.steps.call import Call
 from ..worker.steps.compensations import Compensation, check_reading, needed_keywords
 from ..worker.steps.step import Step
@@ -98,12 +99,13 @@ class Steps(Base):
                 each value has the whole limit to itself.
                 `heartbeat_timeout`, unless `fn` accepts that keyword, is like `timeout`, but counts from the last
                 `rekindle.heartbeat()`.
+                `hedge=True`, unless `fn` accepts that keyword, is as for `rekindle.step`.
 
         Raises:
             OutcomeUnknown: A crash interrupted the step, which is not `idempotent`, and no lookup has answered.
             StepError: `fn` raised an exception that cannot be recorded as it is.
             PayloadError: The result cannot be saved.
-            UsageError: `compensate` does not accept those arguments. The step has not run.
+            UsageError: `compensate` does not accept those arguments, or the step cannot be hedged. The step has not run.
         """
         run = self._enter("step")
         if not callable(fn):
@@ -115,12 +117,13 @@ class Steps(Base):
         name = str(key)[:200]
         if not name.isascii():
             name = printable(name)
-        limit_field, readonly, is_untracked = "", False, False
+        limit_field, readonly, is_untracked, hedge = "", False, False, False
         post = silence = None
         is_declared, varies = flow.DECORATED in kwargs, kwargs.pop(flow.VARIES, ())
         if kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
             post, silence = kwargs.pop(flow.POST, None), flow.take_heartbeat_timeout(fn, kwargs)
+            hedge = flow.take_hedge(fn, kwargs)
             if is_declared and kwargs[flow.DECORATED][0] is None:
                 del kwargs[flow.DECORATED]
             else:
@@ -150,6 +153,9 @@ class Steps(Base):
         if compensate is not None:
             call.compensation = Compensation(call.key, name, compensate, args, 0, "", b"", undo_keywords, fn)
             call.reading = reading
+        if hedge:
+            hedging.check(call)
+            call.hedge = True
         if run.tasks.has_set_timer:
             timeouts.enlist(run)
         if not readonly and run.tasks.running:

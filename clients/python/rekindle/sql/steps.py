@@ -68,6 +68,8 @@ def transaction(
         raise UsageError("`sql.transaction` needs parentheses: write `@sql.transaction(engine)`")
     if needless := options.keys() & {"idempotent", "unknown", "readonly"}:
         raise UsageError(f"`sql.transaction` has no option `{min(needless)}`: its key makes a repeat harmless")
+    if "hedge" in options:
+        raise UsageError("`sql.transaction` has no option `hedge`: a second transaction would wait for the first; use `timeout=`")
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         label, signature = name or function.__name__, inspect.signature(function)

@@ -32,6 +32,7 @@ class Call:
     post: tuple[str, bytes] | None = None
     """If the cluster performs it, the field that says so and the signal's payload."""
     heartbeat_timeout: float | None = None
+    hedge = False
 
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
         self.run = run

@@ -22,7 +22,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import changed_objects, intents, readings, signatures, spares
+from . import changed_objects, hedging, intents, readings, signatures
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -48,6 +48,8 @@ class StepTable:
         """See `mutations.repeat`."""
         self.has_new_outcome = False
         self.opaque_calls: dict[str, signatures.OpaqueCall] = {}
+        self.session_deadline: float | None = None
+        """That of the latest attempt."""
         self.forecast: Forecast | None = None
         self.unconfirmed: Grant | None = None
         """Of an outcome with which the role has continued, and which the agent may not have."""
@@ -110,7 +112,7 @@ class Step:
     """
 
     # Few steps have them.
-    _spares: spares.Spares | None = None
+    _retry_watch: hedging.RetryWatch | None = None
 
     def __init__(self, table: StepTable, call: Call, caller: FrameType | None = None) -> None:
         self.call = call
@@ -174,6 +176,7 @@ class Step:
                 self.attempt.place = loan.take(call.run.link.id)
             if "remaining_ms" in header:
                 self.attempt.session_deadline = time.monotonic() + header["remaining_ms"] / 1000
+            self._table.session_deadline = self.attempt.session_deadline
             self.attempt.true_number += header.get("reruns", 0)
             if "heartbeat" in header:
                 self.attempt.pulse(header["heartbeat"])
@@ -249,10 +252,10 @@ class Step:
             self._request_attempt()
         elif self.attempt is not None:
             self.attempt.resume()
-            if spares.may_run(call):
-                if self._spares is None or self._spares.first is not self.attempt:
-                    self._spares = spares.Spares(self._table.attempts, self.attempt, self._created)
-                self._spares.note_retry()
+            if self._retry_watch is None or self._retry_watch.first is not self.attempt:
+                self._retry_watch = hedging.watch(self._table.attempts, self.attempt, self._created)
+            if self._retry_watch is not None:
+                self._retry_watch.note_retry()
 
     def interrupt(self) -> None:
         """Limits the current attempt to the grace period, unless it has a compensation or is one."""

@@ -1,6 +1,7 @@
-"""A retry around `wait_for` joins the abandoned attempt. If that is safe to repeat, its code also runs again, in case it hangs."""
+"""A retry around `wait_for` joins the abandoned attempt. With `hedge=True` its code also runs again, in case it hangs."""
 
 import asyncio
+import functools
 import threading
 import time
 import types
@@ -8,16 +9,18 @@ import types
 import pytest
 
 import rekindle
-from rekindle.worker.steps import spares
+from rekindle import testing
+from rekindle.ai.steps import check_options
+from rekindle.worker.steps import hedging
 from tools.cluster import TIMEOUT, until
 
 # A list in a closure would be part of a call's identity, so that a change between a timeout and its retry would make another call.
-keys, runs, errors, timeouts = [], [], [], []
+keys, runs, errors, timeouts, releases = [], [], [], [], []
 
 
 @pytest.fixture(autouse=True)
 def empty_lists():
-    for notes in (keys, runs, errors, timeouts):
+    for notes in (keys, runs, errors, timeouts, releases):
         notes.clear()
 
 
@@ -31,7 +34,7 @@ async def keep_trying(call):
 
 @pytest.mark.parametrize("is_async", [True, False])
 @pytest.mark.parametrize("hangs", [1, 2])
-def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(make_provider, is_async, hangs):
+def test_a_retry_gets_past_a_hung_attempt_of_a_hedged_step_under_the_same_key(make_provider, is_async, hangs):
     provider = make_provider(cancel_grace=0.1)
     provider.hold("hang")
 
@@ -47,7 +50,7 @@ def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(make_pro
             await asyncio.Event().wait()
         return "paid"
 
-    pay = rekindle.step(idempotent=True)(on_loop if is_async else in_thread)
+    pay = rekindle.step(idempotent=True, hedge=True)(on_loop if is_async else in_thread)
 
     @provider.app.workflow
     async def flow(ctx):
@@ -64,7 +67,7 @@ def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(make_pro
 def test_a_slow_attempt_is_not_cut_short(make_provider, others):
     provider = make_provider(cancel_grace=0.01)
 
-    @rekindle.step(idempotent=True)
+    @rekindle.step(idempotent=True, hedge=True)
     async def render():
         runs.append(None)
         if len(runs) > 1 and others == "refuse":
@@ -86,8 +89,8 @@ def test_a_slow_attempt_is_not_cut_short(make_provider, others):
 
 @pytest.fixture
 def long_attempt(monkeypatch):
-    """The wait for a second run is limited by the time that the first took."""
-    monkeypatch.setattr(spares, "time", types.SimpleNamespace(monotonic=lambda: time.monotonic() + TIMEOUT))
+    """The wait for a hedged attempt is limited by the time that the first took."""
+    monkeypatch.setattr(hedging, "time", types.SimpleNamespace(monotonic=lambda: time.monotonic() + TIMEOUT))
 
 
 async def retry_once(call):
@@ -100,10 +103,10 @@ async def retry_once(call):
 
 
 @pytest.mark.parametrize("succeeds", [True, False])
-def test_the_error_of_a_slow_attempt_waits_for_the_second_run(make_provider, long_attempt, succeeds):
+def test_the_error_of_a_slow_attempt_waits_for_the_hedged_one(make_provider, long_attempt, succeeds):
     provider = make_provider(cancel_grace=0.01)
 
-    @rekindle.step(idempotent=True)
+    @rekindle.step(idempotent=True, hedge=True)
     async def pay():
         runs.append(None)
         if len(runs) == 1:
@@ -134,7 +137,7 @@ def test_the_next_step_waits_for_a_thread_that_the_slow_attempt_has_overtaken(ma
     has_second_run = threading.Event()
     provider.hold("second run")
 
-    @rekindle.step(idempotent=True)
+    @rekindle.step(idempotent=True, hedge=True)
     def set_status():
         runs.append(None)
         if len(runs) == 1:
@@ -158,14 +161,26 @@ def test_the_next_step_waits_for_a_thread_that_the_slow_attempt_has_overtaken(ma
     assert provider.effects == ["rendering", "rendering", "done"]
 
 
-@pytest.mark.parametrize("options", [{}, {"idempotent": True, "compensate": print}, {"idempotent": True, "timeout": TIMEOUT}])
-def test_any_other_step_runs_once(make_provider, options):
+def retry_warnings(handle):
+    return [line.text for line in handle.logs() if line.level == "warning" and "kept a retry waiting" in line.text]
+
+
+@pytest.mark.parametrize(
+    ("options", "remedies"),
+    [
+        ({"idempotent": True}, [(True, True)]),
+        ({}, [(True, False)]),
+        ({"idempotent": True, "compensate": print}, [(True, False)]),
+        ({"idempotent": True, "timeout": TIMEOUT}, []),
+    ],
+)
+def test_any_other_step_runs_once_and_the_session_names_the_remedies(make_provider, options, remedies):
     provider = make_provider(cancel_grace=0.01)
 
     @rekindle.step(**options)
     async def render():
         runs.append(None)
-        while len(timeouts) < 5:
+        while not releases:
             await asyncio.sleep(0.01)
         return "done"
 
@@ -174,5 +189,113 @@ def test_any_other_step_runs_once(make_provider, options):
         return await keep_trying(render)
 
     with provider.serve() as client:
-        assert client.start(flow).result(TIMEOUT) == "done"
+        handle = client.start(flow)
+        until(lambda: runs and len(retry_warnings(handle)) >= len(remedies))
+        earlier = len(timeouts)
+        until(lambda: len(timeouts) >= earlier + 3)
+        releases.append(None)
+        assert handle.result(TIMEOUT) == "done"
+        assert [("`timeout=`" in text, "`hedge=True`" in text) for text in retry_warnings(handle)] == remedies
     assert len(runs) == 1
+
+
+async def hang_once():
+    runs.append(None)
+    if len(runs) == 1:
+        await asyncio.Event().wait()
+    return "done"
+
+
+@pytest.mark.parametrize("options", [{"idempotent": True, "hedge": True}, {"readonly": True}])
+def test_a_retry_gets_past_an_undeclared_hedged_step_and_any_read(make_provider, options):
+    provider = make_provider(cancel_grace=0.01)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        if "readonly" in options:
+            return await retry_once(rekindle.step(**options)(hang_once))
+        return await retry_once(lambda: ctx.step("render", hang_once, **options))
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        assert (handle.result(TIMEOUT), retry_warnings(handle)) == ("done", [])
+
+
+def test_a_function_that_takes_a_hedge_keeps_getting_it(provider):
+    def trade(hedge=None):
+        return hedge
+
+    @functools.wraps(hang_once)
+    def wrapper(**kwargs):
+        return kwargs["hedge"]
+
+    @provider.app.workflow
+    async def flow(ctx):
+        declared = rekindle.step(idempotent=True, hedge=True)(trade)
+        return [await ctx.step("a", trade, hedge=True), await ctx.step("b", wrapper, hedge=0.5), await declared(hedge="gold"), await declared()]
+
+    with provider.serve() as client:
+        assert client.start(flow).result(TIMEOUT) == [True, 0.5, "gold", None]
+
+
+def test_a_replay_takes_the_option_for_no_change(make_provider):
+    provider, starts = make_provider(evict_after=0.01), []
+
+    def pay(cents):
+        keys.append(rekindle.idempotency_key())
+
+    @provider.app.workflow
+    async def flow(ctx):
+        options = {"hedge": True} if starts else {}
+        starts.append(None)
+        await ctx.step("first", pay, 1, idempotent=True, **options)
+        await rekindle.step(idempotent=True, **options)(pay)(2)
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert provider.end(handle) == ("completed", [])
+    assert (len(starts) > 1, len(keys)) == (True, 2)
+
+
+OBSTACLES = [
+    ({}, "`idempotent=True`"),
+    ({"idempotent": True, "compensate": print}, "compensation"),
+    ({"idempotent": True, "limit": "renders"}, "`limit`"),
+    ({"idempotent": True, "timeout": 1}, "its timeout"),
+    ({"idempotent": True, "heartbeat_timeout": 1}, "its timeout"),
+    ({"idempotent": True, "hedge": "1s"}, "True or False"),
+]
+
+
+@pytest.mark.parametrize(("options", "reason"), [*OBSTACLES, ({"readonly": True}, "read-only")])
+def test_the_decorator_refuses_the_option_where_it_cannot_apply(options, reason):
+    with pytest.raises(rekindle.UsageError, match=f"`hedge.*{reason}"):
+        rekindle.step(**{"hedge": True} | options)
+
+
+@pytest.mark.parametrize(("edition", "options", "reason"), [*((3, *it) for it in OBSTACLES), (2, {"idempotent": True}, "edition 3")])
+def test_a_call_refuses_the_option_where_it_cannot_apply(edition, options, reason):
+    app = rekindle.App("renders", edition=edition)
+    app.limit("renders", concurrent=1)
+
+    @app.workflow
+    async def flow(ctx):
+        with pytest.raises(rekindle.UsageError, match=f"`hedge.*{reason}"):
+            await ctx.step("render", hang_once, **{"hedge": True} | options)
+
+    testing.run(flow)
+    assert runs == []
+
+
+def test_a_transaction_refuses_the_option():
+    sql = pytest.importorskip("rekindle.sql")
+    with pytest.raises(rekindle.UsageError, match="`hedge`.*`timeout=`"):
+        sql.transaction(hedge=True)
+
+
+def test_the_step_of_a_framework_refuses_the_option():
+    with pytest.raises(rekindle.UsageError, match="`hedge`.*`timeout`"):
+        check_options({"idempotent": True, "hedge": True}, "tool `search`")
