@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import time
 
 from ..replay.run import RoleRun
@@ -21,6 +22,8 @@ _MIN_GRACE_SECONDS = 1.0
 _WORKING_PERIODS = 60
 _LOOPING_PERIODS = 6
 """For a task that is back at the wait in which it was cancelled, and still runs steps."""
+_RESERVED_PERIODS = 1
+"""Precede the session's timeout, so that the step of a dropped task can end and the session can still complete."""
 _DROPPED = "this task was dropped, because it outlasted the end of its role; protect a cleanup with `ctx.cleanup`"
 
 
@@ -49,7 +52,7 @@ class Survivors:
         if not has_expired or self._is_cleaning_up():
             return False
         self._periods += 1
-        return self._periods >= self._allowed_periods()
+        return self._periods >= self._allowed_periods() or self._seconds_left() <= 0
 
     def close(self) -> None:
         """Ends the wait."""
@@ -97,6 +100,11 @@ class Survivors:
         if any(self._is_busy(task) for task in self._run.tasks.running - looping) or not looping:
             return _WORKING_PERIODS
         return _LOOPING_PERIODS if self._has_run_step else 1
+
+    def _seconds_left(self) -> float:
+        """Until a longer wait would risk the timeout of the session or an ancestor."""
+        deadline = self._steps.session_deadline
+        return math.inf if deadline is None else deadline - _RESERVED_PERIODS * self._period_seconds - time.monotonic()
 
     def _is_idle(self, task: RoleTask) -> bool:
         """Whether it is still in its loop, or between two of its waits."""
@@ -146,7 +154,9 @@ class Survivors:
     def _follow_cleanup(self) -> None:
         needs_timer = not (self._is_closed or self._is_cleaning_up())
         if needs_timer and self._timer is None:
-            self._timer = self._run.loop.call_later(self._period_seconds, self._expire)
+            # The first period is always whole.
+            seconds = left if self._periods and 0 < (left := self._seconds_left()) < self._period_seconds else self._period_seconds
+            self._timer = self._run.loop.call_later(seconds, self._expire)
         elif not needs_timer and self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -142,3 +142,24 @@ def test_a_task_that_only_waits_for_durable_timers_is_dropped(make_provider, sec
 def test_the_wait_for_a_working_task_has_a_limit(make_provider, monkeypatch):
     monkeypatch.setattr(survivors, "_WORKING_PERIODS", 2)
     assert run_beside(make_provider(cancel_grace=0.01), [never_ends]) == [("completed", [("never_ends", "failed")])]
+
+
+def test_a_working_task_is_dropped_before_its_session_times_out(make_provider, monkeypatch):
+    monkeypatch.setattr(survivors, "_RESERVED_PERIODS", 10 * TIMEOUT / GRACE)
+    provider = make_provider(cancel_grace=0.01)
+
+    async def beats():
+        await until_cancelled()
+        while True:
+            await provider.do("beat")
+            await asyncio.sleep(GRACE / 3)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        task = asyncio.ensure_future(beats())
+        await provider.do("order")
+        assert not task.done()
+
+    with provider.serve() as client:
+        status, listed = provider.end(client.start(flow, timeout=10 * TIMEOUT))
+    assert (status, ("beats", "failed") in listed) == ("completed", True)
