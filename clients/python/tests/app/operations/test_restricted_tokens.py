@@ -216,6 +216,20 @@ def test_a_token_without_values_operates_a_session(guarded):
         guarded.cli("deploy", APP, "--token-file", "blind")
 
 
+def test_a_token_without_values_waits_for_a_session_that_returns_nothing(guarded):
+    app = rekindle.App("chores", edition=3)
+
+    @app.workflow
+    async def sweep(ctx, room: str):
+        pass
+
+    credentials = {"secret_file": guarded.directory / "tls/secret", "tls_dir": guarded.directory / "tls/client"}
+    with app.serve(endpoints=guarded.endpoints, **credentials), client_with(guarded, "blind") as blind:
+        handle = blind.start(sweep, "hall")
+        assert handle.result(TIMEOUT) is None
+    assert "[hidden]" not in guarded.cli("session", "result", handle.id, "--token-file", "blind").stdout
+
+
 def test_a_token_expires(guarded):
     for name, time in (("brief", "1ms"), ("long", "1h")):
         flags = ["--permission", "read", "--expires-in", time, "--secret-file", "tls/secret"]
