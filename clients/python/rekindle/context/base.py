@@ -57,6 +57,8 @@ class Base:
         # The protocol decides whether a role returns to a `receive`.
         if call == "sleep" and (signed := signatures.of_wait(run, {}, ms, date_ms)):
             fields += f',"signature":{signatures.dump(signed["signature"])}'
+        if call == "sleep" and run.tasks.has_set_timer and run.records_timers:
+            run.firings.note_wait(key)
         timer.sleeps_until = time.monotonic() + ms / 1000
         run.timers[run.request("sleep", fields)] = timer
         return timer, key
