@@ -27,7 +27,7 @@ pub use self::temporary::{temporary_directory, temporary_file};
 pub use self::text::{abridge, decode_text, json_error, read_document, read_text, syntax_error};
 pub use self::torn_log::open_despite_torn_log;
 pub use self::units::{format_size, hex, parse_duration, parse_duration_or_seconds, parse_size};
-pub use self::user_files::{UserFile, lock_for_edit, rewrite};
+pub use self::user_files::{EditLock, UserFile, lock_for_edit, rewrite};
 
 /// Whether the last component of a path may be a symlink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,14 +7,15 @@
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crate::text::in_style_of;
-use crate::{AtomicFile, Links, create_new, parent_of, read, sync_parent};
+use crate::{AtomicFile, Links, create_new, open, parent_of, read, sync_parent};
 
 /// A larger file is not examined for its encoding and line endings.
 const MAX_EDITED_BYTES: u64 = 64 << 20;
+const GROUP_ACCESS: u32 = 0o070;
 
 /// How [`rewrite`] treats a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +46,7 @@ pub fn rewrite(path: &Path, text: &str, kind: UserFile) -> io::Result<()> {
     }
     let replace = || {
         let draft = AtomicFile::beside(&target)?;
-        existing.iter().try_for_each(|existing| copy_access(existing, &draft.file))?;
+        existing.iter().try_for_each(|existing| copy_access(existing, &draft.file, kind))?;
         complete(draft, &bytes)
     };
     if kind == UserFile::Private {
@@ -66,12 +67,42 @@ pub fn rewrite(path: &Path, text: &str, kind: UserFile) -> io::Result<()> {
 }
 
 /// Makes other commands wait until the result is dropped, so that none replaces the file between its reading and its [`rewrite`].
-/// The lock is on the directory, because a replaced file would take its lock with it.
-pub fn lock_for_edit(path: &Path) -> io::Result<File> {
-    let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let directory = File::open(parent_of(&target))?;
-    directory.lock()?;
-    Ok(directory)
+/// Returns `None` if this user cannot write to the directory, and so cannot replace the file either.
+///
+/// The lock has a file of its own, because the script that runs the command may hold `flock` on the edited file or on its directory.
+pub fn lock_for_edit(path: &Path) -> io::Result<Option<EditLock>> {
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned()).with_added_extension("rekindle-lock");
+    loop {
+        let file = match File::options().write(true).create_new(true).open(&path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => match open(&path, Links::Refused) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                opened => opened?,
+            },
+            Err(error) if is_irreplaceable(&error) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        file.lock()?;
+        // The previous holder has removed its file.
+        let inode = file.metadata()?.ino();
+        if fs::symlink_metadata(&path).is_ok_and(|it| it.ino() == inode) {
+            return Ok(Some(EditLock { path, _file: file }));
+        }
+    }
+}
+
+/// Releases the lock of [`lock_for_edit`] when it is dropped.
+#[derive(Debug)]
+pub struct EditLock {
+    path: PathBuf,
+    _file: File,
+}
+
+impl Drop for EditLock {
+    fn drop(&mut self) {
+        // The next command takes over a file that stays.
+        drop(fs::remove_file(&self.path));
+    }
 }
 
 fn is_irreplaceable(error: &io::Error) -> bool {
@@ -83,11 +114,15 @@ fn complete(mut draft: AtomicFile, bytes: &[u8]) -> io::Result<()> {
     draft.finish()
 }
 
-fn copy_access(from: &Metadata, to: &File) -> io::Result<()> {
+fn copy_access(from: &Metadata, to: &File, kind: UserFile) -> io::Result<()> {
     let own = to.metadata()?;
-    if (own.uid(), own.gid()) != (from.uid(), from.gid()) {
-        fchown(to, Some(from.uid()), Some(from.gid()))
-            .map_err(|error| io::Error::new(error.kind(), format!("cannot keep its owner and group: {error}")))?;
+    // `chown USER FILE` leaves a group to which that user cannot give a file. It does not matter if it has no access.
+    let may_lose_group = kind == UserFile::Private && own.uid() == from.uid() && from.mode() & GROUP_ACCESS == 0;
+    if (own.uid(), own.gid()) != (from.uid(), from.gid())
+        && let Err(error) = fchown(to, Some(from.uid()), Some(from.gid()))
+        && !may_lose_group
+    {
+        return Err(io::Error::new(error.kind(), format!("cannot keep its owner and group: {error}")));
     }
     to.set_permissions(from.permissions())
 }
@@ -101,7 +136,7 @@ impl AtomicFile {
         let is_trusted = |it: &Metadata| it.is_file() && (!is_public || it.uid() == rekindle_os::user_id());
         if let Some(existing) = fs::symlink_metadata(target).ok().filter(is_trusted) {
             // A user who cannot give the file away gets a private one.
-            drop(copy_access(&existing, &draft.file));
+            drop(copy_access(&existing, &draft.file, UserFile::Output));
         }
         Ok(draft)
     }

@@ -56,13 +56,18 @@ pub fn is_enabled() -> bool {
 pub fn variable() -> Option<(&'static str, OsString)> {
     SOURCE.get().map(|source| match source {
         KeySource::File(path) => (variables::KEY_FILE, path.into()),
-        KeySource::Command(command) => (variables::KEY_COMMAND, in_this_directory(command)),
+        KeySource::Command(command) => {
+            (variables::KEY_COMMAND, in_directory(&std::env::current_dir().unwrap_or_default(), command))
+        }
     })
 }
 
 /// A child process may run in another directory, where the command's relative paths would name other files.
-fn in_this_directory(command: &str) -> OsString {
-    let Ok(directory) = std::env::current_dir() else { return command.into() };
+fn in_directory(directory: &Path, command: &str) -> OsString {
+    // Under `sudo -u`, the process may be in a directory that its user cannot enter.
+    if !directory.is_absolute() || !directory.join(".").is_dir() {
+        return command.into();
+    }
     let parts: Vec<&[u8]> = directory.as_os_str().as_bytes().split(|byte| *byte == b'\'').collect();
     let quoted = parts.join(&br"'\''"[..]);
     OsString::from_vec([&b"cd '"[..], &quoted[..], &b"' || exit\n"[..], command.as_bytes()].concat())
@@ -210,6 +215,14 @@ impl DataKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_command_does_not_need_a_directory_that_cannot_be_entered() {
+        for directory in ["", "/dev/null/closed"] {
+            assert_eq!(in_directory(Path::new(directory), "cat /etc/key"), "cat /etc/key");
+        }
+        assert_eq!(in_directory(Path::new("/"), "cat key"), "cd '/' || exit\ncat key");
+    }
 
     #[test]
     fn a_rotation_rewraps_the_same_data_key() {

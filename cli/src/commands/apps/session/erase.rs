@@ -3,6 +3,7 @@
 mod family;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, bail, ensure};
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
+use rekindle_files::UserFile;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::provenance::SCHEDULE_LABEL;
@@ -198,7 +200,13 @@ impl Receipt {
 
     fn write(&self, file: Option<&Path>) -> Result<()> {
         let Some(file) = file else { return Ok(()) };
-        rekindle_files::rewrite(file, &serde_json::to_string_pretty(self)?, rekindle_files::UserFile::Private)
+        let text = serde_json::to_string_pretty(self)?;
+        // An operator who continues a colleague's receipt cannot keep its owner.
+        rekindle_files::rewrite(file, &text, UserFile::Private)
+            .or_else(|error| match error.kind() {
+                ErrorKind::PermissionDenied => rekindle_files::rewrite(file, &text, UserFile::Output),
+                _ => Err(error),
+            })
             .with_context(|| format!("cannot write {}", file.display()))
     }
 
