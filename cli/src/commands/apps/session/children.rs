@@ -1,7 +1,7 @@
 //! Reads from timelines which children a session has started. A child from before feature level 11 has no other record of its parent
 //! than a label, which a user may have set or changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use rekindle_proto::v1::{AppSession, AppTimelineEntry, AppTimelineKind};
@@ -16,6 +16,7 @@ pub(super) struct Timeline {
     pub(super) children: Vec<AppTimelineEntry>,
     /// A long session's timeline has lost its oldest entries, and a deleted or erased session has none.
     pub(super) is_complete: bool,
+    roles: BTreeSet<String>,
 }
 
 impl Timelines {
@@ -31,8 +32,9 @@ impl Timelines {
             };
             let is_complete = timeline.as_ref().is_some_and(|it| it.omitted == 0);
             let mut children = timeline.unwrap_or_default().entries;
+            let roles = children.iter().map(|entry| entry.role.clone()).collect();
             children.retain(|entry| entry.kind() == AppTimelineKind::Child);
-            self.0.insert(parent.to_owned(), Timeline { children, is_complete });
+            self.0.insert(parent.to_owned(), Timeline { children, is_complete, roles });
         }
         Ok(&self.0[parent])
     }
@@ -44,6 +46,14 @@ impl Timeline {
         let is_its =
             |entry: &AppTimelineEntry| ids.contains(&Some(entry.session.as_str())) && entry.time_ms <= child.started_ms;
         self.children.iter().any(is_its)
+    }
+
+    /// Whether the id of an unlisted session can be that of a descendant: it extends a listed child's id, or the timeline has lost entries
+    /// and the id names one of its roles after `parent`.
+    pub(super) fn allows(&self, parent: &str, id: &str) -> bool {
+        let extends = |start: &str| id.strip_prefix(start).is_some_and(|rest| rest.starts_with(':'));
+        self.children.iter().any(|child| extends(&child.session))
+            || (!self.is_complete && self.roles.iter().any(|role| extends(&format!("{parent}:{role}"))))
     }
 }
 

@@ -129,7 +129,7 @@ def test_an_earlier_child_is_erased_although_it_has_changed_its_label(tmp_path):
 
 
 @pytest.mark.slow
-def test_earlier_sessions_that_no_timeline_lists_are_named_and_fail_the_command(tmp_path):
+def test_behind_a_deleted_child_an_earlier_session_that_started_too_late_fails_the_command(tmp_path):
     with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
         site.deploy(PARCELS.with_name("family.py"))
         client.start("family.nest", ("ada", 2), id="account").result(TIMEOUT)
@@ -139,10 +139,33 @@ def test_earlier_sessions_that_no_timeline_lists_are_named_and_fail_the_command(
         client.start("family.nest", ("bob", 0), id=imitator, labels={"parent": child.id}).result(TIMEOUT)
         client.session(child.id).delete()
         receipt = site.json("session", "erase", "account", status=1)
-        assert erased(receipt) == {"account"} and set(receipt["left"]) == {grandchild.id, imitator}
+        assert erased(receipt) == {"account", grandchild.id} and receipt["left"] == [imitator]
         assert site.read(imitator) == "bob"
-        site.cli("session", "erase", grandchild.id)
         assert site.cli("session", "erase", "account", status=1).stdout.endswith(f"erase it by its id:\n  {imitator}\n")
+
+
+@pytest.mark.slow
+def test_an_earlier_fork_is_erased_and_a_session_with_only_its_label_stays(tmp_path):
+    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site:
+        site.deploy(PARCELS)
+        site.complete("large", "order", "ada")
+        site.cli("session", "fork", "order", "--as", "retry", "--step", "inflate")
+        site.read("retry")
+        assert erased(site.json("session", "erase", "order")) == {"order", "retry"}
+
+        site.complete("measure", "account", "ada")
+        site.complete("measure", "other", "bob", labels={"forked_from": "account"})
+        assert site.json("session", "erase", "account", status=1)["left"] == ["other"] and site.read("other") == 3
+
+
+@pytest.mark.slow
+def test_an_earlier_child_is_erased_although_a_long_timeline_has_lost_it(tmp_path):
+    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
+        site.deploy(PARCELS.with_name("family.py"))
+        client.start("family.busy", "ada", id="account").result(TIMEOUT)
+        (child,) = client.list(labels={"parent": "account"})
+        assert child.id not in site.cli("session", "show", "account", "--steps", "-o", "json").stdout
+        assert erased(site.json("session", "erase", "account")) == {"account", child.id}
 
 
 @pytest.mark.parametrize("level", [pytest.param("10", marks=pytest.mark.slow), "11"])

@@ -1,7 +1,7 @@
 //! Finds the sessions that an erasure includes, and the related ones that it leaves.
 //!
 //! A child or a fork records its ancestors, so it is found although some of them were deleted. A session from before feature level 11 names
-//! its source only in a label, which a user may have set: it is included if its parent's timeline has it, and otherwise only named.
+//! its source only in a label, which a user may have set: it is included if other records support that label, and otherwise only named.
 //! A run that has left its id to a successor is called `ID@GENERATION`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,17 +116,35 @@ impl Family {
         let labelled = if session.provenance.is_none() { self.level_of_label(client, session).await? } else { None };
         if labelled.is_some() {
             let timeline = self.timelines.of(client, holder(all, source, session.started_ms)).await?;
-            if timeline.lists(session) {
+            let is_complete = timeline.is_complete;
+            if timeline.lists(session)
+                || is_fork_of(client, session, source).await?
+                || (!is_complete && has_id_of_child(session) && self.has_started_below(client, session, all).await?)
+            {
                 return Ok(labelled);
             }
             // No timeline lists a fork, or a child from before feature level 6.
-            let may_descend =
-                !timeline.is_complete || session.labels.contains_key(ORIGINAL_LABEL) || has_id_of_child(session);
+            let may_descend = !is_complete || session.labels.contains_key(ORIGINAL_LABEL) || has_id_of_child(session);
             self.name(session, source, may_descend);
         } else if self.unproven.contains_key(source) {
             self.name(session, source, self.left.contains(source));
         }
         Ok(None)
+    }
+
+    /// For a session whose parent is deleted, or has lost a part of its timeline: whether it has started during an erased session that its id
+    /// names, and whose timeline allows that id.
+    async fn has_started_below(&mut self, client: &Client, session: &AppSession, all: &[AppSession]) -> Result<bool> {
+        for parent in possible_parents(&session.id) {
+            let holder = holder(all, parent, session.started_ms);
+            let was_running = |it: &AppSession| (it.started_ms..it.finished_ms).contains(&session.started_ms);
+            if let Some(ancestor) = self.levels.values().flatten().find(|it| it.id == holder) {
+                return Ok(
+                    was_running(ancestor) && self.timelines.of(client, holder).await?.allows(parent, &session.id)
+                );
+            }
+        }
+        Ok(false)
     }
 
     fn name(&mut self, session: &AppSession, source: &str, may_descend: bool) {
@@ -184,6 +202,17 @@ pub(super) fn source(session: &AppSession) -> Option<&str> {
     match &session.provenance {
         Some(provenance) => provenance.ancestors.first().map(|source| source.id.as_str()),
         None => SOURCE_LABELS.iter().find_map(|label| session.labels.get(*label)).map(String::as_str),
+    }
+}
+
+/// Whether the label names this original, and the session's own record shows that it is a fork.
+async fn is_fork_of(client: &Client, session: &AppSession, source: &str) -> Result<bool> {
+    if session.labels.get(ORIGINAL_LABEL).is_none_or(|original| original != source) {
+        return Ok(false);
+    }
+    match client.get_app_session(&session.id).await {
+        Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => Ok(false),
+        details => Ok(details?.rollbacks.iter().any(|it| it.origin == "fork")),
     }
 }
 

@@ -1,5 +1,7 @@
 """Workflows whose sessions pass a text on to children, successors and other sessions."""
 
+import asyncio
+
 import rekindle
 
 app = rekindle.App("family", edition=3)
@@ -16,6 +18,13 @@ async def visit(ctx, text: str):
     """Reads one signal. A second one that it finds unread starts the next run."""
     await ctx.call(nest, (text, 0))
     await ctx.signal("leave")
+
+
+@app.workflow
+async def busy(ctx, text: str):
+    """Its later steps push the child out of its timeline."""
+    await ctx.call(nest, (text, 0))
+    await asyncio.gather(*(ctx.step("count", int, number) for number in range(1100)))
 
 
 app.schedule("0 0 1 1 *", workflow=nest, input=("<schedule of sam>", 0), name="yearly")
