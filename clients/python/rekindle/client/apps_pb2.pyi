@@ -1037,7 +1037,7 @@ class AppRewindRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ..., force: _Optional[bool] = ..., reason: _Optional[str] = ..., result: _Optional[str] = ..., confirm: _Optional[_Iterable[str]] = ..., undone: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppRepairRequest(_message.Message):
-    __slots__ = ("options", "keep", "ask_again", "since_ms", "until_ms", "steps", "new_uuids")
+    __slots__ = ("options", "keep", "ask_again", "since_ms", "until_ms", "steps", "new_uuids", "children")
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     ASK_AGAIN_FIELD_NUMBER: _ClassVar[int]
@@ -1045,6 +1045,7 @@ class AppRepairRequest(_message.Message):
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     STEPS_FIELD_NUMBER: _ClassVar[int]
     NEW_UUIDS_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
     options: AppRewindRequest
     keep: _containers.RepeatedScalarFieldContainer[str]
     ask_again: _containers.RepeatedScalarFieldContainer[str]
@@ -1052,7 +1053,8 @@ class AppRepairRequest(_message.Message):
     until_ms: int
     steps: _containers.RepeatedScalarFieldContainer[str]
     new_uuids: bool
-    def __init__(self, options: _Optional[_Union[AppRewindRequest, _Mapping]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., steps: _Optional[_Iterable[str]] = ..., new_uuids: _Optional[bool] = ...) -> None: ...
+    children: bool
+    def __init__(self, options: _Optional[_Union[AppRewindRequest, _Mapping]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., steps: _Optional[_Iterable[str]] = ..., new_uuids: _Optional[bool] = ..., children: _Optional[bool] = ...) -> None: ...
 
 class AppResolveRequest(_message.Message):
     __slots__ = ("request_id", "id", "step", "reason")

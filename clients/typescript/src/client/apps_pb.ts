@@ -218,6 +218,7 @@ export const MESSAGES = {
     untilMs: [5, "uint64"],
     steps: [6, "string", "repeated"],
     newUuids: [7, "bool"],
+    children: [8, "bool"],
   },
   AppResolveRequest: {
     requestId: [1, "bytes"],

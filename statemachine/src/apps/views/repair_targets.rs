@@ -14,7 +14,7 @@ use crate::apps::model::{
     AppSession, Call, Event, Origin, Payload, Reason, RevisionSpec, Rewind, RewindOptions, Rollback, Saved, Status,
     Target, limits,
 };
-use crate::cluster::features::{Feature, Level};
+use crate::cluster::features::Level;
 use crate::ids::EntryTime;
 use crate::printable::excerpt;
 use crate::reply::Refusal;
@@ -76,8 +76,10 @@ impl ChildCall<'_> {
 #[derive(Debug)]
 pub struct Selection<'a> {
     pub role: Option<&'a str>,
-    /// The name of a step, or else of a child's workflow.
+    /// The name of a step.
     pub name: &'a str,
+    /// If no step has the name, it stands for children.
+    pub has_children: bool,
     /// When they have ended.
     pub time: Range<EntryTime>,
     /// The repair moves the session to the latest revision.
@@ -108,10 +110,9 @@ pub struct Runs {
 impl AppSession {
     /// Finds the selected calls, also in the kept journals.
     pub fn runs(&self, spec: &RevisionSpec, level: Level, selection: &Selection<'_>) -> Runs {
-        let has_children = level.has(Feature::GuardedRepairs);
-        let children = if has_children { self.ended_children(spec, selection) } else { Vec::new() };
+        let children = if selection.has_children { self.ended_children(spec, selection) } else { Vec::new() };
         let runs_of = |session: &AppSession| {
-            let mut runs = Saved::copy(session, spec).runs(selection, has_children);
+            let mut runs = Saved::copy(session, spec).runs(selection);
             let is_passed = |(role, position): &(RoleId, u64)| {
                 session.past.roles.get(role.index()).is_some_and(|it| *position < it.journal.start())
             };
@@ -167,8 +168,8 @@ impl Selection<'_> {
 }
 
 impl Saved {
-    /// Finds the selected steps. If no step has the name, `has_children` lets it stand for children.
-    pub fn runs(&self, selection: &Selection<'_>, has_children: bool) -> Runs {
+    /// Finds the selected calls since the checkpoints.
+    pub fn runs(&self, selection: &Selection<'_>) -> Runs {
         let (roles, Selection { name, time, .. }) = (selection.roles(&self.network), selection);
         if roles.is_empty() {
             return Runs::default();
@@ -196,7 +197,7 @@ impl Saved {
                 runs.found = Match::Name;
             }
         }
-        if has_children && runs.found != Match::Name {
+        if selection.has_children && runs.found != Match::Name {
             for child in self.child_calls().iter().filter(|it| roles.contains(&it.role) && it.is_named(name)) {
                 let is_meant = child.end.is_some_and(|(_, end, _)| time.contains(&end));
                 runs.calls.extend(is_meant.then(|| (child.role, child.key.to_owned())));

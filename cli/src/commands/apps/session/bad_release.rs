@@ -105,14 +105,27 @@ pub(super) async fn run(
     let mut sessions = list::matches(client, &filter, &[], u32::MAX).await?.apps.sessions;
     sessions.retain(|it| it.finished_ms == 0 || Some(it.finished_ms) >= args.since);
     let (mut interrupts, mut bar) = (Interrupts::new()?, ProgressBar::new("examined", sessions.len()));
-    let mut replies = stream::iter(sessions.iter().rev())
-        .map(|it| async move { (it.id.as_str(), client.repair_app_session(request(&it.id)).await) })
-        .buffer_unordered(CONCURRENCY);
-    let mut report = Report { dry_run: args.dry_run, left: sessions.len(), ..Report::default() };
+    let blank = || Report { dry_run: args.dry_run, left: sessions.len(), ..Report::default() };
+    let mut report = blank();
     let all = async {
-        while let Some((id, reply)) = replies.next().await {
-            report.add(id, reply, args)?;
-            bar.advance();
+        // A child's key may be the name of a step, so children count only if no session has such a step.
+        for children in [false, true] {
+            report = blank();
+            let request = &|id: &str| v1::AppRepairRequest { children, ..request(id) };
+            let mut replies = stream::iter(sessions.iter().rev())
+                .map(|it| async move { (it.id.as_str(), client.repair_app_session(request(&it.id)).await) })
+                .buffer_unordered(CONCURRENCY);
+            let mut has_step = false;
+            while let Some((id, reply)) = replies.next().await {
+                has_step |= may_have_step(&reply);
+                report.add(id, reply, args)?;
+                if !children {
+                    bar.advance();
+                }
+            }
+            if has_step {
+                break;
+            }
         }
         let finished: BTreeSet<&str> = report.sessions(Outcome::Finished).collect();
         report.parents = parents(client, sessions.iter().filter(|it| finished.contains(it.id.as_str()))).await?;
@@ -280,6 +293,14 @@ impl Unmatched {
                     .to_owned()
             }
         }
+    }
+}
+
+/// False if the session has no step of the selected name, or is deleted.
+fn may_have_step(reply: &Result<v1::AppRewindReply, ClientError>) -> bool {
+    match reply {
+        Ok(reply) => !["role", "step"].contains(&reply.unmatched.as_str()),
+        Err(error) => !matches!(error, ClientError::Refused { reason, .. } if reason == "UNKNOWN_SESSION"),
     }
 }
 

@@ -56,6 +56,7 @@ pub(super) async fn run(client: &Client, args: &RepairArgs, output: &Output) -> 
         ask_again: args.ask_again.clone(),
         steps: steps.clone(),
         new_uuids: args.new_uuids,
+        children: false,
         since_ms: args.since.unwrap_or(0),
         until_ms: args.until.unwrap_or(0),
     };

@@ -94,6 +94,20 @@ async def page(ctx, is_in_mail: bool):
     return [cents, await approval.wait()]
 
 
+@rekindle.step(idempotent=True, compensate=lambda *_: note("void"))
+async def print_label(cents: int, address: str) -> None:
+    note(f"label {cents}")
+
+
+@app.workflow
+async def parcel(ctx):
+    delivered = ctx.callback(str)
+    await ctx.publish(delivered.url)
+    cents = await quote(ctx.session)
+    await print_label(cents, "an address that is too long to be shown " * 20)
+    return [cents, await delivered.wait()]
+
+
 @app.workflow
 async def reports(ctx):
     cents = await quote(ctx.session)
@@ -111,6 +125,11 @@ async def purchase(ctx):
     cents = sum(await asyncio.gather(ctx.call(estimate, ctx.session), ctx.call(estimate, ctx.session)))
     await charge(cents)
     await ctx.signal("end", about=cents)
+
+
+@app.workflow
+async def inquiry(ctx):
+    await ctx.signal("end", about=await ctx.call(estimate, ctx.session, key="quote"))
 
 
 @app.workflow
@@ -240,6 +259,17 @@ def test_a_kept_url_answers_the_changed_question(admin, is_in_advance):
     assert (handle.result(TIMEOUT), len(URLS[handle.id])) == ([900, "yes"], 1)
 
 
+def test_a_changed_step_without_the_url_of_a_published_callback_needs_no_decision(admin):
+    handle = admin.start(parcel)
+    until(lambda: CALLS[handle.id] == ["label 100"] and handle.status().status == "waiting")
+    url = handle.query()
+    handle.repair("quote", result=900)
+    until(lambda: "label 900" in CALLS[handle.id] or handle.status().status == "paused")
+    assert CALLS[handle.id] == ["label 100", "void", "label 900"], handle.status().reason
+    visit(url, "delivered")
+    assert handle.result(TIMEOUT) == [900, "delivered"]
+
+
 def test_one_command_repairs_a_family_and_the_link_in_its_changed_mail_is_replaced(cluster, admin):
     handle = admin.start(app)
     old = mailed(handle, 1)
@@ -297,6 +327,14 @@ def test_a_child_gets_a_result_or_runs_again(cluster, admin):
     asks(handle, "end", 107)
     assert CALLS[handle.id] == ["charge 200", "refund 200", "charge 101", "refund 101", "charge 107"]
     assert (len(list(admin.list(labels={"parent": handle.id}))), handle.status().orphaned_steps) == (3, [])
+    handle.terminate()
+
+
+def test_a_bad_release_of_a_step_leaves_a_child_whose_key_has_its_name(cluster, admin):
+    asks(handle := admin.start(inquiry), "end", 100)
+    report = cluster.json(*bad_release(app.name, "quote", start_of(handle)), "--dry-run")
+    assert all(handle.id not in it["sessions"] for it in report["groups"])
+    assert handle.id in [it["session"] for it in report["parents"]]
     handle.terminate()
 
 

@@ -49,7 +49,9 @@ pub(crate) async fn repair(
         return rewinds::go_back(service, caller, &found, &options, Some((repair, &named[..]))).await;
     }
     let (role, name, time) = (given(&options.role), &*options.step, EntryTime(since_ms)..EntryTime(until_ms));
-    let runs = find_runs(cluster, &found, &Selection { role, name, time, upgrades: options.upgrade }).await?;
+    let has_children = request.children && cluster.replica.state().level().has(Feature::GuardedRepairs);
+    let selection = Selection { role, name, has_children, time, upgrades: options.upgrade };
+    let runs = find_runs(cluster, &found, &selection).await?;
     if let Some(reply) = skip(&found, &runs) {
         return Ok(reply);
     }
@@ -96,7 +98,7 @@ async fn find_runs(cluster: &ClusterService, found: &Found, selection: &Selectio
     let Found::Unfinished(session, revision) = found else {
         let unknown = || Runs { has_earlier: true, ..Runs::default() };
         let saved = found.journals(cluster).await?;
-        return Ok(saved.map_or_else(unknown, |saved| saved.runs(selection, level.has(Feature::GuardedRepairs))));
+        return Ok(saved.map_or_else(unknown, |saved| saved.runs(selection)));
     };
     let mut runs = run_blocking(|| session.runs(&revision.spec, level, selection));
     // A step that an open repair has yet to run again needs only the move to the latest revision.
@@ -113,7 +115,8 @@ fn skip(found: &Found, runs: &Runs) -> Option<v1::AppRewindReply> {
         (Some(session), _) if !runs.calls.is_empty() || runs.has_earlier || runs.is_pending => {
             session.peek_rollbacks()?.request.as_ref()?.repair().map(|_| ("pending", ""))?
         }
-        (None, _) if !runs.calls.is_empty() || runs.has_earlier => ("finished", ""),
+        (None, Match::Name) if !runs.calls.is_empty() || runs.has_earlier => ("finished", ""),
+        (None, _) if runs.has_earlier => ("finished", "step"),
         (_, Match::Nothing) => ("unaffected", "role"),
         (_, Match::Role) => ("unaffected", "step"),
         (_, Match::Name) => ("unaffected", "time"),

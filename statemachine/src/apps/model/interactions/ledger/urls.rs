@@ -13,6 +13,11 @@ impl Call {
         self.callbacks.iter().any(|it| it == name) || callback_names_in(self.shown.as_bytes()).any(|it| it == name)
     }
 
+    /// Whether its worker has searched the request for the tokens of the role's open callbacks.
+    fn lists_own_callbacks(&self) -> bool {
+        self.kind() == Kind::Step && (self.signature.is_some() || self.request.is_some()) && !self.is_opaque()
+    }
+
     fn shows_all_arguments(&self) -> bool {
         self.shown.len() > "()".len() && !self.shown.contains('…') && !self.shown.contains("...")
     }
@@ -45,14 +50,15 @@ impl Rollbacks {
     }
 
     /// A worker reports only the tokens that it knows of, which may exclude links and those of other roles. Unless it has reported this
-    /// one, every later effect whose arguments do not rule that out counts as handing it out.
+    /// one, or would have, every later effect whose arguments do not rule that out counts as handing it out.
     fn is_in_unclaimed_effect(&self, name: &str, url: &Url) -> bool {
         let all = || self.calls().chain(self.leftovers().map(|(.., it)| &it.call));
         let is_reported = all().any(|call| call.callbacks.iter().any(|it| it == name));
         let is_untraced = url.is_link && url.is_past && !all().any(|call| call.hands_out(name));
         let may_hand_out = |role: RoleId, call: &Call| {
             let is_later = role != url.role || call.position >= url.position;
-            url.is_open && is_later && !is_reported && (is_untraced || !call.shows_all_arguments())
+            let is_searched = role == url.role && !url.is_link && call.lists_own_callbacks();
+            url.is_open && is_later && !is_reported && !is_searched && (is_untraced || !call.shows_all_arguments())
         };
         let mut unclaimed = self.leftovers().filter(|(.., it)| it.open_repair().is_some() && it.class().is_effect());
         unclaimed.any(|(role, _, it)| it.call.hands_out(name) || may_hand_out(role, &it.call))
