@@ -15,7 +15,7 @@ use crate::supervisor::{Lifecycle, Slot, Stores};
 
 /// A role that does not block gets so many claim timeouts to return to an effect. It may be slow, and a correct one loses nothing by that.
 const REPETITION_TIMEOUTS: u64 = 6;
-/// And so many to return to a wait, once it has asked for something new.
+/// And so many to return to a wait, once it has asked for something new. The time for slow work is added.
 const SKIP_TIMEOUTS: u64 = 3;
 
 /// Whether a live instance has yet to return to an effect that had begun.
@@ -46,6 +46,7 @@ pub(super) fn admits(
 ) -> Result<bool, Violation> {
     if instance.matcher.held() == 0 && instance.expects.is_none() {
         let patience_ms = env.claim_timeout_ms().saturating_mul(SKIP_TIMEOUTS);
+        let patience_ms = patience_ms.saturating_add(standstill::slow_work_ms(track, env));
         skip_check::judge(
             (track, instance),
             (env, patience_ms),

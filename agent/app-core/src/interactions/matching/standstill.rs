@@ -1,7 +1,8 @@
 //! Detects and ends a replay that makes no progress through its journal although its worker does not report it as blocked, as when one of
 //! its tasks polls or waits for a library's future.
 //!
-//! The role may also be slow, as in a thread. So the replay stops early only if the role has made a call that the ledger lacks.
+//! The role may also be slow, as in a thread. So the replay stops early only if the role has made a call that the ledger lacks, and has
+//! had the time to repeat slow work. A heartbeat beside that work makes such calls.
 
 use rekindle_statemachine::ids::EntryTime;
 
@@ -13,6 +14,7 @@ const DIFFERENCE_TIMEOUTS: u64 = 2;
 const WARNING_TIMEOUTS: u64 = 6;
 /// Any replay stops after this long, plus twice the time that its recorded run can have taken.
 const MIN_LIMIT_MS: u64 = 600_000;
+const MAX_SLOW_WORK_MS: u64 = 600_000;
 
 /// A replay that has not passed its next event.
 #[derive(Debug)]
@@ -20,8 +22,20 @@ pub(crate) struct Standstill {
     position: u64,
     since: EntryTime,
     limit: EntryTime,
+    /// From when on an unknown call stops it.
+    early_limit: EntryTime,
     pub(crate) next_check: EntryTime,
     has_warned: bool,
+}
+
+/// Twice the time that the role's recorded run can have taken.
+fn twice_age_ms(track: &Track, env: &Env) -> u64 {
+    env.real_time().0.saturating_sub(track.base().now.0).saturating_mul(2)
+}
+
+/// The time that a replay gets for work which it repeats outside steps, such as in a thread.
+pub(crate) fn slow_work_ms(track: &Track, env: &Env) -> u64 {
+    twice_age_ms(track, env).min(MAX_SLOW_WORK_MS)
 }
 
 /// Watches an instance that cannot pass its next event, and that waits for neither the agent nor another role. Returns whether it has to stop.
@@ -37,11 +51,11 @@ pub(crate) fn is_overdue(
     };
     let position = track.progress.position;
     let Some(standstill) = instance.standstill.as_mut().filter(|it| it.position == position) else {
-        let age_ms = env.real_time().0.saturating_sub(track.base().now.0);
-        let limit = EntryTime(env.now.0.saturating_add(MIN_LIMIT_MS).saturating_add(age_ms.saturating_mul(2)));
+        let limit = EntryTime(env.now.0.saturating_add(MIN_LIMIT_MS).saturating_add(twice_age_ms(track, env)));
         let next_check = after(env.now, DIFFERENCE_TIMEOUTS);
+        let early_limit = EntryTime(next_check.0.saturating_add(slow_work_ms(track, env)));
         instance.standstill =
-            Some(Box::new(Standstill { position, since: env.now, limit, next_check, has_warned: false }));
+            Some(Box::new(Standstill { position, since: env.now, limit, early_limit, next_check, has_warned: false }));
         return false;
     };
     if env.now < standstill.next_check {
@@ -56,7 +70,8 @@ pub(crate) fn is_overdue(
         );
         reporter.log(track.role, "warning", text, env);
     }
-    standstill.limit <= env.now || (env.stop.is_none() && has_unknown_call(track, instance, calls))
+    let may_stop_early = standstill.early_limit <= env.now && env.stop.is_none();
+    standstill.limit <= env.now || (may_stop_early && has_unknown_call(track, instance, calls))
 }
 
 /// Whether it awaits a call that the recorded run would have recorded at once.

@@ -149,7 +149,8 @@ def test_the_timer_after_a_skipped_one_runs_its_full_time(make_provider):
     assert provider.effects == ["first reminder"]
 
 
-def test_a_wait_may_be_skipped_once_its_timeout_of_asyncio_has_expired(provider):
+@pytest.mark.parametrize("kind", ["signal", "timer"])
+def test_a_wait_may_be_skipped_once_its_timeout_of_asyncio_has_expired(provider, kind):
     runs = []
 
     @provider.app.workflow
@@ -157,7 +158,7 @@ def test_a_wait_may_be_skipped_once_its_timeout_of_asyncio_has_expired(provider)
         await provider.do("begin")
         if not runs:
             runs.append(None)
-            await asyncio.gather(asyncio.wait_for(ctx.signal("approve"), 1), outage())
+            await asyncio.gather(asyncio.wait_for(ctx.signal("approve") if kind == "signal" else ctx.sleep("1h"), 1), outage())
         await provider.do("escalate")
 
     async def outage():
@@ -239,6 +240,38 @@ def test_a_replay_that_differs_inside_an_expired_wait_for_pauses(make_provider, 
         provider.reach("after")
         assert wake(provider, handle) == ("paused", [])
         assert "it has to run step `do`, but it sleeps" in handle.status().reason
+
+
+@pytest.mark.parametrize("edition", [1, 3])
+@pytest.mark.parametrize("following", ["step", "wait"])
+def test_a_replay_may_repeat_slow_work_beside_a_heartbeat(make_provider, edition, following):
+    provider, runs = make_provider(edition=edition, claim_timeout=0.1), []
+
+    async def beat():
+        await provider.do("alive")
+        # Only the replay reaches a second beat.
+        await asyncio.sleep(0.01 if len(runs) > 1 else TIMEOUT)
+        await provider.do("alive")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        runs.append(None)
+        heartbeat = asyncio.ensure_future(beat())
+        await asyncio.to_thread(time.sleep, 1 if len(runs) > 1 else 3)
+        if following == "step":
+            await provider.charge("store")
+        await ctx.signal("go")
+        await heartbeat
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().questions)
+        handle.pause()
+        until(lambda: handle.status().status == "paused")
+        handle.resume()
+        until(lambda: len(runs) > 1)
+        handle.send("go")
+        assert provider.end(handle) == ("completed", []), handle.status().reason
 
 
 @pytest.mark.parametrize("kind", ["wait_for", "polling"])
