@@ -147,9 +147,31 @@ test("a cleanup whose failure `Promise.all` swallows is listed under its step", 
 
 test("the calls that a role's own error leaves behind have lost no race", async () => {
   const refuse = (): Promise<never> => Promise.reject(new TerminalError("refused"));
-  const agent = await started((ctx) => Promise.all([act(ctx, "book"), act(ctx, "check").then(refuse)]));
-  const { key, interrupted } = only(await agent.step(2), "abandon");
+  const agent = await started((ctx) => Promise.all([act(ctx, "book"), act(ctx, "mail"), act(ctx, "check").then(refuse)]));
+  await agent.step(2);
+  const { key, interrupted } = only(await agent.step(3), "abandon");
   assert.deepEqual([key, interrupted], ["0/step/book/1", true]);
+});
+
+test("a role's own error loses no result that it has awaited beside a background step", async () => {
+  const agent = await started(async (ctx) => {
+    await Promise.all([act(ctx, "seat"), act(ctx, "room")]);
+    void act(ctx, "audit");
+    await act(ctx, "check");
+    await act(ctx, "mail");
+    throw new TerminalError("refused");
+  });
+  for (const request of [1, 2, 4]) await agent.step(request);
+  const { key, interrupted } = only(await agent.step(5), "abandon");
+  assert.deepEqual([key, interrupted], ["0/step/audit/1", undefined]);
+});
+
+test("an app may keep its own field named `priority` on its context", async () => {
+  const agent = await started(async (ctx) => {
+    const own = Object.assign(ctx as object, { priority: "high" });
+    await act(ctx, own.priority);
+  });
+  assert.equal(only(await agent.step(1), "done").error, undefined);
 });
 
 test("a retry around a race makes a new call, and does not wait for the hung one", async () => {

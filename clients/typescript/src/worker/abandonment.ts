@@ -9,6 +9,10 @@ import type { Step } from "./steps/step.js";
 export class Abandonment {
   /** The steps that a stop has abandoned, oldest first. An equal call in a cleanup takes one over. */
   readonly #leftovers = new Set<Step>();
+  /** The latest request at the time of the latest outcome. */
+  #requestedBeforeOutcome = 0;
+  /** Two calls that were open together have ended, and some call has been open ever since. */
+  #hasFinishedBranches = false;
 
   /** @param steps Those that wait for a frame. */
   constructor(
@@ -19,6 +23,13 @@ export class Abandonment {
   /** Without it, as below edition 3, the agent only lists a success. */
   get #graceMs(): number | undefined {
     return this.instance.edition.rules.settlesCalls ? this.instance.app.cancelGraceMs : undefined;
+  }
+
+  /** Precedes the outcome of a step or child. */
+  noteOutcome(request: number): void {
+    const othersAreOpen = this.steps.size + this.instance.waits.children.openRequests > 1;
+    this.#hasFinishedBranches = othersAreOpen && (this.#hasFinishedBranches || request <= this.#requestedBeforeOutcome);
+    this.#requestedBeforeOutcome = this.instance.requests.last;
   }
 
   /** Rejects the pending calls outside cleanups. */
@@ -60,7 +71,8 @@ export class Abandonment {
     if (!edition.isSupported) return;
     const graceMs = this.#graceMs;
     // The journal does not show the role's own exception, so the agent would take the last success for the winner of a race.
-    const interrupted = (isStopping && gate.cancellation === undefined) || undefined;
+    // Calls that ended one after another had no finished branch beside them, so the role has received their results.
+    const interrupted = (isStopping && gate.cancellation === undefined && this.#hasFinishedBranches) || undefined;
     const isLeft = ({ start, end }: RunningChild): boolean => !(start ?? end).done || (isStopping && graceMs !== undefined);
     waits.children.abandon((child) => isLeft(child) && !(sparesCleanups && child.end.isProtected), graceMs, interrupted);
     for (const step of [...this.steps.values()]) {

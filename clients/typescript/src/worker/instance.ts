@@ -234,6 +234,8 @@ export class Instance implements Caller {
     this.backlog.noteFrame(header.type);
     this.#cursor.noteFrame(header.type);
     if ("now" in header) this.progress.advanceClock(header.now);
+    if (header.type === "result" || (header.type === "child" && this.waits.children.isWanted(header.request)))
+      this.#abandonment.noteOutcome(header.request);
     this.waits.deliver(header, payload);
     switch (header.type) {
       case "run":

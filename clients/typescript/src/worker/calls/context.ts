@@ -70,6 +70,11 @@ export class RoleContext extends RoleSignals implements Context {
     return priority;
   }
 
+  /** Apps that are older than this property may keep a field of their own under its name. */
+  set priority(value: number) {
+    Object.defineProperty(this, "priority", { value, writable: true, enumerable: true, configurable: true });
+  }
+
   get loaded(): unknown {
     return this.#instance.environment.state;
   }

@@ -29,9 +29,18 @@ export class Offspring {
     return this.#answers.size > 0;
   }
 
+  get openRequests(): number {
+    return this.#answers.size;
+  }
+
   /** Whether a cancelled child still cleans up. */
   get isSettling(): boolean {
     return this.#cancelled.size > 0;
+  }
+
+  /** Whether a request is that for the end of a child which the role still wants. */
+  isWanted(request: number): boolean {
+    return this.#wanted.has(request);
   }
 
   /** Returns the numbers of the requests whose `child` frames resolve the answers. */

@@ -14,6 +14,11 @@ export class Requests {
     private readonly onActivity: () => void,
   ) {}
 
+  /** The number of the latest request. */
+  get last(): number {
+    return this.#last;
+  }
+
   /** Sends a request and returns its number. */
   send(request: Request): number {
     this.link.write({ ...request, request: this.next() });
