@@ -168,7 +168,7 @@ function buyerService(): App {
 }
 
 test("a missing role is played, with scripted choices or with all", async () => {
-  await assert.rejects(testing.run(buyerService(), 2), /no code for the role `seller`[^]*play: \{ seller:/);
+  await assert.rejects(testing.run(buyerService(), 2), /is invalid: the app does not define role `seller` of protocol[^]*play: \{ seller:/);
   await assert.rejects(testing.run(buyerService(), 2, { play: ["seller"] }), /play: \{ seller: \{ price: PAYLOAD/);
   const options: testing.TestOptions = { play: { seller: { price: async ([ask]) => ask?.payload * 10 } } };
   assert.equal(await testing.run(buyerService(), 2, { ...options, choices: { boss: "no" }, crash: "everywhere" }), "20, no");

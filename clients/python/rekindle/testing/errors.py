@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from .. import interface
 from ..app import App
 from ..errors import AppError, RekindleError, SessionCancelled, SessionFailed, SessionPaused, SessionTimedOut, UsageError
+from ..machines import project
+from ..message import family_of
 from ..worker.transport import Header
 from .mocks import UnmockedStep
 
@@ -35,10 +38,17 @@ def from_fault(fault: Header) -> RekindleError:
     return next((kind for kind in kinds if kind.code == fault["code"]), RekindleError)(fault["message"])
 
 
-def missing_roles(app: App, fault: Header) -> AppError:
-    """The error for an app that lacks some roles of its protocol. Tests may match its text, so the remedies are in a note."""
-    declared = sorted({*app.roles, *app.externals})
-    error = AppError(f"app `{app.name}` declares the roles {declared}, but its protocol has {sorted(fault['roles'])}")
+def of_protocol_file(app: App, fault: Header) -> AppError | None:
+    """The error for a refused app whose protocol file is invalid or has other roles. Tests may match its text, so hints are in a note."""
+    declared = sorted({*app.roles, *interface.external_roles(app)})
+    try:
+        required = sorted(fault.get("roles") or set(map(family_of, project(app.protocol, app.settings.get("global_protocol")))))
+    except AppError as invalid:
+        error, lines = invalid, [line for line in fault["message"].splitlines() if line.startswith("hint:") and line not in str(invalid)]
+    else:
+        if declared == required or (fault.get("roles") and not set(declared) < set(required)):
+            return None
+        error, lines = AppError(f"app `{app.name}` declares the roles {declared}, but its protocol has {required}"), [fault["message"]]
     # Python 3.10 has no `add_note`, but pytest prints this attribute there too.
-    error.__notes__ = [fault["message"]]
+    error.__notes__ = lines
     return error

@@ -98,10 +98,10 @@ def search(
         findings.error = plan.mocks.refusal
         return findings
     findings.error = errors.from_fault(fault)
-    if fault.get("roles") and not (plan.cast or plan.services or first_and_last):
-        app = next(app for app in plan.deployed if app.name == fault["culprit"])
-        if app.has_protocol and not app.inline_protocol and set(app.roles) < set(fault["roles"]):
-            findings.error = errors.missing_roles(app, fault)
+    if isinstance(findings.error, AppError) and not (plan.cast or plan.services or first_and_last or _is_contained()):
+        app = next((app for app in plan.deployed if app.name == fault["culprit"]), None)
+        if app is not None and app.has_protocol and not app.inline_protocol:
+            findings.error = errors.of_protocol_file(app, fault) or findings.error
     if first_and_last:
         findings.error.__cause__ = first_and_last[0 if fault["in_first_run"] else -1].exceptions.get(fault["culprit"])
     return findings

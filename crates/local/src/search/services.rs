@@ -88,12 +88,11 @@ impl Service {
             }
             let missing: Vec<_> = spec.roles_with_code().filter(|role| !original.has_code(spec, role)).collect();
             if !missing.is_empty() {
-                let lacks_declaration = spec.name() == options.app && missing.iter().all(|it| signalled.contains(it));
-                let mut fault = if lacks_declaration {
-                    self.undeclared_external(spec, missing[0])
-                } else {
-                    self.missing_code(spec, &missing, options)
-                };
+                let mut fault = self.undefined_role(spec, missing[0]);
+                // If the test sends the roles' messages as a client would, no other service has their code.
+                if spec.name() != options.app || !missing.iter().all(|it| signalled.contains(it)) {
+                    fault.message.extend(hints_for_services(spec, &missing, options));
+                }
                 fault.roles = spec.roles.iter().map(|role| role.name.clone()).collect();
                 incomplete.insert(spec.name(), fault);
             }
@@ -161,23 +160,8 @@ impl Service {
         self.roles(spec).is_none_or(|roles| roles.get(role).is_some_and(|settings| settings["external"] != true))
     }
 
-    fn missing_code(&self, spec: &RevisionSpec, missing: &[&str], options: &Options) -> Fault {
-        let (first, noun) = (missing[0], if missing.len() == 1 { "role" } else { "roles" });
-        let mut lines = vec![format!("app `{}` has no code for the {noun} `{}`", spec.name(), missing.join("`, `"))];
-        let terms = &options.terms.playing;
-        if spec.name() == options.app && !terms.role.is_empty() {
-            lines.push(format!("hint: to test without another service's code, play its roles: {}", terms.role(first)));
-        }
-        if !terms.services.is_empty() {
-            lines.push(format!("hint: to run the code of several services together, {}", terms.services));
-        }
-        let example = if missing.len() == 1 { first } else { "NAME" };
-        lines.push(format!("hint: if clients send a role's messages, write `role {example} external` in the protocol"));
-        self.fault(lines.join("\n"))
-    }
-
-    /// The test sends the role's messages as a client would, so no other service has its code.
-    fn undeclared_external(&self, spec: &RevisionSpec, role: &str) -> Fault {
+    /// Tests may match this text, so further hints only follow it.
+    fn undefined_role(&self, spec: &RevisionSpec, role: &str) -> Fault {
         self.invalid(&format!(
             "the app does not define role `{role}` of protocol `{}`\n\
              hint: give it code, or declare it as external if clients send its messages",
@@ -228,6 +212,23 @@ impl Service {
         }
         Ok(())
     }
+}
+
+/// The lines that say how to test an app whose `missing` roles belong to other services.
+fn hints_for_services(spec: &RevisionSpec, missing: &[&str], options: &Options) -> Vec<String> {
+    let (terms, mut lines) = (&options.terms.playing, Vec::new());
+    if missing.len() > 1 || spec.name() != options.app {
+        let noun = if missing.len() == 1 { "role" } else { "roles" };
+        lines.push(format!("\nhint: `{}` has no code for the {noun} `{}`", spec.name(), missing.join("`, `")));
+    }
+    if spec.name() == options.app && !terms.role.is_empty() {
+        let option = terms.role(missing[0]);
+        lines.push(format!("\nhint: to test without another service's code, play its roles: {option}"));
+    }
+    if !terms.services.is_empty() {
+        lines.push(format!("\nhint: to run the code of several services together, {}", terms.services));
+    }
+    lines
 }
 
 fn workflows_mut(manifest: &mut Keys) -> impl Iterator<Item = (&String, &mut Keys)> {

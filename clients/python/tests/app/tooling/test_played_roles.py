@@ -69,9 +69,9 @@ def payloads(messages):
 
 
 def test_a_missing_role_is_named_with_the_option_that_plays_it():
-    with pytest.raises(rekindle.AppError, match="no code for the role `treasury`") as caught:
+    with pytest.raises(rekindle.AppError, match="does not define role `treasury`") as caught:
         testing.run(desk_service(), 5, play=["rater"])
-    assert 'play={"treasury"' in str(caught.value) and "invalid" not in str(caught.value)
+    assert 'play={"treasury"' in str(caught.value)
 
 
 def test_a_missing_role_whose_messages_the_test_signals_has_to_be_external():

@@ -101,7 +101,34 @@ def test_the_roles_must_be_those_of_the_protocol(make_app):
     with pytest.raises(rekindle.AppError, match=r"its protocol has \['a', 'b'\]") as caught:
         run(with_role(make_app()))
     assert str(caught.value).endswith("declares the roles ['a'], but its protocol has ['a', 'b']")
-    assert "no code for the role `b`" in caught.value.__notes__[0] and 'play={"b"' in caught.value.__notes__[0]
+    assert "does not define role `b`" in caught.value.__notes__[0] and 'play={"b"' in caught.value.__notes__[0]
+
+
+def test_a_role_that_the_protocol_file_lacks_is_named(make_app):
+    app = with_role(make_app())
+
+    @app.role()
+    async def c(ctx):
+        pass
+
+    with pytest.raises(rekindle.AppError, match=r"declares the roles \['a', 'c'\], but its protocol has \['a', 'b'\]"):
+        run(app)
+
+
+def test_an_invalid_protocol_file_is_named(tmp_path):
+    (tmp_path / "broken.scr").write_text("global protocol P(role a, role b) { m() from a to c; }")
+    with pytest.raises(rekindle.AppError, match=r"^the protocol .*broken\.scr is invalid:\n"):
+        run(with_role(rekindle.App("broken", protocol=str(tmp_path / "broken.scr"))))
+
+
+def test_a_missing_role_of_an_inline_protocol_is_named_as_in_earlier_releases():
+    app = rekindle.App("pair", protocol=rekindle.Protocol("global protocol P(role a, role b) { m() from a to b; }"))
+    with pytest.raises(rekindle.AppError) as caught:
+        run(with_role(app))
+    assert str(caught.value).startswith(
+        "app `pair` is invalid: the app does not define role `b` of protocol `P`\n"
+        "hint: give it code, or declare it as external if clients send its messages"
+    )
 
 
 def with_role(app):

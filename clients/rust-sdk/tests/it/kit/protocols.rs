@@ -45,6 +45,7 @@ async fn an_external_role_follows_its_script() -> Result {
 async fn a_missing_role_is_played() -> Result {
     let body = "ask() from a to b; choice at b { yes(int) from b to a; } or after 1h { late() from b to a; }";
     let test = || Test::new(declare("role a, role b", body).role("a", ask), ASK, &"ask");
+    assert_fails(test().run().await, ErrorKind::InvalidApp, "is invalid: the app does not define role `b` of protocol");
     assert_fails(test().run().await, ErrorKind::InvalidApp, r#"`.play("b")`"#);
     assert_fails(test().play("b").run().await, ErrorKind::Usage, r#"`.payload("b", "yes", &value)`"#);
     assert_eq!(test().choose("b", &["late"]).run().await?, "late");
