@@ -170,7 +170,7 @@ def retry(stops, scenario):
 
 
 @only_rust
-def test_a_retry_gets_past_a_hung_idempotent_attempt_under_the_same_key(stops):
+def test_a_retry_gets_past_a_hung_attempt_of_a_hedged_step_under_the_same_key(stops):
     status, effects, fates = stops.ending(retry(stops, "hung"))
     assert (status, fates) == ("completed", [])
     assert len(effects.split()) == 3 and len(set(effects.split())) == 1
@@ -188,18 +188,23 @@ def test_a_retry_never_cuts_a_slow_attempt_short_or_adds_to_its_stream(stops):
 
 
 @only_rust
-def test_the_error_of_a_slow_attempt_waits_for_the_second_run(stops):
+def test_the_error_of_a_slow_attempt_waits_for_the_hedged_one(stops):
     assert stops.ending(retry(stops, "late_failure")) == ("completed", "", [])
 
 
 @only_rust
-@pytest.mark.parametrize("scenario", ["hung_unsafe", "hung_reversible"])
-def test_a_retry_only_waits_for_an_attempt_that_is_not_safe_to_repeat(stops, scenario):
+@pytest.mark.parametrize("scenario", ["hung_unhedged", "hung_unsafe", "hung_reversible"])
+def test_a_retry_only_waits_for_a_step_that_is_not_hedged_and_warns_once(stops, scenario):
+    def warnings():
+        return [line.text for line in handle.logs() if "kept a retry waiting" in line.text]
+
     handle = retry(stops, scenario)
     assert next(iter(handle.outputs())) == "overdue"
+    until(warnings)
     stops.open()
     status, effects, fates = stops.ending(handle)
     assert (status, len(effects.split()), fates) == ("completed", 1, [])
+    assert [("`timeout`" in text, "`hedge`" in text) for text in warnings()] == [(True, scenario == "hung_unhedged")]
 
 
 @only_rust

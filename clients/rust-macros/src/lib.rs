@@ -53,7 +53,7 @@ pub fn protocol(input: TokenStream) -> TokenStream {
 /// | `name = "charge"` | the name in the journal. Default: that of the function |
 /// | `compensate = refund` | undoes the step. It takes the step's parameters, with the recorded input, and then the result |
 /// | `lookup = find` | returns the result of an interrupted step, or `Error::not_executed()`. It takes the step's parameters |
-/// | `idempotent`, `readonly` | as the methods of `Step` |
+/// | `idempotent`, `readonly`, `hedge` | as the methods of `Step` |
 /// | `retry = …`, `timeout = …`, `heartbeat_timeout = …`, `cancel_grace = …`, `limit = "name"`, `varies = ["field"]` | as the methods of `Step` |
 #[proc_macro_attribute]
 pub fn step(options: TokenStream, function: TokenStream) -> TokenStream {

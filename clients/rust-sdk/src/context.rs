@@ -410,7 +410,7 @@ impl Context {
     /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 4 MiB.
     pub async fn stream<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
         let payload = value.encode()?.within(STREAM_BYTES, "the streamed value")?;
-        if attempt::spares::is_in_spare() {
+        if attempt::hedging::is_in_hedge() {
             // Readers could not tell its items from those of the first call, which may stream on.
             tokio::task::coop::consume_budget().await;
             return Ok(());

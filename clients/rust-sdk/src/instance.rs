@@ -77,6 +77,7 @@ pub(crate) struct Instance {
     pub(crate) stragglers: Arc<RwLock<()>>,
     pub(crate) threads: Arc<Threads>,
     pub(crate) has_dropped_heartbeat: Arc<AtomicBool>,
+    pub(crate) has_overdue_retry: Arc<AtomicBool>,
     pub(crate) wakers: Wakers,
     /// Whether the agent accepts `expect`, `unread` and `straggling`.
     pub(crate) is_extended: bool,
@@ -195,6 +196,7 @@ impl Instance {
             is_extended,
             stragglers: Arc::default(),
             has_dropped_heartbeat: Arc::default(),
+            has_overdue_retry: Arc::default(),
             state: Mutex::new(state),
         }
     }

@@ -180,8 +180,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
     }
 
     /// How long a stopping session waits for a running attempt, unless the step has a compensation. In edition 3, the role's next effect
-    /// also waits so long for an attempt whose future was dropped. An equal call waits so long for an idempotent attempt, and then runs
-    /// the step again beside it. Default: 5 seconds.
+    /// also waits so long for an attempt whose future was dropped. It is also the delay of [`hedge`](Self::hedge). Default: 5 seconds.
     pub fn cancel_grace(mut self, grace: Duration) -> Self {
         self.plan.options.cancel_grace = Some(grace);
         self
@@ -229,6 +228,16 @@ impl<T: Encode + Decode + 'static> Step<T> {
     /// If a crash interrupts the step, runs it again. Pass [`idempotency_key`] to the external system.
     pub fn idempotent(mut self) -> Self {
         self.plan.options.idempotent = true;
+        self
+    }
+
+    /// If the step's future is dropped, an equal call waits for the running attempt. With this option, it starts a hedged attempt after
+    /// [`cancel_grace`](Self::cancel_grace): the code runs again concurrently, under the same key, and the first success counts.
+    ///
+    /// The step must be [`idempotent`](Self::idempotent) and in edition 3. It fails with [`ErrorKind::Usage`] otherwise, or if it is
+    /// read-only or has a compensation, a limit or a timeout.
+    pub fn hedge(mut self) -> Self {
+        self.plan.options.hedge = true;
         self
     }
 
@@ -362,6 +371,16 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
             if signature.is_readonly && plan.options.undo.is_some() {
                 let problem = format!("step `{}` is read-only, so it has nothing to compensate", plan.name);
                 return Err(Error::new(ErrorKind::Usage, problem));
+            }
+            if plan.options.hedge {
+                let lacks_edition = (!instance.state().app_rules.settles_calls).then_some("that needs edition 3");
+                if let Some(reason) = attempt::hedging::obstacle(&plan.options, signature.is_readonly).or(lacks_edition)
+                {
+                    return Err(Error::new(
+                        ErrorKind::Usage,
+                        format!("step `{}` cannot be hedged: {reason}", plan.name),
+                    ));
+                }
             }
             let what = format!("the result of step `{}`", plan.name);
             instance.admit("step", Some(&plan.name)).await?;

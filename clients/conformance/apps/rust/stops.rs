@@ -198,7 +198,8 @@ impl Role<'_> {
             let step = match job.scenario.as_str() {
                 "hung_unsafe" => step,
                 "hung_reversible" => step.idempotent().compensate(|()| std::future::ready(Ok(()))),
-                _ => step.idempotent(),
+                "hung_unhedged" => step.idempotent(),
+                _ => step.idempotent().hedge(),
             };
             step.cancel_grace(POLL_INTERVAL).into_future()
         };
@@ -231,7 +232,9 @@ impl Role<'_> {
                 self.race(self.pay().cancel_grace(POLL_INTERVAL).into_future()).await?;
                 self.note("next").await?;
             }
-            "hung" | "slow" | "hung_unsafe" | "hung_reversible" | "late_failure" => self.retry().await?,
+            "hung" | "slow" | "hung_unhedged" | "hung_unsafe" | "hung_reversible" | "late_failure" => {
+                self.retry().await?;
+            }
             "dropped_child" => {
                 self.race(self.child("cleanup")).await?;
                 self.note("next").await?;

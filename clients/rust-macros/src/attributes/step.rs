@@ -10,8 +10,8 @@ use syn::{Error, Expr, ItemFn, LitStr, Path, Result, Signature, Type};
 
 use super::{parameter_types, success_type};
 
-const UNKNOWN_OPTION: &str = "expected `name`, `compensate`, `lookup`, `idempotent`, `readonly`, `retry`, `timeout`, \
-    `heartbeat_timeout`, `cancel_grace`, `limit` or `varies`";
+const UNKNOWN_OPTION: &str = "expected `name`, `compensate`, `lookup`, `idempotent`, `readonly`, `hedge`, `retry`, \
+    `timeout`, `heartbeat_timeout`, `cancel_grace`, `limit` or `varies`";
 
 #[derive(Default)]
 struct Options {
@@ -35,7 +35,7 @@ impl Options {
             "name" => self.name = Some(option.value()?.parse()?),
             "compensate" => self.compensate = Some(option.value()?.parse()?),
             "lookup" => self.lookup = Some(option.value()?.parse()?),
-            "idempotent" | "readonly" => self.calls.extend(quote!(.#key())),
+            "idempotent" | "readonly" | "hedge" => self.calls.extend(quote!(.#key())),
             "retry" | "timeout" | "heartbeat_timeout" | "cancel_grace" | "limit" => {
                 self.calls.extend(value().map(|it| quote!(.#key(#it)))?);
             }

@@ -1,6 +1,6 @@
 //! Runs one attempt of a step, and reports its outcome.
 
-pub(crate) mod spares;
+pub(crate) mod hedging;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -58,6 +58,8 @@ pub(crate) struct Attempt {
     pub(crate) pulse: Heartbeat,
     /// Shared by the attempts of an instance, so that it warns once.
     pub(crate) has_dropped_heartbeat: Arc<AtomicBool>,
+    /// Likewise, for the warning that a retry has waited beyond the grace period.
+    pub(crate) has_overdue_retry: Arc<AtomicBool>,
     pub(crate) beginning: Beginning,
     /// Ends the content type of a successful outcome.
     pub(crate) undo_description: String,
@@ -254,7 +256,7 @@ impl Attempt {
         }
         let miss = match self.beginning {
             Beginning::TimedOut => Miss::Timeout { may_retry: true },
-            Beginning::Fresh | Beginning::InDoubt => match self.call_with_spares().await {
+            Beginning::Fresh | Beginning::InDoubt => match self.call_with_hedging().await {
                 Ok(result) => return Ok(result),
                 Err(miss) => miss,
             },

@@ -39,6 +39,7 @@ pub(crate) struct Options {
     pub(crate) post: Option<Box<(PostInfo, Payload)>>,
     pub(crate) cancel_grace: Option<Duration>,
     pub(crate) idempotent: bool,
+    pub(crate) hedge: bool,
     /// It belongs to a cleanup in edition 3, so a stop leaves it alone.
     pub(crate) is_protected: bool,
     /// Describes the arguments, for the timeline.

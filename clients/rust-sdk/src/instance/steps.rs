@@ -315,6 +315,7 @@ impl Steps {
             has_read_key: Arc::default(),
             pulse: Heartbeat(watch::Sender::new(run.heartbeat)),
             has_dropped_heartbeat: Arc::clone(&instance.has_dropped_heartbeat),
+            has_overdue_retry: Arc::clone(&instance.has_overdue_retry),
             beginning,
             undo_description,
             identity,

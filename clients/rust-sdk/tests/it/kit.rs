@@ -4,6 +4,7 @@ mod cancellations;
 mod crashes;
 mod declarations;
 mod edits;
+mod hedging;
 mod mocks;
 mod posts;
 mod protocols;
