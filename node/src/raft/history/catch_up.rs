@@ -89,8 +89,8 @@ impl HistoryStore {
         }
     }
 
-    /// The page for a node at `position`.
-    pub(in crate::raft) async fn page_for(&self, position: Position) -> io::Result<Bytes> {
+    /// The page for a node at `position`, and its position once it has accepted that page.
+    pub(in crate::raft) async fn page_for(&self, position: Position) -> io::Result<(Bytes, Position)> {
         let is_listed =
             |progress: &Progress| progress.marks.as_ref().is_some_and(|it| it.changes_after <= position.through);
         let (flushed, has_changes) = {
@@ -105,20 +105,26 @@ impl HistoryStore {
             return if is_complete { Ok(page) } else { Err(io::Error::other("the list of changes was trimmed")) };
         }
         let (through, from) = position.copy.filter(|(through, _)| *through <= flushed).unwrap_or((flushed, Vec::new()));
-        run_low_priority(move || store.page_of_range(through, from)).await?
+        run_low_priority(move || store.page_of_range(after, through, from)).await?
     }
 
-    fn page_of_changes(&self, after: u64, flushed: u64) -> io::Result<Bytes> {
+    fn page_of_changes(&self, after: u64, flushed: u64) -> io::Result<(Bytes, Position)> {
         let (Writes { ranges, records }, through) = self.changes(after, flushed)?;
         let records = records.into_iter().map(|(key, value)| (key, value.map(EntryBytes))).collect();
-        Ok(PAGE.encode(&Page { through, scope: Scope::Changes { after, ranges }, records }).into())
+        let page = PAGE.encode(&Page { through, scope: Scope::Changes { after, ranges }, records });
+        Ok((page.into(), Position { through, copy: None }))
     }
 
-    fn page_of_range(&self, through: u64, from: Vec<u8>) -> io::Result<Bytes> {
+    fn page_of_range(&self, after: u64, through: u64, from: Vec<u8>) -> io::Result<(Bytes, Position)> {
         let records = self.scan(&from, END_KEY, usize::MAX)?;
         let to = key_after(&records).unwrap_or_else(|| END_KEY.to_vec());
         let records = records.into_iter().map(|(key, value)| (key, Some(EntryBytes(value)))).collect();
-        Ok(PAGE.encode(&Page { through, scope: Scope::Range((from, to)), records }).into())
+        let next = if to.as_slice() < END_KEY {
+            Position { through: after, copy: Some((through, to.clone())) }
+        } else {
+            Position { through, copy: None }
+        };
+        Ok((PAGE.encode(&Page { through, scope: Scope::Range((from, to)), records }).into(), next))
     }
 
     /// Stores a page of either version, if any, and returns the new position. The future must not be dropped before it completes.

@@ -120,7 +120,7 @@ async fn follow(seed: u64) -> usize {
                 (follower_snapshot, installed) = (leader_snapshot, installed + 1);
             }
             _ if follower.position().await.through < leader_snapshot => {
-                let page = leader.page_for(follower.position().await).await.expect("a page");
+                let (page, _) = leader.page_for(follower.position().await).await.expect("a page");
                 if random.random_ratio(1, 5) {
                     late = page;
                 } else {
@@ -161,9 +161,31 @@ async fn a_follower_that_lacks_few_changes_receives_only_those() {
             apply_next(&follower, &log);
         }
     }
-    let page = leader.page_for(follower.position().await).await.expect("a page");
+    let (page, next) = leader.page_for(follower.position().await).await.expect("a page");
     assert!(page.len() < 2 * VALUE.len());
-    assert_eq!(follower.clone().receive(page).await.expect("a valid page").through, applied(&leader));
+    assert_eq!(next.through, applied(&leader));
+    assert_eq!(follower.clone().receive(page).await.expect("a valid page"), next);
+    assert_eq!(contents(&follower), contents(&leader));
+}
+
+#[tokio::test]
+async fn the_pages_of_a_copy_can_be_read_ahead() {
+    let log: Vec<(u8, u8)> = (0..13).map(|key| (0, key)).collect();
+    let (leader, follower) =
+        (open(Arc::new(MemoryDisk::default()), 1).await, open(Arc::new(MemoryDisk::default()), 1).await);
+    (0..log.len()).for_each(|_| apply_next(&leader, &log));
+    leader.flush().await.expect("written");
+    drop(leader.start_changes_after(&mut *leader.progress.lock().await, applied(&leader)));
+    let (mut position, mut pages) = (follower.position().await, Vec::new());
+    while position.through < applied(&leader) {
+        let (page, next) = leader.page_for(position).await.expect("a page");
+        pages.push((page, next.clone()));
+        position = next;
+    }
+    assert!(pages.len() > 1);
+    for (page, next) in pages {
+        assert_eq!(follower.clone().receive(page).await.expect("a valid page"), next);
+    }
     assert_eq!(contents(&follower), contents(&leader));
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::pin;
 
 use bytes::Bytes;
-use futures::future::{Either, select};
+use futures::future::{Either, OptionFuture, join, select};
 use futures::stream;
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
@@ -82,19 +82,25 @@ impl Peer {
         self.read(self.outcome(turn, RPCTypes::InstallSnapshot, time_limit, answer)?.get_ref())
     }
 
-    /// Sends what the node's history lacks, up to the entry at `index` or a later one.
+    /// Sends what the node's history lacks, up to the entry at `index` or a later one. Each page is read while the node stores the previous one.
     async fn update_history(&self, header: Bytes, index: u64, option: &RPCOption) -> Result<(), Error> {
-        let (mut page, mut before) = (Bytes::new(), None);
+        let (mut page, mut before, mut expected) = (Bytes::new(), None, None::<Position>);
         loop {
-            let stored = self.store_history(&header, page, option).await?;
-            let position = Position::decode(&stored.position).map_err(|error| failed(&error))?;
+            let upcoming = expected.take().filter(|position| position.through < index);
+            let reading = OptionFuture::from(upcoming.clone().map(|position| self.history.page_for(position)));
+            let (stored, read_ahead) = join(self.store_history(&header, page, option), reading).await;
+            let position = Position::decode(&stored?.position).map_err(|error| failed(&error))?;
             if position.through >= index {
                 return Ok(());
             }
             if before.replace(position.clone()).is_some_and(|before| before == position) {
                 return Err(RPCError::Network(NetworkError::from_string("it has not accepted a page of the history")));
             }
-            page = self.history.page_for(position).await.map_err(|error| failed(&error))?;
+            let read = match read_ahead.filter(|_| upcoming.as_ref() == Some(&position)) {
+                Some(read) => read,
+                None => self.history.page_for(position).await,
+            };
+            (page, expected) = read.map(|(page, next)| (page, Some(next))).map_err(|error| failed(&error))?;
         }
     }
 
