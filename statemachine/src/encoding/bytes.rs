@@ -2,6 +2,8 @@
 //!
 //! Decoding rejects unknown versions, and allocates at most a small multiple of the input size.
 
+use std::cell::Cell;
+
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,8 +12,12 @@ use thiserror::Error;
 use crate::cluster::features::Level;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// The initial capacity for a versioned value. Few are much shorter, and growing to this size would take four allocations.
-const INITIAL_BYTES: usize = 64;
+const MAX_SCRATCH_BYTES: usize = 64 << 10;
+
+thread_local! {
+    /// The buffer in which [`versioned`] encodes. One that grew from nothing would be allocated and copied several times.
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Why bytes could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -44,9 +50,16 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 
 /// Encodes a version byte followed by the value.
 pub fn versioned<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    let mut buffer = Vec::with_capacity(INITIAL_BYTES);
-    buffer.push(version);
-    append(buffer, value)
+    let mut scratch = SCRATCH.take();
+    scratch.clear();
+    scratch.push(version);
+    let scratch = append(scratch, value);
+    if scratch.capacity() > MAX_SCRATCH_BYTES {
+        return scratch;
+    }
+    let bytes = scratch.clone();
+    SCRATCH.set(scratch);
+    bytes
 }
 
 /// The BLAKE3 hash of the output of [`versioned`].

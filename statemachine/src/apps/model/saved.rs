@@ -115,6 +115,17 @@ impl Saved {
         Saved { earlier, keeps_blobs: true, ..Saved::copy(session, spec) }
     }
 
+    /// The result of `copy` for a session that has finished. Its journals and its ledger are moved instead of copied.
+    pub(crate) fn take(session: &mut AppSession, copy: impl FnOnce(&AppSession) -> Saved) -> Self {
+        let (roles, rollbacks) = (std::mem::take(&mut session.past.roles), session.take_rollbacks());
+        let saved = copy(session);
+        Saved {
+            roles: roles.into_iter().map(|role| (role.journal, role.question)).collect(),
+            rollbacks: saved.rollbacks.map(|blank| rollbacks.unwrap_or(blank)),
+            ..saved
+        }
+    }
+
     pub(crate) fn journals(&self) -> impl Iterator<Item = &Journal> {
         self.roles.iter().map(|(journal, _)| journal)
     }

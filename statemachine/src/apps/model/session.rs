@@ -222,9 +222,8 @@ impl<P: AnyPast + ?Sized> AppSession<P> {
         self.host_of(Seat { role, copy: 0 })
     }
 
-    /// The rollback state for an assignment or a saved copy. `None` also if the past is offloaded.
-    fn assignable_rollbacks(&self) -> Option<Box<Rollbacks>> {
-        let mut rollbacks = self.past.loaded()?.rollbacks.as_ref().map(|it| Box::new(it.peek().into_owned()));
+    /// Turns the session's ledger into that of an assignment or a saved copy.
+    fn assignable(&self, mut rollbacks: Option<Box<Rollbacks>>) -> Option<Box<Rollbacks>> {
         if let Some(rollbacks) = &mut rollbacks {
             (rollbacks.staged, rollbacks.is_staging) = (Vec::new(), false);
         }
@@ -236,10 +235,16 @@ impl<P: AnyPast + ?Sized> AppSession<P> {
 
     /// Prepares the ledger for a new assignment.
     pub(crate) fn unstage_rollbacks(&mut self) {
-        let rollbacks = self.assignable_rollbacks();
+        let rollbacks = self.take_rollbacks();
         if let Some(past) = self.past.loaded_mut() {
             past.rollbacks = rollbacks.map(Into::into);
         }
+    }
+
+    /// Like [`AppSession::rollbacks`], but leaves the session without a ledger.
+    pub(crate) fn take_rollbacks(&mut self) -> Option<Box<Rollbacks>> {
+        let rollbacks = self.past.loaded_mut()?.rollbacks.take();
+        self.assignable(rollbacks.map(PackedRollbacks::unpack))
     }
 
     pub fn host_of(&self, seat: Seat) -> Option<&Host> {
@@ -301,7 +306,7 @@ impl AppSession {
 
     /// The rollback state for an assignment or a saved copy. Omits staged checkpoints, which are void once their assignment has ended.
     pub fn rollbacks(&self) -> Option<Box<Rollbacks>> {
-        self.assignable_rollbacks()
+        self.assignable(self.peek_rollbacks().map(|it| Box::new(it.into_owned())))
     }
 
     /// See [`PackedRollbacks::peek`].

@@ -30,6 +30,10 @@ impl PackedRollbacks {
         self.decoded.get().map_or_else(|| Cow::Owned(self.decode()), |decoded| Cow::Borrowed(&**decoded))
     }
 
+    pub(crate) fn unpack(mut self) -> Box<Rollbacks> {
+        self.decoded.take().unwrap_or_else(|| Box::new(self.decode()))
+    }
+
     /// The ledger, unless it is known to list no step. This decodes nothing.
     pub(crate) fn with_listed_steps(&self) -> Option<&Rollbacks> {
         self.encoded.is_empty().then(|| &**self)

@@ -155,8 +155,8 @@ pub(super) fn finish_as(
     then: impl FnOnce(&mut ApplyContext<'_>),
 ) {
     debug_assert!(!context.state.offloaded.contains_key(&Reverse(generation)), "session {generation} is offloaded");
-    let Some(session) = context.state.sessions.remove(&Reverse(generation)) else { return };
-    let session = &*session;
+    let Some(mut session) = context.state.sessions.remove(&Reverse(generation)) else { return };
+    let session = session.to_mut();
     let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(session)) else { return };
     context.state.ids.remove(&session.id);
     context.index.remove(session, &revision.spec.app);
@@ -167,7 +167,7 @@ pub(super) fn finish_as(
     let finished = Some(context.now);
     let mut summary = Summary { status, reason, finished, agent: None, ..Summary::of(session, &revision) };
     let mut details = Details { result, ..Details::of(session, &revision) };
-    details.timeline = session.past.activity.timeline.clone();
+    details.timeline = std::mem::take(&mut session.past.activity.timeline);
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
     details.close_inbox(session, context.now);
@@ -182,7 +182,7 @@ pub(super) fn finish_as(
         context.level.has(Feature::Extensions) && journal_bytes + session.past.input.size() <= limits::SAVED_BYTES;
     let keeps_blobs = context.level.has(Feature::SafeForks);
     let copy = if keeps_blobs { Saved::for_forks } else { Saved::copy };
-    let mut journals = can_fork.then(|| copy(session, &revision.spec));
+    let mut journals = can_fork.then(|| Saved::take(session, |session| copy(session, &revision.spec)));
     if keeps_blobs {
         let values = journals.iter_mut().flat_map(Saved::values_mut).map(|value| &*value);
         context.state.history.borrow_blobs((generation, summary.id != session.id), values.chain([&session.past.input]));
